@@ -17,7 +17,7 @@ export interface Setup extends Pick<JoinOptions, "machine" | "actors"> {
 /** A store that no other test uses. */
 export interface Store extends AsyncDisposable {
   readonly clients: Clients;
-  /** False if a write fails with `UNKNOWN_OUTCOME` when the leader ends before it answers. */
+  /** False if a write fails with `UNKNOWN_OUTCOME` when the leader ends before it responds. */
   readonly repeatsWrites: boolean;
   /** Ends the leader's process, which has none of the three clients. A test may call this once. */
   killLeader(): Promise<void>;

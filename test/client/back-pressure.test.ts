@@ -34,7 +34,7 @@ async function errorOf(promise: Promise<unknown>): Promise<ConclaveError> {
   return error;
 }
 
-/** The answer to one query: an empty page. */
+/** The response to one query: an empty page. */
 const PAGE: NodeResponse = {
   type: "results",
   index: 0,
@@ -51,7 +51,7 @@ test("after BUSY with `retryAfterMs`, neither old nor new commands are sent befo
     const rejected = client.put("a", "1");
     await fakes.n1.batches.first(2);
     const rejectedMs = clock.nowMs();
-    await client.get("warm", { consistency: "stale" }); // Its answer arrives after the rejection.
+    await client.get("warm", { consistency: "stale" }); // Its response arrives after the rejection.
     await Promise.all([rejected, client.put("b", "1"), client.put("c", "1")]);
     assert.ok(clock.nowMs() - rejectedMs >= 295, `it was sent again after ${clock.nowMs() - rejectedMs} ms`);
     assert.equal(
@@ -66,7 +66,7 @@ test("a command whose deadline comes before the retry ends with BUSY and the `re
     fakes.n1.commandScript = [times(1_000, (_batch, responder) => responder.fail(busy("scripted", 4_000)))];
     const rejected = errorOf(client.put("a", "1", { timeoutMs: 100 }));
     await fakes.n1.batches.first(2);
-    await client.get("warm", { consistency: "stale" }); // Its answer arrives after the rejection.
+    await client.get("warm", { consistency: "stale" }); // Its response arrives after the rejection.
     const [first, second] = await Promise.all([rejected, errorOf(client.put("b", "1", { timeoutMs: 50 }))]);
     for (const error of [first, second]) assert.equal([error.code, error.details], ["BUSY", { retryAfterMs: 4_000 }]);
     assert.is(fakes.n1.batches.all.length, 2, "nothing was sent until then");
@@ -74,7 +74,7 @@ test("a command whose deadline comes before the retry ends with BUSY and the `re
 
 test("a command whose session is rejected ends with BUSY and the `retryAfterMs` of the node", () =>
   withFakes(async (fakes) => {
-    fakes.n1.openScript = [times(1_000, (_question, responder) => responder.fail(busy("scripted", 4_000)))];
+    fakes.n1.openScript = [times(1_000, (_request, responder) => responder.fail(busy("scripted", 4_000)))];
     const client = await fakes.client();
     const error = await errorOf(client.put("a", "1", { timeoutMs: 300 }));
     assert.equal([error.code, retryAfterMs(error)], ["BUSY", 4_000]);
@@ -119,7 +119,7 @@ test("a stale read is sent to the next node at once, and to all nodes again afte
     assert.is(error.code, "BUSY");
   }));
 
-test("a client limits the bytes of its unanswered commands, and sends more after each answer", () =>
+test("a client limits the bytes of its unanswered commands, and sends more after each response", () =>
   withFakes(async (fakes) => {
     const client = await connectWithSession(fakes);
     const value = "x".repeat(MiB);
@@ -159,7 +159,7 @@ test("a client limits the number of its unanswered read requests", () =>
     assert.equal(new Set(await Promise.all(reads)), new Set(["ABORTED"]));
   }));
 
-test("reads that waited for earlier answers share one request", () =>
+test("reads that waited for earlier responses share one request", () =>
   withFakes(async (fakes) => {
     const client = await connectWithSession(fakes);
     const open: (() => void)[] = [];

@@ -113,7 +113,7 @@ test("when a node stops, the backup starts again from the beginning with another
   }));
 
 for (const code of ["BUSY", "DISK_FULL", "NO_LEADER"] as const) {
-  test(`a backup is read from another node if the first one answers ${code}`, () =>
+  test(`a backup is read from another node if the first one responds with ${code}`, () =>
     withFakes(async ({ client, n1, n2 }) => {
       n1.otherScript = [failing(scriptedError(code))];
       const requests = serveSnapshot(n2);

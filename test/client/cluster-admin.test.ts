@@ -10,7 +10,7 @@ import { once, scriptedError, withFakes } from "./fakes.ts";
 
 const test = virtualSuite("client: admin");
 
-test("a transfer succeeds although its client connects to the new leader before the old one answers", () =>
+test("a transfer succeeds although its client connects to the new leader before the old one responds", () =>
   withFakes(async ({ client, directory, n1, n2 }) => {
     const own = await client();
     const asked = new Events<Responder<NodeResponse>>();
@@ -18,12 +18,12 @@ test("a transfer succeeds although its client connects to the new leader before 
     const transferred = own.cluster.transferLeadership("n2");
     const [responder] = await asked.first(1);
     directory.push(n2.leading(2));
-    await own.put("a", "1"); // n2 has answered: the client is connected to it.
+    await own.put("a", "1"); // n2 has responded: the client is connected to it.
     responder?.ok({ type: "done" });
     await transferred;
   }));
 
-test("a request that changes nothing is sent to the next leader if the last one does not answer", () =>
+test("a request that changes nothing is sent to the next leader if the last one does not respond", () =>
   withFakes(async ({ client, n1, n2 }) => {
     const own = await client({ nodes: [n1.url, n2.url] });
     const asked = new Events<string>();
@@ -55,7 +55,7 @@ test("the members are those that the leader knows, not those of a former leader 
     assert.equal(await own.cluster.members(), n2.members);
   }));
 
-test("a node still answers a request for its status after another one was found to lead", () =>
+test("a node still responds to a request for its status after another one was found to lead", () =>
   withFakes(async ({ client, directory, n1, n2 }) => {
     for (const fake of [directory, n1, n2]) fake.view = NO_LEADER;
     const own = await client();

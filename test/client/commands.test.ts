@@ -64,21 +64,21 @@ test("a client has at most as many unanswered commands as nodes accept for one s
       },
     ];
     const all = Promise.all(Array.from({ length: 5_000 }, () => client.put("k", "1")));
-    let answered = 0;
-    while (answered < 5_000) {
+    let received = 0;
+    while (received < 5_000) {
       await eventually("a batch", () => held.length > 0);
       for (const { first, floor, commands } of fakes.n1.batches.all)
         assert.ok(first + commands.length - floor <= 2_048);
       const waiting = held.splice(0);
       for (const apply of waiting) apply();
-      answered = [...fakes.n1.batches.all].reduce((sum, { commands }) => sum + commands.length, 0) - 1;
-      if (held.length === 0 && answered < 5_000) await eventually("more", () => held.length > 0);
+      received = [...fakes.n1.batches.all].reduce((sum, { commands }) => sum + commands.length, 0) - 1;
+      if (held.length === 0 && received < 5_000) await eventually("more", () => held.length > 0);
     }
     for (const apply of held) apply();
     await all;
   }));
 
-/** Writes in a burst of which the leader answers one message a second for ten seconds. Counts the failures. */
+/** Writes in a burst of which the leader responds to one message a second for ten seconds. Counts the failures. */
 async function failuresInBurst(fakes: Fakes, connectOptions: CallOptions, options: CallOptions): Promise<number> {
   const client = await connectWithSession(fakes, connectOptions);
   const held: (() => void)[] = [];
@@ -89,7 +89,7 @@ async function failuresInBurst(fakes: Fakes, connectOptions: CallOptions, option
   return (await results).filter(({ status }) => status === "rejected").length;
 }
 
-test("without a timeout, writes wait for earlier ones as long as the cluster answers those", () =>
+test("without a timeout, writes wait for earlier ones as long as the cluster responds to those", () =>
   withFakes(async (fakes) => assert.is(await failuresInBurst(fakes, {}, {}), 2)));
 
 test("a timeout of the client includes the wait for earlier writes", () =>
@@ -116,7 +116,7 @@ for (const code of ["NOT_LEADER", "BUSY", "UNKNOWN_OUTCOME", "ACTOR_FAILED"] as 
 test("a command whose link is lost is sent again, and takes effect once", () =>
   withFakes(async (fakes) => {
     const client = await connectWithSession(fakes);
-    // It is applied, but the answer is lost.
+    // It is applied, but the response is lost.
     fakes.n1.commandScript = [once((batch) => fakes.n1.apply(batch, null))];
     const sum = client.increment("n");
     await fakes.n1.batches.first(2);
@@ -202,7 +202,7 @@ test("when the session expires, commands that may have been applied end with UNK
   withFakes(async (fakes) => {
     const client = await connectWithSession(fakes);
     const [session = 0] = fakes.n1.opened.all;
-    // The answer to the first command is lost. The second is rejected, and then the session expires.
+    // The response to the first command is lost. The second is rejected, and then the session expires.
     fakes.n1.commandScript = [
       once((batch) => fakes.n1.apply(batch, null)),
       once((_batch, responder) => {
@@ -238,7 +238,7 @@ test("commands keep their order if others are submitted in the turn in which the
   withFakes(async ({ client, n1 }) => {
     const writer = await client();
     await writer.get("log");
-    const read = writer.get("log"); // It is answered in one message with the request for the session.
+    const read = writer.get("log"); // Its response shares a message with that of the request for the session.
     const appends = [writer.append("log", "a")];
     await read;
     for (const letter of "bcdefgh") {
@@ -249,7 +249,7 @@ test("commands keep their order if others are submitted in the turn in which the
     assert.equal([(await writer.get("log"))?.value, n1.opened.all.length], ["abcdefgh", 1]);
   }));
 
-test("if a leader does not answer the request for a session, the next leader opens one", () =>
+test("if a leader does not respond to the request for a session, the next leader opens one", () =>
   withFakes(async (fakes) => {
     const client = await fakes.client();
     fakes.n1.openScript = [silent];
@@ -274,7 +274,7 @@ test("a client without directories opens its session at the next leader as well,
     assert.is(n2.opened.all.length, 1);
   }));
 
-test("a leader that was replaced does not delay commands to the next one by answering BUSY", () =>
+test("a leader that was replaced does not delay commands to the next one by responding with BUSY", () =>
   withFakes(async ({ client, n1, n2 }) => {
     const writer = await client({ nodes: [n1.url, n2.url] });
     await writer.put("a", "1");
@@ -286,7 +286,7 @@ test("a leader that was replaced does not delay commands to the next one by answ
     n2.push(n2.leading(2));
     await write;
     respond();
-    await writer.get("a", { consistency: "stale", node: "n1" }); // Its answer comes after the one before.
+    await writer.get("a", { consistency: "stale", node: "n1" }); // Its response comes after the one before.
     await writer.put("a", "3");
   }));
 
@@ -320,7 +320,7 @@ test("a command that was not sent to a known leader ends with TIMEOUT", () =>
     assert.equal(fakes.n1.batches.all, []);
   }));
 
-test("a command that was sent and not answered ends with UNKNOWN_OUTCOME", () =>
+test("a command that was sent and got no response ends with UNKNOWN_OUTCOME", () =>
   withFakes(async (fakes) => {
     const client = await connectWithSession(fakes);
     fakes.n1.commandScript = [silent];
@@ -365,7 +365,7 @@ test("a command that was always rejected with BUSY ends with BUSY, and was not a
 
 test("a command ends with BUSY if the request for a session is always rejected with it", () =>
   withFakes(async (fakes) => {
-    fakes.n1.openScript = [times(1_000, (_question, responder) => responder.fail(scriptedError("BUSY")))];
+    fakes.n1.openScript = [times(1_000, (_request, responder) => responder.fail(scriptedError("BUSY")))];
     const client = await fakes.client();
     assert.is(await codeOf(client.put("a", "1", { timeoutMs: 300 })), "BUSY");
   }));
@@ -539,7 +539,7 @@ test("`await using` closes a client at the end of the block", () =>
     assert.is(await codeOf(left.get("a")), "CLOSED");
   }));
 
-/** Invalid answers to a command. */
+/** Invalid responses to a command. */
 const INVALID_RESPONSES: readonly (readonly [string, (fakes: Fakes) => void])[] = [
   [
     "malformed outcomes",
@@ -550,7 +550,7 @@ const INVALID_RESPONSES: readonly (readonly [string, (fakes: Fakes) => void])[] 
     },
   ],
   [
-    "an answer of another type",
+    "a response of another type",
     ({ n1 }) => {
       n1.commandScript = [once((_batch, responder) => responder.ok({ type: "done" }))];
     },
@@ -585,7 +585,7 @@ for (const [what, script] of INVALID_RESPONSES) {
 }
 
 for (const code of ["BAD_MESSAGE", "RESPONSE_TOO_LARGE", "MACHINE_FAILED"] as const) {
-  test(`a command that is answered with ${code} ends with UNKNOWN_OUTCOME`, () =>
+  test(`a command that gets the error ${code} ends with UNKNOWN_OUTCOME`, () =>
     withFakes(async (fakes) => {
       const client = await connectWithSession(fakes);
       fakes.n1.commandScript = [failing(new ConclaveError(code, "scripted"))];
@@ -622,11 +622,11 @@ test("the message of UNKNOWN_OUTCOME does not say that the command was not sent"
     }
   }));
 
-test("after an invalid answer to the request for a session, the client asks again with a delay", () =>
+test("after an invalid response to the request for a session, the client asks again with a delay", () =>
   withFakes(async (fakes) => {
     let asked = 0;
     fakes.n1.openScript = [
-      times(Number.POSITIVE_INFINITY, (_question, responder) => {
+      times(Number.POSITIVE_INFINITY, (_request, responder) => {
         asked++;
         responder.ok({ type: "done" });
       }),

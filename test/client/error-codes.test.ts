@@ -1,4 +1,4 @@
-/** The error code that a caller gets for each error code that a node can answer with. */
+/** The error code that a caller gets for each error code that a node can respond with. */
 
 import * as assert from "uvu/assert";
 import { type Client, connect, type ErrorCode } from "../../src/client.ts";
@@ -28,7 +28,7 @@ const everywhere = (code: ErrorCode | typeof LATE): Outcomes => ({
   read: code,
   change: code,
 });
-/** The request may have taken effect: only requests that are safe to repeat are sent again. */
+/** The request may have taken effect: only idempotent requests are sent again. */
 const LOST: Outcomes = { command: "UNKNOWN_OUTCOME", firstCommand: LATE, read: LATE, change: "UNKNOWN_OUTCOME" };
 /** The node has failed, perhaps after the request has taken effect. */
 const failed = (code: ErrorCode): Outcomes => ({ ...LOST, firstCommand: code, read: code });
@@ -54,12 +54,12 @@ const OUTCOMES: { readonly [Code in ErrorCode]?: Outcomes } = {
 };
 
 const test = virtualSuite("client: error codes");
-/** Enough for a first answer on a busy host. */
+/** Enough for a first response on a busy host. */
 const TIMEOUT_MS = 1_000;
 /** Makes retry delays so long that the deadline comes first. */
 const environment = { ...realEnvironment, random: { ...realEnvironment.random, next: () => 1_000 } };
 
-/** Returns the codes that callers get from a leader that answers every request with one code. */
+/** Returns the codes that callers get from a leader that rejects every request with one code. */
 async function outcomesOf(code: ErrorCode, port: number): Promise<Record<keyof Outcomes, string>> {
   const node = new FakeNode("n1", port, new FakeState());
   node.view = node.leading(1);
@@ -78,7 +78,7 @@ async function outcomesOf(code: ErrorCode, port: number): Promise<Record<keyof O
       await newClient(),
     ];
     await withSession.put("k", "1");
-    const respondToAll = (_question: unknown, responder: Responder<NodeResponse>): boolean => {
+    const respondToAll = (_request: unknown, responder: Responder<NodeResponse>): boolean => {
       responder.fail(scriptedError(code, { retryAfterMs: 100 }));
       return true;
     };
@@ -110,7 +110,7 @@ test("the caller's error code says whether the request may have taken effect", a
     for (const [call, expected] of Object.entries(OUTCOMES[code] ?? {})) {
       const actual = found[i]?.[call as keyof Outcomes];
       const isLate = actual === "NO_LEADER" || actual === "TIMEOUT";
-      assert.is(expected === LATE && isLate ? LATE : actual, expected, `${code}, answered to a ${call}`);
+      assert.is(expected === LATE && isLate ? LATE : actual, expected, `${code}, in response to a ${call}`);
     }
   }
 });

@@ -1,4 +1,4 @@
-/** Fake nodes and a fake directory, whose answers a test can script. Links and the replicated state are real. */
+/** Fake nodes and a fake directory, whose responses a test can script. Links and the replicated state are real. */
 
 import { decodeCommand, decodeQuery, encodeQuery, type KeyValueQuery } from "../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
@@ -57,7 +57,7 @@ export interface Read {
 export const scriptedError = (code: ConclaveError["code"], details = {}): ConclaveError =>
   new ConclaveError(code, `scripted: ${code}`, { details });
 
-/** A request for changes, which a node may answer later. */
+/** A request for changes, which a node may respond to later. */
 export interface Poll {
   readonly id: number;
   readonly waitMs: number;
@@ -102,7 +102,7 @@ export class FakeState {
 }
 
 /** Handles a request in place of the fake. Returns false if the fake has to handle it. */
-type Script<Q> = (question: Q, responder: NodeResponder) => boolean;
+type Script<Q> = (request: Q, responder: NodeResponder) => boolean;
 
 export class FakeNode {
   readonly id: string;
@@ -122,9 +122,9 @@ export class FakeNode {
   readonly #state: FakeState;
   readonly #subscribers = new Map<Peer, string>();
   #system: ActorSystem | null = null;
-  /** The answer to subscribers. */
+  /** The response to subscribers. */
   view: LeaderView = NO_LEADER;
-  /** The answer to requests for the members; null for an answer without members. */
+  /** The response to requests for the members; null for a response without members. */
   members: MemberView[] | null = null;
   /** Scripts handle requests in this order. Each is removed when it returns false. */
   commandScript: Script<ReceivedBatch>[] = [];
@@ -217,7 +217,7 @@ export class FakeNode {
     this.#subscribers.clear();
   }
 
-  /** Answers requests for topics: each with 1, unless the function returns false. */
+  /** Responds to each request for topics with 1, unless the function returns false. */
   serveTopics(responses: (request: TopicRequest) => boolean): void {
     this.#system?.spawn(TOPICS_ACTOR, topicsProtocol, () => (batch) => {
       for (const delivery of batch) {
@@ -265,7 +265,7 @@ export class FakeNode {
     this.polls.add(poll);
   }
 
-  /** Answers a poll as soon as the state has changes for it. */
+  /** Responds to a poll as soon as the state has changes for it. */
   respondToPoll({ query }: Poll, responder: NodeResponder): void {
     const look = (): void => {
       const result = this.#state.replicated.poll(encodeQuery(query));
@@ -277,7 +277,7 @@ export class FakeNode {
     look();
   }
 
-  /** Answers queries from the state. */
+  /** Serves queries from the state. */
   serve(read: Read, responder: NodeResponder): true {
     const results = read.queries.map((query) => this.#state.replicated.query(query));
     responder.ok({ type: "results", index: this.#state.index, results: encodeList(results) });
@@ -285,9 +285,9 @@ export class FakeNode {
   }
 }
 
-function runScripts<Q>(scripts: Script<Q>[], question: Q, responder: NodeResponder): boolean {
+function runScripts<Q>(scripts: Script<Q>[], request: Q, responder: NodeResponder): boolean {
   while (scripts.length > 0) {
-    if (scripts[0]?.(question, responder) === true) return true;
+    if (scripts[0]?.(request, responder) === true) return true;
     scripts.shift();
   }
   return false;
@@ -321,23 +321,23 @@ const STATUS = {
 } as const;
 
 /** A script for one request. */
-export function once<Q>(script: (question: Q, responder: NodeResponder) => void): Script<Q> {
+export function once<Q>(script: (request: Q, responder: NodeResponder) => void): Script<Q> {
   return times(1, script);
 }
 
-export function times<Q>(count: number, script: (question: Q, responder: NodeResponder) => void): Script<Q> {
+export function times<Q>(count: number, script: (request: Q, responder: NodeResponder) => void): Script<Q> {
   let left = count;
-  return (question, responder) => {
+  return (request, responder) => {
     if (left-- <= 0) return false;
-    script(question, responder);
+    script(request, responder);
     return true;
   };
 }
 
-/** Answers the next request with an error. */
-export const failing = (error: ConclaveError): Script<unknown> => once((_question, responder) => responder.fail(error));
+/** Rejects the next request with an error. */
+export const failing = (error: ConclaveError): Script<unknown> => once((_request, responder) => responder.fail(error));
 
-/** Never answers. */
+/** Never responds. */
 export const silent: Script<unknown> = () => true;
 
 class FakeDirectory {

@@ -1,4 +1,4 @@
-/** The stale reads of a client include everything that it has written or read before, whichever node answers. */
+/** The stale reads of a client include everything that it has written or read before, whichever node serves them. */
 
 import * as assert from "uvu/assert";
 import { LastSeenIndex } from "../../src/client/last-seen-index.ts";
@@ -18,7 +18,7 @@ test("the last seen index decreases only if a leader proves that its log is anot
   const lastSeen = new LastSeenIndex();
   lastSeen.advance(5);
   lastSeen.advance(3);
-  assert.is(lastSeen.index, 5, "the node is behind, or its answer is late");
+  assert.is(lastSeen.index, 5, "the node is behind, or its response is late");
   lastSeen.advanceFromLeader(6, 5);
   assert.is(lastSeen.index, 6);
   lastSeen.advance(9);
@@ -35,7 +35,7 @@ const page = (index: number): NodeResponse => ({
   results: encodeList([encodePage({ entries: [], more: false, revision: 0 })]),
 });
 
-/** Lets a node answer reads as if it had applied the log up to an index. */
+/** Lets a node serve reads as if it had applied the log up to an index. */
 const setAppliedIndex = (node: FakeNode, index: number): void => {
   node.readScript = [
     (read, responder) => {

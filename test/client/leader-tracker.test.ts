@@ -270,7 +270,7 @@ test("a leader that restarts in the same term is found again", () =>
     assert.equal(n1.batches.all.at(-1)?.operations, ["put b"]);
   }));
 
-test("commands that a hanging leader has not answered are sent to the next leader", () =>
+test("commands that got no response from a hanging leader are sent to the next leader", () =>
   withFakes(async ({ client, directory, n1, n2 }) => {
     const writer = await client();
     await writer.put("a", "1");
@@ -316,7 +316,9 @@ test("a client whose leader hangs asks all nodes for the next one, in case that 
     assert.equal(n2.batches.all.at(-1)?.operations, ["put b"]);
   }));
 
-/** Starts the wait of an idle worker, which the nodes never answer. Returns the ids of the nodes that get the wait. */
+/**
+ * Starts the wait of an idle worker, to which the nodes never respond. Returns the ids of the nodes that get the wait.
+ */
 function startWait(client: Client, ...nodes: Fakes["n1"][]): Events<string> {
   const asked = new Events<string>();
   for (const node of nodes) node.onWait = () => asked.add(node.id);
@@ -370,7 +372,7 @@ test("a client without directories follows a cluster whose members are all repla
     await writer.put("b", "1");
   }));
 
-test("a client without directories asks each new leader for the members, also if the last one has not answered", () =>
+test("a client without directories asks each new leader for the members, also if the last one has not responded", () =>
   withFakes(async ({ client, n1, n2 }) => {
     const asked = new Events<string>();
     for (const node of [n1, n2]) {
@@ -494,11 +496,11 @@ test("`status` reports every node in order, and an error for those that can't be
     ]);
   }));
 
-test("`status` reports BAD_MESSAGE for a node with an invalid answer", () =>
+test("`status` reports BAD_MESSAGE for a node with an invalid response", () =>
   withFakes(async ({ client, n1 }) => {
     const observer = await client({ nodes: [n1.url] });
     n1.statusScript = [
-      (_question, responder) => {
+      (_request, responder) => {
         responder.ok({ type: "done" });
         return true;
       },

@@ -5,7 +5,7 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
 
-/** A program that takes longer is killed. Shorter than the timeouts of questions, which `close` has to cancel. */
+/** A program that takes longer is killed. Shorter than the timeouts of requests, which `close` has to cancel. */
 const TIMEOUT_MS = 50_000;
 
 /** Runs one of the programs until it exits, and returns the result that it printed. */

@@ -1,4 +1,4 @@
-/** Reads: they share messages, and are sent again until there is an answer or their deadline has passed. */
+/** Reads: they share messages, and are sent again until there is a response or their deadline has passed. */
 
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../src/client.ts";
@@ -17,7 +17,7 @@ const STALE = { consistency: "stale" } as const;
 
 const test = virtualSuite("client: queries");
 
-test("reads of one turn share a message, and each gets its own answer", () =>
+test("reads of one turn share a message, and each gets its own response", () =>
   withFakes(async ({ client, n1 }) => {
     const reader = await client();
     await Promise.all([reader.put("a", "1"), reader.put("b", "2")]);
@@ -59,7 +59,7 @@ test("`after` continues a list with the next page", () =>
   }));
 
 for (const code of ["NOT_LEADER", "BUSY", "UNREACHABLE"] as const) {
-  test(`a read that was answered with ${code} is sent again`, () =>
+  test(`a read that was rejected with ${code} is sent again`, () =>
     withFakes(async ({ client, n1 }) => {
       const reader = await client({ nodes: [n1.url] });
       await reader.put("a", "1");
@@ -111,7 +111,7 @@ test("an unanswered read is sent to a new leader, although the link to the old o
     for (const socket of sockets) socket.terminate();
   }));
 
-test("a read without an answer ends with TIMEOUT, or with NO_LEADER if there is no leader", () =>
+test("a read without a response ends with TIMEOUT, or with NO_LEADER if there is no leader", () =>
   withFakes(async ({ client, n1, unusedUrl }) => {
     const reader = await client({ nodes: [n1.url] });
     await reader.put("a", "1");
@@ -169,14 +169,14 @@ test("a stale read is sent to another node if the first one hangs", () =>
     assert.is(n2.reads.all.length, 1);
   }));
 
-/** Runs a test with the URL of a server that accepts connections and never answers. */
+/** Runs a test with the URL of a server that accepts connections and never responds. */
 async function withSilentServer(body: (url: string) => Promise<void>): Promise<void> {
   const { url, listener } = await serve();
   await body(url);
   await listener.close();
 }
 
-test("a stale read is sent to another node if the first one accepts the connection and does not answer", () =>
+test("a stale read is sent to another node if the first one accepts the connection and does not respond", () =>
   withFakes(({ client, n1 }) =>
     withSilentServer(async (url) => {
       n1.view = { term: 0, leader: null };
@@ -185,7 +185,7 @@ test("a stale read is sent to another node if the first one accepts the connecti
     }),
   ));
 
-test("a read from a certain node is sent to its new URL if the old one does not answer", () =>
+test("a read from a certain node is sent to its new URL if the old one does not respond", () =>
   withFakes(({ client, n2, directory }) =>
     withSilentServer(async (url) => {
       directory.members = [url, n2.url].map((one) => ({ name: "n2", url: one }));
@@ -196,7 +196,7 @@ test("a read from a certain node is sent to its new URL if the old one does not 
     }),
   ));
 
-test("a node that was asked for the leader still answers a read after another one was found to lead", () =>
+test("a node that was asked for the leader still serves a read after another one was found to lead", () =>
   withFakes(async ({ client, directory, n1, n2 }) => {
     for (const fake of [directory, n1, n2]) fake.view = NO_LEADER;
     const reader = await client();
@@ -333,7 +333,7 @@ for (const [what, results] of [
   ["a malformed page", encodeList([Uint8Array.of(0, 9, 9, 9, 9)])],
 ] as const) {
   for (const options of [{}, STALE]) {
-    test(`a ${"consistency" in options ? "stale" : "linearizable"} read that is answered with ${what} ends with BAD_MESSAGE`, () =>
+    test(`a ${"consistency" in options ? "stale" : "linearizable"} read whose response has ${what} ends with BAD_MESSAGE`, () =>
       withFakes(async ({ client, n1 }) => {
         const reader = await client({ nodes: [n1.url] });
         await reader.put("a", "1");
@@ -382,8 +382,8 @@ for (const consistency of ["linearizable", "stale"] as const) {
           ),
         ),
       );
-      const codes = outcomes.map((outcome) => (outcome instanceof ConclaveError ? outcome.code : "answered"));
-      assert.equal(codes, ["answered", "answered", "MACHINE_FAILED", "answered"]);
+      const codes = outcomes.map((outcome) => (outcome instanceof ConclaveError ? outcome.code : "ok"));
+      assert.equal(codes, ["ok", "ok", "MACHINE_FAILED", "ok"]);
     }));
 }
 

@@ -55,7 +55,7 @@ test("a membership change waits until the one in progress is complete", () =>
     assert.equal(leaders, ["n1"], "the leader is not suspected");
   }));
 
-test("a revocation without an answer ends with UNKNOWN_OUTCOME, and a request for the members with TIMEOUT", () =>
+test("a revocation without a response ends with UNKNOWN_OUTCOME, and a request for the members with TIMEOUT", () =>
   withFakes(async ({ client, n1 }) => {
     const { cluster } = await client();
     n1.otherScript = [silent];
@@ -81,7 +81,7 @@ for (const [what, call] of Object.entries(CALLS)) {
       const caller = await client();
       await caller.put("a", "1");
       const rejected = new Events<null>();
-      const reject = times(Number.POSITIVE_INFINITY, (_question: unknown, responder) => {
+      const reject = times(Number.POSITIVE_INFINITY, (_request: unknown, responder) => {
         responder.fail(scriptedError("BUSY", { retryAfterMs: 1_000 }));
         rejected.add(null);
       });

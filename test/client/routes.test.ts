@@ -16,7 +16,7 @@ const PUBLIC_URL = "ws://balancer/conclave";
 const IDS = ["a", "b", "c"];
 
 /**
- * Connects a client for which all URLs but `PUBLIC_URL` answer nothing.
+ * Connects a client for which all URLs but `PUBLIC_URL` are silent.
  *
  * @param choose returns the host for the next connection to `PUBLIC_URL`
  */

@@ -1,4 +1,4 @@
-/** Watches: they return every change once and in order, whichever nodes answer. */
+/** Watches: they return every change once and in order, whichever nodes serve them. */
 
 import * as assert from "uvu/assert";
 import { type Change, type Client, ConclaveError } from "../../src/client.ts";
@@ -51,7 +51,7 @@ test("by default a watch starts with the first command that its client sends aft
   withFakes(async ({ client, n1 }) => {
     const writer = await client();
     await putAll(writer, "before");
-    // Commands have to wait until the answer to this read says where the watch starts.
+    // Commands have to wait until the response to this read says where the watch starts.
     const reading = Promise.withResolvers<void>();
     n1.readScript = [
       once((read, responder) => {
@@ -92,7 +92,7 @@ test("commands no longer wait for the start of a watch that has ended", () =>
     assert.equal(await put, { revision: 2 });
   }));
 
-test("the request for the start of a watch is sent again until it is answered", () =>
+test("the request for the start of a watch is sent again until it gets a response", () =>
   withFakes(async ({ client, n1 }) => {
     const writer = await client();
     await putAll(writer, "before");
@@ -138,7 +138,7 @@ const never = (): never => {
 };
 
 for (const code of ["BUSY", "NO_LEADER", "MACHINE_FAILED", "BAD_MESSAGE", "UNKNOWN_ACTOR"] as const) {
-  test(`a watch continues with another node if the first one answers ${code}`, () =>
+  test(`a watch continues with another node if the first one responds with ${code}`, () =>
     withFakes(async ({ client, n1, n2 }) => {
       const writer = await client();
       await putAll(writer, "a");
@@ -148,7 +148,7 @@ for (const code of ["BUSY", "NO_LEADER", "MACHINE_FAILED", "BAD_MESSAGE", "UNKNO
     }));
 }
 
-test("if a node does not answer, a watch cancels its poll and continues with another node", () =>
+test("if a node does not respond, a watch cancels its poll and continues with another node", () =>
   withFakes(async ({ client, n1, n2 }) => {
     const writer = await client();
     await putAll(writer, "a");
@@ -157,7 +157,7 @@ test("if a node does not answer, a watch cancels its poll and continues with ano
     assert.equal(await take(watch, 1), ["+a=a @1"]);
     assert.equal([n1.polls.all.length, n2.polls.all.length], [1, 1]);
     assert.equal(await n1.pollsEnded.first(1), [n1.polls.all[0]?.id]);
-    // The next poll goes to the node that answered.
+    // The next poll goes to the node that responded.
     const later = take(watch, 1);
     await n2.polls.first(2);
     await putAll(writer, "b");
@@ -165,7 +165,7 @@ test("if a node does not answer, a watch cancels its poll and continues with ano
     assert.is(n1.polls.all.length, 1);
   }));
 
-test("a watch retries until a node answers, and misses no change", () =>
+test("a watch retries until a node responds, and misses no change", () =>
   withFakes(async ({ client, n1, n2 }) => {
     const writer = await client();
     const refusing = times(3, (_poll: Poll, responder) => responder.fail(scriptedError("NO_LEADER")));
@@ -181,7 +181,7 @@ for (const [role, id, options, longMs] of [
   ["the leader", "n1", {}, 60_000],
   ["a follower", "n2", { node: "n2" }, 10_000],
 ] as const) {
-  test(`after its first answer, ${role} may wait ${longMs} ms for the next changes`, () =>
+  test(`after its first response, ${role} may wait ${longMs} ms for the next changes`, () =>
     withFakes(async ({ client, [id]: node }) => {
       const writer = await client();
       await putAll(writer, "other");
@@ -397,7 +397,7 @@ test("an aborted watch does not return the other changes of its last page", () =
     assert.is(await codeOf(watch.next()), "ABORTED");
   }));
 
-/** Answers the next poll with these bytes. */
+/** Responds to the next poll with these bytes. */
 const respondToPollWith = (node: FakeNode, result: Uint8Array): void => {
   node.pollScript = [once((_poll, responder) => responder.ok({ type: "polled", result }))];
 };
@@ -410,7 +410,7 @@ for (const [what, result] of [
   ["changes before the requested revision", encodeChanges({ type: "changes", changes: [change(1)], nextRevision: 2 })],
   ["a next revision before the requested one", encodeChanges({ type: "changes", changes: [], nextRevision: 1 })],
 ] as const) {
-  test(`a watch continues with another node if the first one answers with ${what}`, () =>
+  test(`a watch continues with another node if the first one responds with ${what}`, () =>
     withFakes(async ({ client, n1, n2 }) => {
       const writer = await client();
       await putAll(writer, "a", "b");

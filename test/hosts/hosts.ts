@@ -132,7 +132,7 @@ export class Host implements Card {
     closeSync(file);
   }
 
-  /** From now on, nothing answers at its address. */
+  /** From now on, nothing responds at its address. */
   unplug(): void {
     ip(this.namespace, ["link set eth0 down"]);
   }

@@ -13,7 +13,7 @@ const NO_SUCH_NAME = 3;
 /** The name of the question, type A, class IN, no caching, and the length of an address (RFC 1035, section 4.1.3). */
 const RECORD = [0xc0, HEADER_BYTES, 0, TYPE_A, 0, 1, 0, 0, 0, 0, 0, 4];
 
-/** Answers for one name until the end of the test. Like a headless Service, the name exists only with an address. */
+/** Responds for one name until the end of the test. Like a headless Service, the name exists only with an address. */
 export async function serveName(name: string, getAddresses: () => readonly string[]): Promise<void> {
   const labels = Buffer.from([...name.split("."), ""].flatMap((label) => [label.length, ...Buffer.from(label)]));
   const socket = createSocket("udp4", (query, sender) => {

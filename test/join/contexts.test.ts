@@ -36,7 +36,7 @@ function createProbe(name: string, expected?: string): () => undefined {
 const register = <T>(name: string, pass: (probe: () => undefined) => T): T =>
   tenant.run(name, pass, createProbe(name, name));
 
-const asStranger = <T>(run: () => T): T => tenant.run("stranger", run);
+const asOtherTenant = <T>(run: () => T): T => tenant.run("other", run);
 
 /** Waits until each function has run. */
 async function assertContexts(): Promise<void> {
@@ -66,12 +66,12 @@ const OF_CLIENT: Readonly<Record<string, (client: Client, probe: () => undefined
   "ActorClient.subscribe(onGap)": (client, onGap) => client.actor(room, "1").subscribe(ignore, { onGap }),
   "Queue.work(backoff)": async (client, probe) => {
     client.queue("retried").work(fail, { backoff: () => void probe(), onError: ignore });
-    await asStranger(() => client.queue("retried").push(1));
+    await asOtherTenant(() => client.queue("retried").push(1));
   },
   "Queue.work(run)": (client, probe) => client.queue("mails").work(() => probe() ?? tenant.enterWith("last job")),
   "Job.step(run)": async (client, probe) => {
     client.queue("workflows").work((job) => job.step("probe", probe));
-    await asStranger(() => client.queue("workflows").push(1));
+    await asOtherTenant(() => client.queue("workflows").push(1));
   },
   "Queue.work(onCompleted)": (client, onCompleted) => client.queue("completing").work(ignore, { onCompleted }),
   "Queue.work(onError)": (client, onError) => client.queue("failing").work(fail, { onError }),
@@ -83,7 +83,7 @@ const OF_CLIENT: Readonly<Record<string, (client: Client, probe: () => undefined
   "the loop of a watch": (client, probe) => void client.watch("key", { fromRevision: 1 }).next().then(probe),
   "the signal of a lease": async (client, probe) => (await client.lease()).signal.addEventListener("abort", probe),
   "the signal of a shared lock": async (client, probe) => {
-    await asStranger(async () => (await client.lock("shared", { reentrant: true })).signal);
+    await asOtherTenant(async () => (await client.lock("shared", { reentrant: true })).signal);
     (await client.lock("shared", { reentrant: true })).signal.addEventListener("abort", probe);
   },
   "the signal of a job": async (client, probe) =>
@@ -110,7 +110,7 @@ test("each callback of a client runs in the context in which it was passed", asy
   );
   const { client } = cluster;
   for (const [name, pass] of Object.entries(OF_CLIENT)) await register(name, (probe) => pass(client, probe));
-  await asStranger(async () => {
+  await asOtherTenant(async () => {
     const mails = client.queue("mails");
     for (const data of [1, 2]) await mails.result(await mails.push(data));
     await Promise.all([client.publish("news", 1), client.presence("hall", { value: 1 }), client.put("key", "1")]);
@@ -132,7 +132,7 @@ test("the callbacks of cron jobs run in the context in which they were passed", 
   await using cluster = await testCluster({ nodes: 1 });
   const closed = await cluster.connect();
   await closed.close();
-  const createJob = (name: string) => asStranger(() => new Cron("* * * * * *", { name, catch: true }));
+  const createJob = (name: string) => asOtherTenant(() => new Cron("* * * * * *", { name, catch: true }));
   const jobs = [
     register("runInOneProcess(run)", (run) =>
       runInOneProcess(cluster.client, createJob("a"), run, { onError: ignore }),
@@ -141,7 +141,7 @@ test("the callbacks of cron jobs run in the context in which they were passed", 
   ];
   for (const job of jobs) afterTest(() => job.stop());
   const coordinator = register("cronCoordinator(onError)", (onError) => cronCoordinator(closed, { onError }));
-  await asStranger(() => coordinator.shouldRun(`c:${new Date().toISOString()}`));
+  await asOtherTenant(() => coordinator.shouldRun(`c:${new Date().toISOString()}`));
   await assertContexts();
 });
 
@@ -155,7 +155,7 @@ test("the callbacks of join and createGateway run in the context in which they w
   probes.clear();
   const [port] = await choosePorts(1);
   const url = `ws://127.0.0.1:${port}/conclave`;
-  const server = asStranger(() => createServer().listen(port, "127.0.0.1"));
+  const server = asOtherTenant(() => createServer().listen(port, "127.0.0.1"));
   afterTest(() => server.close());
   const grant = { allow: { keys: ["a"] }, expiresAt: Date.now() + 600_000 };
   await using node = await register("join(onEvent)", (onEvent) => {
@@ -174,13 +174,13 @@ test("the callbacks of join and createGateway run in the context in which they w
   await using gateway = await register("createGateway(authenticate)", (probe) =>
     createGateway(node.client, { authenticate: async () => probe() ?? grant }),
   );
-  const sockets = asStranger(() => new WebSocketServer({ noServer: true }));
+  const sockets = asOtherTenant(() => new WebSocketServer({ noServer: true }));
   server.on("upgrade", (request, stream, head) => {
     if (request.url === "/other") sockets.handleUpgrade(request, stream, head, gateway.accept);
   });
   await using first = await connectPage({ nodes: [url], accessToken: "a-token" });
   await using second = await connectPage({ nodes: [url.replace("conclave", "other")], accessToken: "a-token" });
-  await asStranger(() => Promise.all([first.get("a"), second.get("a"), node.client.cluster.compareStates()]));
+  await asOtherTenant(() => Promise.all([first.get("a"), second.get("a"), node.client.cluster.compareStates()]));
   await assertContexts();
 });
 
@@ -228,7 +228,7 @@ const OTHER_CALLBACKS = [
 if (runtime === "node") {
   test("methods and commands do not get the context of a request that has imported the package", async () => {
     const copy = new URL("../../src/platform/runtime/async/async-context.ts?copy", import.meta.url);
-    const { withoutContext } = await asStranger(() => import(copy.href));
+    const { withoutContext } = await asOtherTenant(() => import(copy.href));
     assert.is(
       withoutContext(() => tenant.getStore()),
       undefined,

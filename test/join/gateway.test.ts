@@ -224,7 +224,7 @@ test("calls of join with the same server share a gateway, which ends with the la
   await withoutServer.close();
 });
 
-test("a gateway answers health checks, is not ready without a leader, and leaves other requests to the program", async () => {
+test("a gateway serves health checks, is not ready without a leader, and leaves other requests to the program", async () => {
   const [first = {}, ...others] = await (DEPLOYMENTS["on fixed hosts"]?.() ?? []);
   const { node, port } = await startServer(first);
   const statusAt = async (name: string): Promise<number> => {

@@ -27,7 +27,7 @@ import { choosePorts, sleep } from "../support/virtual-time.ts";
 
 const test = virtualSuite("embed: join");
 
-/** Returns the answer of a server to an upgrade request for a path. */
+/** Returns the response of a server to an upgrade request for a path. */
 async function requestUpgrade(port: number, at: string): Promise<string> {
   const socket = connectTcp(port, "127.0.0.1");
   const key = "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==";

@@ -203,8 +203,8 @@ test("only the owner can open the folder, and no file has the secret that the no
   }
   assert.is(fs.readFileSync(path.join(folder, ".gitignore"), "utf8"), "*\n");
   const { url } = JSON.parse(fs.readFileSync(path.join(folder, "address"), "utf8"));
-  await using stranger = await connect({ nodes: [url], secret: "none" });
-  const { reason } = await new Promise<{ reason: string }>((resolve) => stranger.on("link-failed", resolve));
+  await using unauthenticated = await connect({ nodes: [url], secret: "none" });
+  const { reason } = await new Promise<{ reason: string }>((resolve) => unauthenticated.on("link-failed", resolve));
   assert.match(reason, /requires TLS|426|101/);
 });
 
@@ -455,7 +455,7 @@ test.skipIf(NO_SIGNALS)("calls name a paused holder, and go on when it is killed
     await using node = await joinSeparately(dataDir);
     await node.client.put("count", "1", LONG_TIMEOUT);
     process.kill(holder.pid, "SIGSTOP");
-    // The node's thread can still answer for a moment, because a signal does not stop all threads at once.
+    // The node's thread can still respond for a moment, because a signal does not stop all threads at once.
     while ((await node.client.get("count", { timeoutMs: 100 }).catch(() => null)) !== null);
     const counted = node.client.increment("count", 1, LONG_TIMEOUT);
     const error = await errorOf(node.client.get("count", { timeoutMs: 100 }));

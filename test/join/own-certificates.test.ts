@@ -57,21 +57,21 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
   },
 
   "with mutual TLS, only processes with a certificate of the authority can connect": async () => {
-    const [create, createOther] = [createAuthority("mutual"), createAuthority("stranger")];
+    const [create, createOther] = [createAuthority("mutual"), createAuthority("untrusted")];
     const tlsFor = (files: TlsFiles): TlsFiles => ({ ...files, requestCertificates: true });
     await withPair(
       (id) => ({ secret: [], tls: tlsFor(create(id)) }),
       async ({ nodes, ports }) => {
         await nodes[0]?.client.put("a", "1", { timeoutMs: 60_000 });
         const options = { nodes: ports.map((port) => `wss://127.0.0.1:${port}`), timeoutMs: 500 };
-        const stranger = await connect({
+        const untrusted = await connect({
           ...options,
           tls: tlsFor({ ...createOther("x"), ca: path.join(folder, "mutual.pem") }),
         });
-        assert.is.not(await codeOf(stranger.get("a")), "");
+        assert.is.not(await codeOf(untrusted.get("a")), "");
         const client = await connect({ ...options, tls: tlsFor(create("c")), timeoutMs: 30_000 });
         assert.is((await client.get("a", { timeoutMs: 60_000 }))?.value, "1");
-        await Promise.all([client.close(), stranger.close()]);
+        await Promise.all([client.close(), untrusted.close()]);
       },
     );
   },

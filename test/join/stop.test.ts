@@ -43,7 +43,7 @@ test(
 );
 
 test(
-  "a claim that never answers does not keep a replica from stopping",
+  "a claim that never resolves does not keep a replica from stopping",
   withReplicas((replicas) => stopDuringClaim(replicas, () => new Promise(() => {}))),
 );
 

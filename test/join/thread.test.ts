@@ -61,7 +61,7 @@ const errorOf = (promise: Promise<unknown>): Promise<ConclaveError> =>
     (error: ConclaveError) => error,
   );
 
-test("a node answers another process while its program is blocked, and the status shows that at once", async () => {
+test("a node responds to another process while its program is blocked, and the status shows that at once", async () => {
   const options = await createOptions();
   await using node = await join(options);
   await node.client.put("a", "1", LONG);
@@ -137,7 +137,7 @@ test("a crash of the thread stops the node, frees its port and data directory, a
   assert.is((await node.client.get("a", LONG))?.value, "1");
 });
 
-test.slow("on one host, a new process gets its answers while the program of the holder is blocked", async () => {
+test.slow("on one host, a new process gets its responses while the program of the holder is blocked", async () => {
   threads.isDefault = true;
   afterTest(() => {
     threads.isDefault = false;

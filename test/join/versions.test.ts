@@ -54,7 +54,7 @@ test("a new cluster starts with the highest version of its release", async () =>
   assert.is(await cluster.rules.added(), NEW);
 });
 
-test("a version and its new command are activated ten minutes after the last node has got it", async () => {
+test("a version and its new command are activated ten minutes after the last node is upgraded", async () => {
   await using cluster = await start(OLD);
   await cluster.deploy(NEW, ["n1", "n2"]);
   await cluster.client.cluster.transferLeadership("n1");

@@ -83,7 +83,7 @@ for (const kind of ["timer", "attachment"] as const) {
   }
 }
 
-test("all failures are counted, and ten different ones are reported in a minute, with shortened texts", () => {
+test("all failures are counted, and ten different ones are reported in a minute, with truncated messages", () => {
   const failures: MachineFailure[] = [];
   let elapsedMs = 0;
   const reports = new FailureReports(

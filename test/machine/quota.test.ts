@@ -50,7 +50,7 @@ class Fixture {
   }
 }
 
-test("new work fills 75 % of the room, follow-ups 90 % and accepted work 95 %, and other names still grow", () => {
+test("new work fills 75 % of the capacity, follow-ups 90 % and accepted work 95 %, and other names still grow", () => {
   const state = new Fixture();
   const percents = (["new", "follow-up", "accepted"] as const).map(
     (kind) => (100 * state.flood("queues/mail", kind)) / QUOTA_BYTES,
@@ -61,14 +61,14 @@ test("new work fills 75 % of the room, follow-ups 90 % and accepted work 95 %, a
   assert.is(state.grow("actors/room", 0.03 * QUOTA_BYTES), null);
 });
 
-test("a second name that floods leaves room for the accepted work of the first", () => {
+test("a second name that floods leaves capacity for the accepted work of the first", () => {
   const state = new Fixture();
   state.flood("queues/mail");
   state.flood("queues/orders");
   assert.is(state.grow("queues/mail", 0.02 * QUOTA_BYTES, "accepted"), null);
 });
 
-test("a flood of names leaves room for their accepted work", () => {
+test("a flood of names leaves capacity for their accepted work", () => {
   const state = new Fixture();
   let count = 0;
   while (state.grow(`queues/${count}`, 100) === null) count++;
@@ -76,7 +76,7 @@ test("a flood of names leaves room for their accepted work", () => {
   assert.is(state.grow("queues/0", 0.02 * QUOTA_BYTES, "follow-up"), null);
 });
 
-test("a history gets 10 % of the free room, or 1 % of the quota if that is more, and caches get 90 % of it", () => {
+test("a history gets 10 % of the free capacity, or 1 % of the quota if that is more, and caches get 90 % of it", () => {
   const state = new Fixture();
   state.quota.setDisk({ bytes: QUOTA_BYTES + 10_000_000, maxBytes: 20_000_000 });
   state.sizes.set("queues/mail", QUOTA_BYTES - 10_000);
@@ -95,14 +95,14 @@ test("a command that does not grow passes, also if the quota was lowered below t
   assert.is(state.grow("queues/mail", 1, "accepted"), "queues/mail");
 });
 
-test("each machine has 5 % of the quota as its room, even if the state exceeds the quota", () => {
+test("each machine has 5 % of the quota as its capacity, even if the state exceeds the quota", () => {
   const state = new Fixture();
   state.sizes.set("queues/mail", 2 * QUOTA_BYTES);
   for (const path of ["locks/a", "actors/room"])
     assert.equal([state.flood(path), state.flood(path, "accepted")], [1_200, 320]);
 });
 
-test("a disk quota that falls leaves accepted work its room, and does not enlarge that room when it falls again", () => {
+test("a disk quota that falls leaves accepted work its capacity, and does not enlarge that capacity when it falls again", () => {
   const { quota, sizes } = new Fixture();
   const acceptedBytesAt = (bytes: number, usedBytes: number): number => {
     sizes.set("queues/mail", usedBytes);

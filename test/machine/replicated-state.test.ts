@@ -186,7 +186,7 @@ test("the results that all sessions store are limited: further large ones are se
     };
     assert.is(retry(other), "forgotten");
     for (const id of stored) apply({ type: "expire-sessions", sessions: [{ id, next: 2 }] });
-    assert.is(retry(sessions.find((session) => !stored.includes(session)) ?? 0), "applied", "there is room again");
+    assert.is(retry(sessions.find((session) => !stored.includes(session)) ?? 0), "applied", "there is capacity again");
   }
 });
 
@@ -289,7 +289,7 @@ test("whichever messages a client repeats, loses and gives up, no command is app
     }),
   ));
 
-test("the machine answers queries", () => {
+test("the machine runs queries", () => {
   const replicated = new ReplicatedState(new KeyValueMachine(), () => {});
   const query = encodeQuery({ op: "get", key: "none" });
   assert.equal(replicated.query(query), new KeyValueMachine().query(query));

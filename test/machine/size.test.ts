@@ -76,8 +76,8 @@ const savedActor = (i: number) => ({
 const FLOODS: Readonly<Record<string, (i: number) => Uint8Array>> = {
   "tiny keys": (i) => put(`k${i}`, `${i}`),
   "large values": (i) => put(`k${i}`, `${i}`.padEnd(20_000, "x")),
-  "two-byte texts": (i) => put(`k${i}`, `${i}`.padEnd(500, "€")),
-  "accented texts": (i) => put(`k${i}`, `${i}`.padEnd(500, "é")),
+  "two-byte strings": (i) => put(`k${i}`, `${i}`.padEnd(500, "€")),
+  "accented strings": (i) => put(`k${i}`, `${i}`.padEnd(500, "é")),
   "binary values": (i) => put(`k${i}`, new Uint8Array(10)),
   "expiring keys": (i) => put(`k${i}`, `${i}`, 1e9),
   "cached keys": (i) => put(`keyv\0k${i}`, `${i}`, 1e9, CACHES),

@@ -265,19 +265,19 @@ test("a snapshot that is older than the state is rejected", async () => {
 });
 
 test("a release without the active cluster version rejects the activation, and snapshots after it", async () => {
-  const present = CLUSTER_VERSIONS.highest;
-  const activation = encodeEntryData({ type: "activate-version", version: present + 1 });
-  const ofNextRelease = () => newState(stubMachine({ highestVersion: present + 1 }));
+  const current = CLUSTER_VERSIONS.highest;
+  const activation = encodeEntryData({ type: "activate-version", version: current + 1 });
+  const ofNextRelease = () => newState(stubMachine({ highestVersion: current + 1 }));
   const [replicated, restored] = [ofNextRelease(), ofNextRelease()];
   applyNext(replicated, activation);
-  applyNext(replicated, encodeEntryData({ type: "activate-version", version: present })); // Of a leader that was behind.
+  applyNext(replicated, encodeEntryData({ type: "activate-version", version: current })); // Of a leader that was behind.
   const { index, pieces } = replicated.snapshot();
   const read = [...pieces];
   await restored.restore(index, fromDisk(read));
-  assert.is(restored.version.active, present + 1);
+  assert.is(restored.version.active, current + 1);
   assert.is(stateOf(restored), stateOf(replicated));
 
-  const message = `cluster version ${present + 1}, and this release of Conclave supports only version ${present}.`;
+  const message = `cluster version ${current + 1}, and this release of Conclave supports only version ${current}.`;
   assert.match(await failureOf(newState().restore(index, fromDisk(read))), message);
   assert.throws(
     () => applyNext(newState(), activation),

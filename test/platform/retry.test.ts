@@ -15,7 +15,7 @@ const createEnvironment = (share: number) => ({
   random: { next: () => share, id: () => "" },
 });
 
-test("the outcome of a question without an answer depends on whether it was sent", () => {
+test("the outcome of a request without a response depends on whether it was sent", () => {
   for (const code of ["TIMEOUT", "UNREACHABLE"] as const) {
     assert.is(outcomeOf(errorWith(code, { isSent: true })), "unknown");
     assert.is(outcomeOf(errorWith(code, { isSent: false })), "not-done");

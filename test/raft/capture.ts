@@ -36,7 +36,7 @@ export type CapturedInput =
 
 export type CapturedRaft = Omit<Raft, "log"> & { readonly log: Captured<LogContent> };
 
-/** Returns the present state. It shares objects with `raft`: encode or copy it before the next step. */
+/** Returns the current state. It shares objects with `raft`: encode or copy it before the next step. */
 export function captureRaft(raft: Raft): CapturedRaft {
   const { content } = raft.log;
   return { ...raft, log: { ...content, entries: captureEntries(content.entries) } };

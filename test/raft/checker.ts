@@ -206,7 +206,7 @@ export class Checker {
   #checkReads({ id, reads, role }: Server): void {
     for (const outcome of reads.splice(0)) {
       const read = this.#reads.get(outcome.ticket);
-      assert.is(read?.server, id, `${id} answers read ${outcome.ticket}, which it has not received`);
+      assert.is(read?.server, id, `${id} confirms read ${outcome.ticket}, which it has not received`);
       this.#reads.delete(outcome.ticket);
       if (!("index" in outcome)) continue;
       this.readsServed++;

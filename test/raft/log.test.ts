@@ -236,58 +236,54 @@ test("after any operations the log behaves like the simple implementation", () =
     fc.record({ do: fc.constant("compact" as const), index: fc.nat(20) }),
     fc.record({ do: fc.constant("reset" as const), after: fc.nat(3) }),
   );
-  const question = fc.record({ from: fc.integer({ min: 1, max: 30 }), maxBytes: fc.nat(300), through: fc.nat(30) });
+  const range = fc.record({ from: fc.integer({ min: 1, max: 30 }), maxBytes: fc.nat(300), through: fc.nat(30) });
   fc.assert(
-    fc.property(
-      fc.array(operation, { maxLength: 60 }),
-      fc.array(question, { maxLength: 8 }),
-      (operations, questions) => {
-        const log = new Log();
-        const model = new Model();
-        for (const operation of operations) {
-          if (operation.do === "evict") {
-            log.evict(logIndex(operation.through), operation.maxBytes);
-            model.evict(operation.through, operation.maxBytes);
-          } else if (operation.do === "compact") {
-            const index = Math.min(operation.index, model.entries.length);
-            log.compact(logIndex(index));
-            model.compact(index);
-          } else if (operation.do === "reset") {
-            model.reset(operation.after);
-            log.reset({ index: logIndex(model.entries.length), term: term(model.lastTerm) });
-          } else {
-            const index = Math.max(model.base + 1, model.entries.length + 1 - operation.back);
-            const previous = model.entries[index - 2]?.term ?? 1;
-            const data = new Uint8Array(operation.size);
-            const entry: Entry = {
-              index: logIndex(index),
-              term: term(previous + (operation.newTerm ? 1 : 0)),
-              kind: 1,
-              data,
-            };
-            log.append(entry);
-            model.append(entry);
-          }
-          assert.is(log.cacheBytes, model.cacheBytes);
-          assert.equal([log.base.index, log.base.term], [model.base, model.termAt(model.base)]);
-          assert.equal([log.lastIndex, log.lastTerm], [model.entries.length, model.lastTerm]);
+    fc.property(fc.array(operation, { maxLength: 60 }), fc.array(range, { maxLength: 8 }), (operations, ranges) => {
+      const log = new Log();
+      const model = new Model();
+      for (const operation of operations) {
+        if (operation.do === "evict") {
+          log.evict(logIndex(operation.through), operation.maxBytes);
+          model.evict(operation.through, operation.maxBytes);
+        } else if (operation.do === "compact") {
+          const index = Math.min(operation.index, model.entries.length);
+          log.compact(logIndex(index));
+          model.compact(index);
+        } else if (operation.do === "reset") {
+          model.reset(operation.after);
+          log.reset({ index: logIndex(model.entries.length), term: term(model.lastTerm) });
+        } else {
+          const index = Math.max(model.base + 1, model.entries.length + 1 - operation.back);
+          const previous = model.entries[index - 2]?.term ?? 1;
+          const data = new Uint8Array(operation.size);
+          const entry: Entry = {
+            index: logIndex(index),
+            term: term(previous + (operation.newTerm ? 1 : 0)),
+            kind: 1,
+            data,
+          };
+          log.append(entry);
+          model.append(entry);
         }
-        const terms = model.entries.map((entry) => entry.term);
-        for (let index = 0; index <= terms.length + 1; index++) {
-          assert.is(log.termAt(logIndex(index)), model.termAt(index), `entry ${index}`);
-          if (index <= model.base || index > terms.length) continue;
-          const firstOfTerm = terms.indexOf(terms[index - 1] ?? term(0)) + 1;
-          assert.is(log.firstIndexOfTermAt(logIndex(index)), Math.max(firstOfTerm, model.base + 1));
-        }
-        for (let value = 0; value <= 31; value++) {
-          const last = terms.filter((other) => other <= value).length;
-          assert.is(log.lastIndexUpToTerm(term(value)), last < model.base ? 0 : last);
-        }
-        for (const { from, maxBytes, through } of questions) {
-          assert.equal(log.slice(logIndex(from), maxBytes, logIndex(through)), model.slice(from, maxBytes, through));
-        }
-      },
-    ),
+        assert.is(log.cacheBytes, model.cacheBytes);
+        assert.equal([log.base.index, log.base.term], [model.base, model.termAt(model.base)]);
+        assert.equal([log.lastIndex, log.lastTerm], [model.entries.length, model.lastTerm]);
+      }
+      const terms = model.entries.map((entry) => entry.term);
+      for (let index = 0; index <= terms.length + 1; index++) {
+        assert.is(log.termAt(logIndex(index)), model.termAt(index), `entry ${index}`);
+        if (index <= model.base || index > terms.length) continue;
+        const firstOfTerm = terms.indexOf(terms[index - 1] ?? term(0)) + 1;
+        assert.is(log.firstIndexOfTermAt(logIndex(index)), Math.max(firstOfTerm, model.base + 1));
+      }
+      for (let value = 0; value <= 31; value++) {
+        const last = terms.filter((other) => other <= value).length;
+        assert.is(log.lastIndexUpToTerm(term(value)), last < model.base ? 0 : last);
+      }
+      for (const { from, maxBytes, through } of ranges) {
+        assert.equal(log.slice(logIndex(from), maxBytes, logIndex(through)), model.slice(from, maxBytes, through));
+      }
+    }),
     { numRuns: runs(1000) },
   );
 });

@@ -224,7 +224,7 @@ test("a follower asks the leader for the read index, with one request for all re
   assert.equal(a.reads.slice(2), [{ ticket: 3, index: 9 }], "a duplicate response is ignored");
 });
 
-test("the leader answers a ReadIndex request after a round of heartbeats", () => {
+test("the leader responds to a ReadIndex request after a round of heartbeats", () => {
   const a = leaderA();
   const round = a.receive("c", readIndex(1, 5));
   assert.equal(recipientsOf(round, "heartbeat"), ["b", "c"]);
@@ -232,7 +232,7 @@ test("the leader answers a ReadIndex request after a round of heartbeats", () =>
   assert.equal(sent, [{ to: "c", message: readIndexResponse(1, 5, 1) }]);
 });
 
-test("the leader answers a ReadIndex request only once it has committed an entry of its own term", () => {
+test("the leader responds to a ReadIndex request only once it has committed an entry of its own term", () => {
   const a = serverA({ log: [1, 1] });
   makeLeader(a);
   assert.equal(a.receive("c", readIndex(2, 5)), []);

@@ -90,7 +90,7 @@ test("a candidate waits twice as long after each election that has timed out, up
   }
 });
 
-test("a new leader whose followers are still writing stays until its first heartbeat could be answered", () => {
+test("a new leader whose followers are still writing stays until they could have responded to its first heartbeat", () => {
   const a = serverA();
   startElection(a);
   a.receive("b", requestVoteResponse({ term: 1 }));

@@ -88,7 +88,7 @@ test("a follower that needs compacted entries is asked to install the newest sna
   assert.equal(a.events.at(-1), { type: "snapshot-offered", term: 2, to: "c", index: 5 });
 });
 
-test("Figure 13, 1: an InstallSnapshot of an earlier term is answered with the current term", () => {
+test("Figure 13, 1: an InstallSnapshot of an earlier term gets a response with the current term", () => {
   const a = serverA({ term: 3 });
 
   assert.equal(a.receive("b", installSnapshot(2, [9, 2])), [{ to: "b", message: heartbeatResponse(3, 0) }]);

@@ -55,7 +55,7 @@ async function attack(url: string, conversations: readonly Conversation[], prng:
   const handshake = prng.pick(conversations).dialer.slice(0, 2);
   for (const [i, message] of handshake.entries()) {
     end.socket.send(prng.chance(0.1) ? variantOf(message, prng) : message);
-    await end.events.until("an answer or the close", () => end.events.all.length >= i + 2 || isOver(end));
+    await end.events.until("a response or the close", () => end.events.all.length >= i + 2 || isOver(end));
   }
   const recorded = conversations.flatMap(({ dialer, acceptor }) => [...dialer.slice(2), ...acceptor.slice(2)]);
   for (const message of createMessages(recorded, prng)) end.socket.send(message);
@@ -174,7 +174,8 @@ test("a message of 200,000 empty frames closes its link, before, during and afte
         second?.socket.send(Buffer.concat([helloMessage(hello), message]));
         if (third !== undefined) await shakeHands(third, hello);
         third?.socket.send(message);
-        // A stranger can see a reset in place of a close code, because the rest of its input is not read.
+        // An unauthenticated client can see a reset in place of a close code, because the rest of its input is not
+        // read.
         const closings = await Promise.all(ends.map((end) => closed(end)));
         const codes: readonly number[] = [CloseCode.tooBig, CloseCode.protocolError, CloseCode.abnormal];
         for (const { code } of closings) assert.ok(codes.includes(code), `${code}`);

@@ -1,4 +1,4 @@
-/** Messages of a node to the directories, and the events about their answers. */
+/** Messages of a node to the directories, and the events about their responses. */
 
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../src/platform/errors.ts";
@@ -38,7 +38,7 @@ function setUp() {
       if (event.type === "registered") return ["registered"];
       return event.type === "rejected-by-directory" ? [event.reason] : [];
     });
-  /** Waits until the node has sent everything again, and the directory has answered. */
+  /** Waits until the node has sent everything again, and the directory has responded. */
   const retry = async (): Promise<void> => {
     clock.advance(1_000);
     await turns(1);

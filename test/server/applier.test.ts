@@ -108,7 +108,7 @@ test("a turn ends after a few milliseconds, whether its entries come from memory
   assert.equal([node.applied, node.reads.length], [upTo(42), 1]);
 });
 
-test("a long backlog is applied in several turns", () => {
+test("many committed entries are applied in several turns", () => {
   const node = setUp(40, 64 * KiB);
   node.costMs = 1;
   node.applier.commit(logIndex(42));

@@ -73,7 +73,7 @@ async function flood(node: NodeRef, session: number, bytes: number, maxCount = 1
       accepted--;
       rejection ??= error;
     });
-    // A rejection arrives before this answer.
+    // A rejection arrives before this response.
     await node.ask({ type: "status" }, ASK);
   }
   return { accepted, rejection: rejection as ConclaveError | null };
@@ -92,7 +92,7 @@ test("a connection with as many commands as it may have does not block another o
       assert.match(rejection?.message ?? "", /of this connection/);
       assert.ok((retryAfterMs(rejection) ?? 0) > 0);
       const result = sendCommands(other, otherSession, [put("a", "1")]);
-      await other.ask({ type: "status" }, ASK); // A rejection would have arrived before this answer.
+      await other.ask({ type: "status" }, ASK); // A rejection would have arrived before this response.
       for (const member of [n2, n3]) member.acceptsEntries = true;
       assert.equal(typesOf(await result), ["applied"]);
     },
@@ -230,7 +230,7 @@ test.slow(
     ),
 );
 
-test("commands are rejected while the oldest one has waited for too long, and accepted ones are still answered", () =>
+test("commands are rejected while the oldest one has waited for too long, and accepted ones still get responses", () =>
   withLeader(
     async ({ n2, n3, node }) => {
       const [first, second] = [node("first"), node("second")];

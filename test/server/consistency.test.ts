@@ -68,22 +68,22 @@ const setRespondsToHeartbeats = ({ n2, n3 }: Nodes, responses: boolean): void =>
   for (const member of [n2, n3]) member.respondsToHeartbeats = responses;
 };
 
-/** Waits until a majority has answered a round of heartbeats. From then on, n1 receives no answers. */
+/** Waits until a majority has responded to a round of heartbeats. From then on, n1 receives no responses. */
 async function obtainLease(nodes: Nodes): Promise<void> {
   await nodes.node.ask(query("linearizable"), ASK);
   setRespondsToHeartbeats(nodes, false);
 }
 
-/** Whether n1 answers the read before later requests. */
+/** Whether n1 responds to the read before later requests. */
 async function hasResponse(read: Promise<unknown>, { node }: Nodes): Promise<boolean> {
-  let answered = false;
+  let isSettled = false;
   const onSettled = (): void => {
-    answered = true;
+    isSettled = true;
   };
   read.then(onSettled, onSettled);
   await flush(node);
   await turns();
-  return answered;
+  return isSettled;
 }
 
 /** Checks that a lease read waits for a round of heartbeats, like any linearizable read. */
@@ -152,7 +152,7 @@ test("a lease ends with a stall of the event loop, because the clock may have st
   });
 });
 
-test("a leader answers lease reads only after an entry of its term is committed", () =>
+test("a leader serves lease reads only after an entry of its term is committed", () =>
   asFollower(LEASES, async (nodes) => {
     const { cluster, n2, n3, node } = nodes;
     for (const member of [n2, n3]) member.acceptsEntries = false;
@@ -161,7 +161,7 @@ test("a leader answers lease reads only after an entry of its term is committed"
     const isHeartbeat = ({ type }: Message): boolean => type === "heartbeat";
     await n2.received.when("a round of heartbeats", isHeartbeat);
     const read = node.ask(query("lease"), ASK);
-    assert.not(await hasResponse(read, nodes), "a majority has answered the heartbeats, but has no entry");
+    assert.not(await hasResponse(read, nodes), "a majority has responded to the heartbeats, but has no entry");
     const { term: now, lastIndex } = cluster.node("n1").status();
     n2.send({ type: "append-entries-accepted", term: term(now), matchIndex: logIndex(lastIndex) });
     assert.is((await read).type, "results");
@@ -178,12 +178,12 @@ test("a follower that loses its link to the leader rejects votes while the leade
       n3.send({ type: "request-vote", term: term(TERM + 1), isPreVote, isTransfer: false, ...last });
       const isResponse = (message: Message): boolean =>
         message.type === "request-vote-response" && message.isPreVote === isPreVote;
-      const response = await n3.received.when("the answer", isResponse);
+      const response = await n3.received.when("the response", isResponse);
       assert.equal(response, { type: "request-vote-response", term: TERM, isPreVote, rejection: "has-leader" });
     }
   }));
 
-test("a follower answers linearizable reads itself, and they see the write that was acknowledged just before", () =>
+test("a follower serves linearizable reads itself, and they see the write that was acknowledged just before", () =>
   withNodes(
     3,
     async (cluster) => {
@@ -228,7 +228,7 @@ test("a follower sends one request to the leader for all reads that arrive toget
     );
   }));
 
-test("if the leader is lost, a follower rejects pending reads at once, and a client retries until one is answered", () =>
+test("if the leader is lost, a follower rejects pending reads at once, and a client retries until one is served", () =>
   asFollower({}, async ({ cluster, n2, node }) => {
     const client = await cluster.client({ nodes: [cluster.urlOf("n1")] });
     const rejected = codeOf(node.ask(query("linearizable", true), ASK));
@@ -257,7 +257,7 @@ test("a follower without a leader rejects linearizable reads, and a client that 
     assert.is(await read, null);
   }));
 
-test("a follower answers a linearizable read after it has applied the index that the leader has confirmed", () =>
+test("a follower serves a linearizable read after it has applied the index that the leader has confirmed", () =>
   asFollower({}, async (nodes) => {
     const { n2, node } = nodes;
     const read = node.ask(query("linearizable", true), ASK);
@@ -272,7 +272,7 @@ test("a follower answers a linearizable read after it has applied the index that
     assert.ok(response.type === "results" && response.index === 1);
   }));
 
-test("the leader also uses its lease for reads that any node may answer", () =>
+test("the leader also uses its lease for reads that any node may serve", () =>
   asLeader(LEASES, async (nodes) => {
     const session = await openSession(nodes.node);
     await sendCommands(nodes.node, session, [put("k", "1")]);

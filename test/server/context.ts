@@ -48,7 +48,7 @@ export interface ContextOptions {
   readonly store?: Partial<SnapshotStore>;
 }
 
-/** Answers every command and query with itself. */
+/** Echoes every command and query. */
 const ECHO = stubMachine({ apply: (command) => command, query: (query) => query });
 
 const urlOf = (id: string): string => `ws://${id}:7000`;
@@ -206,7 +206,7 @@ interface PeerOptions {
 /** A process at the other end of a link. */
 export function createPeer(name: string, options: PeerOptions = {}): TestPeer {
   const { incarnation = name, process = name, url = urlOf(name) } = options;
-  const respond = options.respond ?? (() => Promise.reject(new Error(`${name} answers nothing`)));
+  const respond = options.respond ?? (() => Promise.reject(new Error(`${name} does not respond`)));
   const messages: NodeMessage[] = [];
   const ref: ActorRef<NodeMessage, NodeResponse> = {
     tell: (message) => {

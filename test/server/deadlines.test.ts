@@ -160,7 +160,7 @@ test(
 );
 
 test.virtual.slow(
-  "a leader that has got its timers from a snapshot fires them on time",
+  "a leader that got its timers from a snapshot fires them on time",
   withFixture(
     3,
     async (fixture) => {

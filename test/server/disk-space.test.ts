@@ -149,7 +149,7 @@ for (const isMeasured of [true, false]) {
 }
 
 test.virtual(
-  "a node without room for any snapshot says so once, and frees the space of drained jobs once it has room",
+  "a node without disk space for any snapshot says so once, and frees the space of drained jobs once it has space",
   withHosts(async (hosts) => {
     const { diskOf, bytesOf, takeEvents } = await drainMost(hosts, 1_000);
     await sleep(10_000);
@@ -180,7 +180,7 @@ async function returnLate(hosts: Hosts, newJobs: number) {
 }
 
 test.virtual.slow(
-  "a node that needs a snapshot needs room only for the payloads that it lacks",
+  "a node that needs a snapshot needs disk space only for the payloads that it lacks",
   withHosts(async (hosts) => {
     const { client, follower, takeEvents, untilCurrent } = await returnLate(hosts, 20);
     await untilCurrent(follower);
@@ -190,9 +190,9 @@ test.virtual.slow(
   }),
 );
 
-for (const remedy of ["its disk has room", "the jobs are drained"]) {
+for (const remedy of ["its disk has space", "the jobs are drained"]) {
   test.virtual.slow(
-    `a node without room for a snapshot says so once, does not fill its disk, and catches up when ${remedy}`,
+    `a node without disk space for a snapshot says so once, does not fill its disk, and catches up when ${remedy}`,
     withHosts(async (hosts) => {
       const { client, diskOf, follower, takeEvents, untilCurrent } = await returnLate(hosts, 110);
       let writes = 0;
@@ -202,7 +202,7 @@ for (const remedy of ["its disk has room", "the jobs are drained"]) {
       await sleep(5_000);
       assert.match(JSON.stringify(takeEvents("snapshot-interrupted")), /^[^}]*needs up to 2 MiB[^}]*}]$/);
       assert.is(writes, 0);
-      if (remedy === "its disk has room") diskOf(follower).freeBytes = 1_200_000;
+      if (remedy === "its disk has space") diskOf(follower).freeBytes = 1_200_000;
       else
         await client
           .queue("new")

@@ -160,7 +160,7 @@ test("a leader whose state has diverged stops, and each command still takes effe
     await states.checkAgreement();
   }));
 
-test("a diverged node ends its watches, and answers no read and no request for a backup or a snapshot", () =>
+test("a diverged node ends its watches, and serves no read and no request for a backup or a snapshot", () =>
   withCluster(3, async (states) => {
     const { cluster, client } = states;
     const diverged = otherThan(cluster, await cluster.leader());

@@ -59,7 +59,7 @@ test("callers get DISK_FULL while the disks of a majority are full, new clients 
       await fill(cluster, disks, client);
       for (const id of cluster.ids) assert.ok(cluster.node(id).status().isDiskFull, id);
       const newClient = await cluster.client();
-      assert.is((await newClient.get("k"))?.value, "1", "reads are answered");
+      assert.is((await newClient.get("k"))?.value, "1", "reads are served");
       const soon = { timeoutMs: 300 };
       const codes = await Promise.all([
         codeOf(client.put("k", "2", soon)),
@@ -96,7 +96,7 @@ test("a new client whose session finds the disk full gets DISK_FULL", () =>
     async (cluster) => {
       const disks = await startOnMemory(cluster);
       await cluster.leader();
-      // Every write fails from now on, also where the log has reserved room.
+      // Every write fails from now on, also where the log has reserved space.
       for (const disk of disks.values()) for (let i = 0; i < 100; i++) disk.failNext("write", "ENOSPC");
       const client = await cluster.client();
       assert.is(await codeOf(client.put("k", "1", { timeoutMs: 400 })), "DISK_FULL");

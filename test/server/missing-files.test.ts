@@ -42,7 +42,7 @@ for (const prefix of ["identity", "wal-", "snapshot-"]) {
 }
 
 for (const call of ["put", "get"] as const) {
-  test(`a node that has lost its lock answers no ${call}, and changes no file`, ({ disk }) =>
+  test(`a node that has lost its lock serves no ${call}, and changes no file`, ({ disk }) =>
     withNodes(1, async (cluster) => {
       const client = await cluster.client();
       await client.put("k", "1");

@@ -131,7 +131,7 @@ test("a transfer target that has all entries receives the request to start an el
     assert.is(await transfer, "TRANSFER_FAILED", "n2 starts no election");
   }));
 
-test("a leader that steps down answers pending commands at once with UNKNOWN_OUTCOME", () =>
+test("a leader that steps down fails pending commands at once with UNKNOWN_OUTCOME", () =>
   withLeader(async ({ cluster, n2, n3, node }) => {
     const session = await openSession(node);
     for (const member of [n2, n3]) Object.assign(member, { acceptsEntries: false, grantsVotes: false });
@@ -143,7 +143,7 @@ test("a leader that steps down answers pending commands at once with UNKNOWN_OUT
     assert.is(await open, "UNKNOWN_OUTCOME");
   }));
 
-test("a command that arrives together with a message of a later term is answered at once", () =>
+test("a command that arrives together with a message of a later term gets its response at once", () =>
   withLeader(async ({ cluster, n2, n3 }) => {
     const session = await openSession(n2.n1);
     for (const member of [n2, n3]) Object.assign(member, { acceptsEntries: false, grantsVotes: false });
@@ -189,7 +189,7 @@ test("the number of reads that wait for a majority is limited, and stale reads d
     { maxReads: 4 },
   ));
 
-test("a leader that cannot reach a majority answers no linearizable read", () =>
+test("a leader that cannot reach a majority serves no linearizable read", () =>
   withLeader(async ({ cluster, n2, n3, node }) => {
     for (const member of [n2, n3])
       Object.assign(member, { respondsToHeartbeats: false, acceptsEntries: false, grantsVotes: false });
@@ -290,7 +290,7 @@ test("the largest command that fits into a message does not block the cluster", 
     { maxMessageBytes: 64 * 1024, maxAppendBytes: 16 * 1024 },
   ));
 
-test("a follower names the leader in its answer to every request that needs one", () =>
+test("a follower names the leader in its response to every request that needs one", () =>
   withLeader(async ({ cluster, n2, node }) => {
     const laterTerm = cluster.node("n1").status().term + 1;
     const entries = [{ index: logIndex(9), term: term(laterTerm), kind: 0 as const, data: new Uint8Array(0) }];

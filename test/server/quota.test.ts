@@ -90,7 +90,7 @@ test.virtual(
     const events: NodeEvent[] = [];
     let client = await startOne(hosts, { onEvent: (event) => events.push(event) });
     const { error, count } = await flood((id) => client.put(`k/${id}`, LARGE));
-    assert.match(error.message, /no room for more data of the store\. Nothing was changed\. Remove keys/);
+    assert.match(error.message, /no capacity for more data of the store\. Nothing was changed\. Remove keys/);
     assert.equal(quotaEvents(events), ["quota-changed", "quota-nearly-used", "quota-exceeded"]);
     const { stateBytes, quotaBytes } = hosts.node("n1").status();
     assert.ok(quotaBytes === QUOTA_BYTES && stateBytes > 0.7 * QUOTA_BYTES && stateBytes < 0.8 * QUOTA_BYTES);
@@ -225,7 +225,7 @@ test.virtual(
 );
 
 test.virtual.slow(
-  "a worker gets only the jobs that have room to be active, and then finishes all jobs",
+  "a worker gets only the jobs that fit into the quota while they are active, and then finishes all jobs",
   withHosts(async (hosts) => {
     const queue = (await startOne(hosts)).queue("mail", { visibilityTimeoutMs: 600_000 });
     const { count } = await flood(() => pushSmall(queue));
@@ -242,7 +242,7 @@ test.virtual.slow(
 );
 
 test.virtual(
-  "the results of children count for the queue of their parent, and leave room for other queues",
+  "the results of children count for the queue of their parent, and leave capacity for other queues",
   withHosts(async (hosts) => {
     const client = await startOne(hosts, ON_DISK);
     const children = Array.from({ length: 100 }, (_, data) => ({ data, queue: "parts" }));
@@ -254,7 +254,7 @@ test.virtual(
 );
 
 test.virtual.slow(
-  "a full queue goes on when the errors of its jobs have no room, and so do other queues",
+  "a full queue keeps running when the errors of its jobs don't fit, and so do other queues",
   withHosts(async (hosts) => {
     const client = await startOne(hosts);
     const queue = client.queue("mail", { defaultJobOptions: { backoff: 3_600_000 } });
@@ -297,7 +297,7 @@ test.virtual(
 );
 
 test.virtual.slow(
-  "timers count for their machine, and one that grows without end is delayed until there is room",
+  "timers count for their machine, and one that grows without end is delayed until there is capacity",
   withHosts(async (hosts) => {
     const client = await startOne(hosts);
     const own = client.machine(notes);
@@ -315,7 +315,7 @@ test.virtual.slow(
 );
 
 test.virtual(
-  "the largest cache evicts its oldest keys, also after a restart, and other data takes the room of caches",
+  "the largest cache evicts its oldest keys, also after a restart, and other data takes the capacity of caches",
   withHosts(async (hosts) => {
     const events: NodeEvent[] = [];
     let client = await startOne(hosts, { onEvent: (event) => events.push(event) });

@@ -46,7 +46,7 @@ function startMember(name: string, url: string, onMessage: (message: Message) =>
 }
 
 const send = startMember("n2", n2, ({ type }) => {
-  if (type === "heartbeat-response" || type === "append-entries-rejected") console.log("answered");
+  if (type === "heartbeat-response" || type === "append-entries-rejected") console.log("responded");
 });
 startMember("n3", n3, () => {});
 

@@ -13,7 +13,7 @@ export const put = (key: string, value: string | Uint8Array): Uint8Array => enco
 /** Returns the number of the new session. */
 export async function openSession(node: NodeRef): Promise<number> {
   const response = await node.ask({ type: "open-session", secret: "" }, ASK);
-  if (response.type !== "session") throw new Error(`the answer is ${response.type}`);
+  if (response.type !== "session") throw new Error(`the response is ${response.type}`);
   return response.session;
 }
 
@@ -32,7 +32,7 @@ export async function sendCommands(
 ): Promise<Outcome[]> {
   const batch = encodeEntryData({ type: "commands", session, floor, first, commands });
   const response = await node.ask({ type: "commands", batch }, ASK);
-  if (response.type !== "outcomes") throw new Error(`the answer is ${response.type}`);
+  if (response.type !== "outcomes") throw new Error(`the response is ${response.type}`);
   return decodeOutcomes(response.outcomes);
 }
 

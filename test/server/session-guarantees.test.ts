@@ -48,7 +48,7 @@ const withLaggingNode = (body: (nodes: Nodes) => Promise<void>): Promise<void> =
 
 const staleAt = (node: string) => ({ consistency: "stale", node }) as const;
 
-/** Whether a call is still pending after the node has answered later requests. */
+/** Whether a call is still pending after the node has responded to later requests. */
 async function isPending(call: Promise<unknown>, { cluster, behind }: Nodes): Promise<boolean> {
   let isOpen = true;
   const onSettled = (): void => {
@@ -114,7 +114,7 @@ test("a stale read waits no longer than its timeout, and on the node for a short
     assert.ok(hasCode(error, "BUSY") && error.details["appliedIndex"] === appliedIndex, String(error));
   }));
 
-test("a restarted node that knows fewer committed entries than before answers a client once it has caught up", () =>
+test("a restarted node that knows fewer committed entries than before serves a client once it has caught up", () =>
   withNodes(3, async (cluster) => {
     const [client, other] = [await cluster.client(), await cluster.client()];
     const leader = await cluster.leader();

@@ -57,9 +57,9 @@ for (const [what, bytes] of [
     withRemoteLeader(bytes, async (cluster, lines) => {
       const { all } = cluster.eventsOf("n1");
       for (let round = 1; round <= 3; round++) {
-        const [before, answered] = [all.length, lines.all.length];
+        const [before, responseCount] = [all.length, lines.all.length];
         block(STALL_MS);
-        const responses = lines.first(answered + 3); // The leader has received responses again.
+        const responses = lines.first(responseCount + 3); // The leader has received responses again.
         // A later election is correct: on a busy host, the process of the leader may stall as well.
         await Promise.race([responses, sleep(TIMING.electionTimeoutMinMs - 100)]);
         const elections = all

@@ -127,7 +127,7 @@ test("a quiet watch continues at another node after other keys have replaced the
     assert.is((await change).value.revision, 22);
   }));
 
-test("a poll waits for a change, and is answered without one when its time is over", () =>
+test("a poll waits for a change, and returns without one when its time is over", () =>
   withNodes(1, async (cluster) => {
     const client = await cluster.client();
     await client.put("a", "1");

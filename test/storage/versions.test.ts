@@ -56,7 +56,7 @@ test("a log with a segment of a newer version is rejected, even if it holds only
   }
 });
 
-test("a snapshot of a newer version is rejected, even if a later snapshot has the present version", async () => {
+test("a snapshot of a newer version is rejected, even if a later snapshot has the current version", async () => {
   const disk = new MemoryDisk([FOLDER]);
   const store = await openStore(disk);
   for (const index of [7, 8]) await store.write(headerOf(index), piecesOf(index));

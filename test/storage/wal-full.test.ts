@@ -253,7 +253,7 @@ test("a restart needs no space, even if a segment is unfinished", async () => {
 test("all appends are durable in their order, however often the disk is full", async () => {
   await fc.assert(
     fc.asyncProperty(
-      fc.array(fc.record({ size: fc.nat(300), room: fc.nat(500) }), { minLength: 1, maxLength: 20 }),
+      fc.array(fc.record({ size: fc.nat(300), freeBytes: fc.nat(500) }), { minLength: 1, maxLength: 20 }),
       fc.integer({ min: 1, max: 600 }),
       async (steps, maxSegmentBytes) => {
         const disk = new MemoryDisk([FOLDER]);
@@ -261,8 +261,8 @@ test("all appends are durable in their order, however often the disk is full", a
         const order: number[] = [];
         const batches = steps.map(({ size }, i) => batch([entry(i + 1, 1, new Uint8Array(size).fill(i))]));
         const appends: Promise<void>[] = [];
-        for (const [i, { room }] of steps.entries()) {
-          disk.freeBytes = room;
+        for (const [i, { freeBytes }] of steps.entries()) {
+          disk.freeBytes = freeBytes;
           log.clock.fire();
           appends.push(...batches.slice(i, i + 1).map((one) => log.wal.append(one).then(() => void order.push(i))));
           await settled(log, appends);

@@ -344,7 +344,7 @@ export class RawSocket {
   }
 }
 
-/** The HTTP status with which a server answers. 101 means that it has accepted a WebSocket. */
+/** The HTTP status with which a server responds. 101 means that it has accepted a WebSocket. */
 export async function statusOf(port: number, headers: Record<string, string>): Promise<number> {
   const { status, raw } = await RawSocket.request(port, headers);
   raw.destroy();

@@ -173,6 +173,6 @@ export async function shakeHands(peer: End, hello: Hello): Promise<Hello> {
   peer.socket.send(frame(LinkKind.proof));
   await peer.events.until("the acceptance", () => received(LinkKind.accepted) !== undefined);
   const response = decodeHello(received(LinkKind.hello)?.body ?? new Uint8Array(0));
-  if (response === null) throw new Error("the answer is not a valid hello");
+  if (response === null) throw new Error("the response is not a valid hello");
   return response;
 }

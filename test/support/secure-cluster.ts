@@ -136,10 +136,10 @@ export async function withSecureCluster(count: number, body: (cluster: SecureClu
   }
 }
 
-/** Returns the code with which reads fail once the nodes have answered the client, however long that takes. */
+/** Returns the code with which reads fail once the nodes have responded to the client, however long that takes. */
 export async function codeAfterRejection(client: Client): Promise<ErrorCode> {
   let code: ErrorCode = "NO_LEADER";
-  await eventually("an answer of the nodes", async () => {
+  await eventually("a response from the nodes", async () => {
     code = await codeOf(client.get("a", { timeoutMs: 50 }));
     return code !== "NO_LEADER" && code !== "TIMEOUT";
   });

@@ -13,9 +13,9 @@ test("a stall of the process does not make a timeout expire, which expires later
   const startMs = standardClock.nowMs();
   const timeout = sleep(400).then(() => events.push("timeout"));
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 500);
-  await sleep(1).then(() => events.push("answer"));
+  await sleep(1).then(() => events.push("response"));
   await timeout;
-  assert.equal(events, ["answer", "timeout"]);
+  assert.equal(events, ["response", "timeout"]);
   assert.ok(standardClock.nowMs() - startMs >= 390);
 });
 

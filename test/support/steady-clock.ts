@@ -1,6 +1,6 @@
 /**
  * Protects tests in real time from the stalls of a busy host. If the process does not run for seconds, all its timeouts
- * would expire at once, although the answers are ready. Therefore `standardClock` counts only a short part of each
+ * would expire at once, although the responses are ready. Therefore `standardClock` counts only a short part of each
  * stall.
  *
  * This applies to all nodes and clients in this process. It changes neither the time of day nor the global timers.

@@ -33,35 +33,36 @@ export function encode<T>(codec: Codec<T>, value: T): Uint8Array {
 }
 
 /**
- * A message that determines the answer of the test actor. `keep` is never answered, and `wait` only after `release`.
+ * A message that determines the response of the test actor. `keep` never gets a response, and `wait` only after
+ * `release`.
  */
-const questionSchema = v.object({
+const requestSchema = v.object({
   do: v.picklist(["echo", "fail", "throw", "reject", "keep", "wait", "large"]),
   value: v.optional(v.number(), 0),
 });
-export type Question = v.InferOutput<typeof questionSchema>;
+export type TestRequest = v.InferOutput<typeof requestSchema>;
 
-export const protocol: Protocol<Question, number | string> = {
-  message: packed(questionSchema),
+export const protocol: Protocol<TestRequest, number | string> = {
+  message: packed(requestSchema),
   rightOf: () => "write",
-  response: packed(v.custom<number | string>((value) => ["number", "string"].includes(typeof value), "an answer")),
+  response: packed(v.custom<number | string>((value) => ["number", "string"].includes(typeof value), "a response")),
 };
 
-export const echo = (value: number): Question => ({ do: "echo", value });
+export const echo = (value: number): TestRequest => ({ do: "echo", value });
 
 export type Received =
   | { readonly type: "message"; readonly value: number; readonly from: string; readonly peer: Peer | null }
   | { readonly type: "link"; readonly up: boolean; readonly url: string | null; readonly peer: Peer }
   | { readonly type: "internal"; readonly event: string };
 
-/** An actor that answers as the field `do` of each question says, and records everything that it receives. */
+/** An actor that responds as the field `do` of each request says, and records everything that it receives. */
 export interface TestActor {
   readonly received: Events<Received>;
   /** The number of deliveries in each batch. */
   readonly batches: number[];
   readonly context: ActorContext<string>;
-  readonly ref: ActorRef<Question, number | string>;
-  /** Answers the questions of type `wait`. */
+  readonly ref: ActorRef<TestRequest, number | string>;
+  /** Responds to the requests of type `wait`. */
   release(): void;
 }
 
@@ -70,7 +71,7 @@ export function testActor(system: ActorSystem, name = "actor"): TestActor {
   const batches: number[] = [];
   const gate = Promise.withResolvers<void>();
   let context: ActorContext<string> | undefined;
-  const ref = system.spawn<Question, number | string, string>(name, protocol, (given) => {
+  const ref = system.spawn<TestRequest, number | string, string>(name, protocol, (given) => {
     context = given;
     return (batch) => {
       batches.push(batch.length);
@@ -85,7 +86,7 @@ export function testActor(system: ActorSystem, name = "actor"): TestActor {
 }
 
 function handle(
-  delivery: Delivery<Question, number | string, string>,
+  delivery: Delivery<TestRequest, number | string, string>,
   received: Events<Received>,
   gate: Promise<void>,
 ): Promise<void> | undefined {

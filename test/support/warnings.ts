@@ -12,12 +12,12 @@ export const collectWarnings = (queue: string): string[] => collectWarningsStart
 /** Collects the warnings that start with a text until the end of the test, and prints none. */
 export function collectWarningsStartingWith(start: string): string[] {
   const { emit } = warningOutput;
-  const texts: string[] = [];
-  warningOutput.emit = (text) => void (text.startsWith(start) && texts.push(text));
+  const messages: string[] = [];
+  warningOutput.emit = (text) => void (text.startsWith(start) && messages.push(text));
   afterTest(() => Object.assign(warningOutput, { emit }));
-  return texts;
+  return messages;
 }
 
 /** The warning of a program whose node takes seconds to start, as it does on a busy host. */
 export const SLOW_START =
-  /^.*Calls wait for the node\. .* (?:is being started by this process|does not answer yet)\.\s+(?:\(Use `node .*\n)?/;
+  /^.*Calls wait for the node\. .* (?:is being started by this process|does not respond yet)\.\s+(?:\(Use `node .*\n)?/;

@@ -1,4 +1,4 @@
-/** The errors of etcd's HTTP API, in the formats of etcd 3.4 and 3.6. The test answers the requests. */
+/** The errors of etcd's HTTP API, in the formats of etcd 3.4 and 3.6. The test responds to the requests. */
 
 import { once } from "node:events";
 import { createServer, type IncomingMessage } from "node:http";
@@ -19,7 +19,7 @@ interface Received {
   readonly token: string | undefined;
 }
 
-/** Runs a test with a client whose HTTP requests are answered as `answer` says; not at all if that is null. */
+/** Runs a test with a client whose HTTP requests get the response that `respond` returns, or none if that is null. */
 async function withServer(
   respond: (request: Received) => string | null,
   body: (client: EtcdClient, received: Received[]) => Promise<void>,
@@ -75,7 +75,7 @@ for (const [version, format] of [
   });
 }
 
-test("a write is uncertain if another server answers in place of etcd, such as a proxy", () =>
+test("a write is uncertain if another server responds in place of etcd, such as a proxy", () =>
   withServer(
     ({ path }) => (path === "auth/authenticate" ? '{"token":"t"}' : "<html>502 Bad Gateway</html>"),
     async (client) => {
@@ -170,7 +170,7 @@ test("a call ends at its own deadline also while the client waits for a token", 
     },
   ));
 
-test.real("calls that fail together leave a member that does not answer once", async () => {
+test.real("calls that time out together at a silent member switch to the next member only once", async () => {
   const isSilent = [false, false];
   const received: number[] = [];
   const servers = isSilent.map((_, i) =>
@@ -189,7 +189,7 @@ test.real("calls that fail together leave a member that does not answer once", a
   for (const server of servers) server.close().closeAllConnections();
 });
 
-test.real("a write is sent once if a connection that was used before closes in place of the answer", async () => {
+test.real("a write is sent once if a connection that was used before closes in place of the response", async () => {
   let count = 0;
   const server = createServer((request, response) => {
     request.resume().once("end", () => (++count === 3 ? response.destroy() : response.end('{"header":{}}')));

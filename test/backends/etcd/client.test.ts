@@ -60,7 +60,7 @@ test("invalid options and keys are rejected without a request", async () => {
   }
 });
 
-test("calls fail with TIMEOUT if nothing answers, and the error says what was tried", async () => {
+test("calls fail with TIMEOUT if nothing responds, and the error says what was tried", async () => {
   await using client = await connect({ nodes: [addressOf(1)], timeoutMs: 3_000 });
   const error = await client.put("k", "v").catch((reason) => reason);
   assert.is(error.code, "TIMEOUT");

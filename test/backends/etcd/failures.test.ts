@@ -20,7 +20,7 @@ class Forwarder {
   readonly url: string;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
-  /** Drops the answers of etcd. */
+  /** Drops the responses of etcd. */
   isSilent = false;
 
   private constructor(target: string, port: number) {
@@ -122,7 +122,7 @@ else {
   );
 
   test.slow(
-    "a write whose answer is lost fails with UNKNOWN_OUTCOME and is not repeated, and other calls continue with another member",
+    "a write whose response is lost fails with UNKNOWN_OUTCOME and is not repeated, and other calls continue with another member",
     async () => {
       await using cluster = await EtcdCluster.start(3);
       const [first, ...others] = await Promise.all(cluster.urls.map((url) => Forwarder.start(url)));

@@ -43,7 +43,7 @@ function add(name: string, body: (setup: Setup) => Promise<void>): void {
 }
 test.after(async () => (await starting)?.close());
 
-const FAULTS = ["lose-answer", "deliver-late"] as const;
+const FAULTS = ["lose-response", "deliver-late"] as const;
 
 add("once runs its job once and returns true, whichever of its requests is lost or late", async (setup) => {
   const { client, other, proxy } = setup;
@@ -144,7 +144,7 @@ add("calls of several clients for one key of a rate limiter are exact, and share
   assert.ok(requests < 20, `${requests} requests`);
 });
 
-add("a client whose answers are slow gets its turn at a key that another one uses all the time", async (setup) => {
+add("a client whose responses are slow gets its turn at a key that another one uses all the time", async (setup) => {
   const { client, other, proxy } = setup;
   const limit = { limit: 100_000, windowMs: 300 * 24 * HOUR_MS };
   proxy.faultOf = () => 150;
@@ -163,17 +163,17 @@ add("a client whose answers are slow gets its turn at a key that another one use
   assert.equal([allowed, remaining], [true, limit.limit - count - 1]);
 });
 
-add("a call of a rate limiter whose answer is lost fails with UNKNOWN_OUTCOME, and counts once", async (setup) => {
+add("a call of a rate limiter whose response is lost fails with UNKNOWN_OUTCOME, and counts once", async (setup) => {
   const { client, other, proxy } = setup;
   const limit = { limit: 10, windowMs: 24 * HOUR_MS };
   const limiter = client.rateLimiter("api", limit);
-  void proxy.failNext(isWrite, "lose-answer");
+  void proxy.failNext(isWrite, "lose-response");
   const calls = [limiter.take(), limiter.take("", 11), limiter.take(undefined, 1, { signal: AbortSignal.abort() })];
   assert.equal(await Promise.all(calls.map(codeOf)), ["UNKNOWN_OUTCOME", "INVALID_ARGUMENT", "ABORTED"]);
   assert.is((await other.rateLimiter("api", limit).take()).remaining, 8);
 
   const ended = new AbortController();
-  void proxy.failNext(isWrite, "hold-answer").then(() => ended.abort());
+  void proxy.failNext(isWrite, "hold-response").then(() => ended.abort());
   assert.is(await codeOf(limiter.take("ann", 1, { signal: ended.signal })), "UNKNOWN_OUTCOME");
 });
 

@@ -1,4 +1,4 @@
-/** An HTTP proxy before a member of etcd, which loses and delays requests and answers. */
+/** An HTTP proxy before a member of etcd, which loses and delays requests and responses. */
 
 import { once } from "node:events";
 import { createServer, type IncomingMessage, request, type Server, type ServerResponse } from "node:http";
@@ -11,17 +11,17 @@ export interface ProxiedRequest {
 }
 
 /**
- * - `lose-answer`: etcd gets the request, and the connection is closed in place of the answer.
- * - `hold-answer`: etcd gets the request, and the connection stays open without an answer.
+ * - `lose-response`: etcd gets the request, and the connection is closed in place of the response.
+ * - `hold-response`: etcd gets the request, and the connection stays open without a response.
  * - `hold-request`: etcd does not get the request, and the connection stays open.
  * - `hold-changes`: a watch gets its first message, and no others.
  * - `deliver-late`: the connection is closed, and etcd gets the request at the next `deliverLate`.
- * - A number delays the answer by that time in milliseconds, as a slow disk does.
- * - An object is the answer of the proxy itself.
+ * - A number delays the response by that time in milliseconds, as a slow disk does.
+ * - An object is the response of the proxy itself.
  */
 export type Fault =
-  | "lose-answer"
-  | "hold-answer"
+  | "lose-response"
+  | "hold-response"
   | "hold-request"
   | "hold-changes"
   | "deliver-late"
@@ -34,7 +34,7 @@ export const isWrite = ({ path, body }: ProxiedRequest): boolean => path === "kv
 export class FaultyProxy {
   /** Chooses the fault of each request. */
   faultOf: (request: ProxiedRequest) => Fault = () => null;
-  /** Added to the time of day in the answers. */
+  /** Added to the time of day in the responses. */
   clockOffsetMs = 0;
   readonly #target: string;
   readonly #server: Server;
@@ -67,7 +67,7 @@ export class FaultyProxy {
     });
   }
 
-  /** Sends the requests with the fault `deliver-late`, and resolves when etcd has answered them. */
+  /** Sends the requests with the fault `deliver-late`, and resolves when etcd has responded to them. */
   async deliverLate(): Promise<void> {
     await Promise.all(this.#late.splice(0).map((send) => send()));
   }
@@ -93,14 +93,14 @@ export class FaultyProxy {
       this.#late.push(async () => (await send())?.destroy());
       return void response.destroy();
     }
-    const answer = await send();
-    answer?.on("error", () => response.destroy());
-    if (answer === null || fault === "lose-answer") response.destroy();
-    if (answer === null || fault === "lose-answer" || fault === "hold-answer") return void answer?.resume();
+    const upstream = await send();
+    upstream?.on("error", () => response.destroy());
+    if (upstream === null || fault === "lose-response") response.destroy();
+    if (upstream === null || fault === "lose-response" || fault === "hold-response") return void upstream?.resume();
     if (typeof fault === "number") await new Promise((resolve) => setTimeout(resolve, fault));
-    const date = new Date(Date.parse(answer.headers.date ?? "") + this.clockOffsetMs).toUTCString();
-    response.writeHead(answer.statusCode ?? 500, { date });
-    if (fault === "hold-changes") answer.once("data", (chunk) => response.write(chunk));
-    else answer.pipe(response);
+    const date = new Date(Date.parse(upstream.headers.date ?? "") + this.clockOffsetMs).toUTCString();
+    response.writeHead(upstream.statusCode ?? 500, { date });
+    if (fault === "hold-changes") upstream.once("data", (chunk) => response.write(chunk));
+    else upstream.pipe(response);
   }
 }

@@ -25,7 +25,7 @@ function add(name: string, size: number, body: (cluster: EtcdCluster, proxy: Fau
 }
 
 const FAULTS: readonly Fault[] = [
-  "lose-answer",
+  "lose-response",
   "deliver-late",
   { code: 5, message: "Not Found" }, // From a member that is starting, or from a proxy.
   { code: 14, message: "etcdserver: leader changed" },
@@ -59,7 +59,7 @@ add("locks, leases and registrations begin and end, whichever request fails", 1,
 add("the record of an attempt that has failed does not make the next tryLock fail", 1, async (_, proxy) => {
   await using client = await connect({ nodes: [proxy.url], timeoutMs: 30_000 });
   const ended = new AbortController();
-  void proxy.failNext(isWrite, "hold-answer");
+  void proxy.failNext(isWrite, "hold-response");
   const first = codeOf(client.tryLock("door", { signal: ended.signal }));
   for await (const holder of client.lockBackend.watchHolder(lockKey("door"), ended.signal)) if (holder !== null) break;
   void proxy.failNext(({ path }) => path === "lease/revoke", "hold-request");
@@ -102,86 +102,90 @@ add("a lock is renewed while other calls take all connections, and reach maxCall
   assert.equal([...paths].sort(), ["kv/range", "lease/keepalive"]);
 });
 
-add("a watch starts again if its request gets no answer", 1, async (_, proxy) => {
+add("a watch starts again if its request gets no response", 1, async (_, proxy) => {
   await using client = await connect({ nodes: [proxy.url] });
   await client.put("k", "v");
-  void proxy.failNext(({ path }) => path === "watch", "hold-answer");
+  void proxy.failNext(({ path }) => path === "watch", "hold-response");
   assert.is((await nextOf(client.watch("k", { fromRevision: 1 }))).key, "k");
 });
 
-add("all features go on while answers are lost or late, and leaders are killed and paused", 3, async (cluster) => {
-  const proxies = await Promise.all(cluster.urls.map((url) => FaultyProxy.start(url)));
-  const faults: readonly Fault[] = ["lose-answer", "lose-answer", "deliver-late", 1_700, "hold-answer"];
-  let requests = 0;
-  for (const proxy of proxies) proxy.faultOf = () => (++requests % 11 === 0 ? (faults[requests % 5] ?? null) : null);
-  const nodes = proxies.map(({ url }) => url);
-  const clients = await Promise.all([1, 2].map(() => connect({ nodes, ttlMs: 3_000, timeoutMs: 2_000 })));
-  const ended = new AbortController();
-  const counts = { runSingleton: 0, lock: 0, once: 0, cron: 0, watch: 0 };
-  const live = new Map<string, AbortSignal>();
-  const hold = (kind: "runSingleton" | "lock", signal: AbortSignal): void => {
-    if (signal.aborted) return;
-    assert.is(live.get(kind)?.aborted ?? true, true, `two holders: ${kind}`);
-    live.set(kind, signal);
-    counts[kind]++;
-  };
-  const done = new Set<string>();
-  const record = (kind: "once" | "cron", id: number): void => {
-    assert.is(done.size + 1, done.add(`${kind} ${id}`).size, `${kind} ${id} is done twice`);
-    counts[kind]++;
-  };
-  const repeat = async (step: (i: number) => Promise<unknown>): Promise<void> => {
-    for (let i = 1; !ended.signal.aborted; i++) await step(i);
-  };
-  const work = (client: EtcdClient): Promise<unknown>[] => {
-    const run = ({ scheduledAt: timeMs }: { readonly scheduledAt: number }): void => record("cron", timeMs);
-    const job = new ScheduledJob({ client, name: "cron", next: (afterMs) => afterMs + 1, run, mayOverlap: false });
-    const lead = ({ signal }: LeaderContext): void => hold("runSingleton", signal);
-    const watch = client.watchElection("leader");
-    return [
-      repeat(() => client.runSingleton("leader", lead)),
-      repeat(async () => {
-        await using lock = await client.lock("door");
-        hold("lock", lock.signal);
+add(
+  "all features keep working while responses are lost or late, and leaders are killed and paused",
+  3,
+  async (cluster) => {
+    const proxies = await Promise.all(cluster.urls.map((url) => FaultyProxy.start(url)));
+    const faults: readonly Fault[] = ["lose-response", "lose-response", "deliver-late", 1_700, "hold-response"];
+    let requests = 0;
+    for (const proxy of proxies) proxy.faultOf = () => (++requests % 11 === 0 ? (faults[requests % 5] ?? null) : null);
+    const nodes = proxies.map(({ url }) => url);
+    const clients = await Promise.all([1, 2].map(() => connect({ nodes, ttlMs: 3_000, timeoutMs: 2_000 })));
+    const ended = new AbortController();
+    const counts = { runSingleton: 0, lock: 0, once: 0, cron: 0, watch: 0 };
+    const live = new Map<string, AbortSignal>();
+    const hold = (kind: "runSingleton" | "lock", signal: AbortSignal): void => {
+      if (signal.aborted) return;
+      assert.is(live.get(kind)?.aborted ?? true, true, `two holders: ${kind}`);
+      live.set(kind, signal);
+      counts[kind]++;
+    };
+    const done = new Set<string>();
+    const record = (kind: "once" | "cron", id: number): void => {
+      assert.is(done.size + 1, done.add(`${kind} ${id}`).size, `${kind} ${id} is done twice`);
+      counts[kind]++;
+    };
+    const repeat = async (step: (i: number) => Promise<unknown>): Promise<void> => {
+      for (let i = 1; !ended.signal.aborted; i++) await step(i);
+    };
+    const work = (client: EtcdClient): Promise<unknown>[] => {
+      const run = ({ scheduledAt: timeMs }: { readonly scheduledAt: number }): void => record("cron", timeMs);
+      const job = new ScheduledJob({ client, name: "cron", next: (afterMs) => afterMs + 1, run, mayOverlap: false });
+      const lead = ({ signal }: LeaderContext): void => hold("runSingleton", signal);
+      const watch = client.watchElection("leader");
+      return [
+        repeat(() => client.runSingleton("leader", lead)),
+        repeat(async () => {
+          await using lock = await client.lock("door");
+          hold("lock", lock.signal);
+        }),
+        repeat(async (i) => (await client.runOnce(`job ${i}`, () => {})) && record("once", i)),
+        repeat((i) => job.runDue(i)),
+        repeat(async () => (await nextOf(watch)) && counts.watch++),
+      ];
+    };
+    await using direct = await connect({ nodes: cluster.urls, timeoutMs: 60_000 });
+    const registrations = await Promise.all(
+      clients.map(async (client, i) => {
+        for (;;) {
+          const registration = await client.register("api", { address: `${i}` }).catch(() => null);
+          if (registration !== null) return registration;
+        }
       }),
-      repeat(async (i) => (await client.runOnce(`job ${i}`, () => {})) && record("once", i)),
-      repeat((i) => job.runDue(i)),
-      repeat(async () => (await nextOf(watch)) && counts.watch++),
-    ];
-  };
-  await using direct = await connect({ nodes: cluster.urls, timeoutMs: 60_000 });
-  const registrations = await Promise.all(
-    clients.map(async (client, i) => {
-      for (;;) {
-        const registration = await client.register("api", { address: `${i}` }).catch(() => null);
-        if (registration !== null) return registration;
+    );
+    const lost = registrations.map(async ({ signal }) => Promise.reject(await whenAborted(signal)));
+    const failed = Promise.all([...clients.flatMap(work), ...lost]);
+    const progress = async (): Promise<void> => {
+      const before = { ...counts };
+      const isBehind = (): boolean =>
+        Object.entries(counts).some(([kind, count]) => count < Reflect.get(before, kind) + 3);
+      while (isBehind() || (await direct.instances("api")).length < 2) {
+        await Promise.race([failed, new Promise((resolve) => setTimeout(resolve, 50))]);
+        for (const proxy of proxies) void proxy.deliverLate();
       }
-    }),
-  );
-  const lost = registrations.map(async ({ signal }) => Promise.reject(await whenAborted(signal)));
-  const failed = Promise.all([...clients.flatMap(work), ...lost]);
-  const progress = async (): Promise<void> => {
-    const before = { ...counts };
-    const isBehind = (): boolean =>
-      Object.entries(counts).some(([kind, count]) => count < Reflect.get(before, kind) + 3);
-    while (isBehind() || (await direct.instances("api")).length < 2) {
-      await Promise.race([failed, new Promise((resolve) => setTimeout(resolve, 50))]);
-      for (const proxy of proxies) void proxy.deliverLate();
-    }
-  };
-  try {
-    await progress();
-    for (const fail of ["kill", "pause"] as const) {
-      const leader = await cluster.leader();
-      await cluster[fail](leader);
+    };
+    try {
       await progress();
-      await cluster.restart(leader);
+      for (const fail of ["kill", "pause"] as const) {
+        const leader = await cluster.leader();
+        await cluster[fail](leader);
+        await progress();
+        await cluster.restart(leader);
+      }
+    } finally {
+      ended.abort();
+      await Promise.all(clients.map((client) => client.close()));
+      for (const proxy of proxies) proxy[Symbol.dispose]();
     }
-  } finally {
-    ended.abort();
-    await Promise.all(clients.map((client) => client.close()));
-    for (const proxy of proxies) proxy[Symbol.dispose]();
-  }
-});
+  },
+);
 
 test.run();

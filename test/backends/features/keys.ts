@@ -81,7 +81,7 @@ export const keys: Feature = {
       assert.is(await b.tryLock("door"), null, "the store does not include locks");
     });
 
-    test("a value is replaced only if it is the expected one, and numbers and texts can be extended", async ([
+    test("a value is replaced only if it is the expected one, and numbers and strings can be extended", async ([
       a,
       b,
     ]) => {

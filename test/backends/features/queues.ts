@@ -387,7 +387,7 @@ export const queueGroups: Feature = {
       assert.equal(await completeJobs(queue, 1), ["c1"]);
     });
 
-    test("a worker that waits gets a job when the rate limit of the queue has room again", async ([a, b]) => {
+    test("a worker that waits gets a job when the rate limit of the queue allows it again", async ([a, b]) => {
       const queue = a.queue<string>("work");
       await queue.setLimits({ rateLimit: { max: 2, durationMs: 200 } });
       await queue.pushBulk(["a1", "b1", "c1"].map(inGroup));

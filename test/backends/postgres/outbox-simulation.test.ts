@@ -112,7 +112,7 @@ async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
       await pause();
       const rows = await execute();
       await pause();
-      if (prng.chance(0.1)) throw new Error("The answer is lost.");
+      if (prng.chance(0.1)) throw new Error("The response is lost.");
       return rows;
     });
     for (; replicas.has(replica) && !ended.signal.aborted; await sleep(prng.between(0, 1_000))) void transact(client);
@@ -158,7 +158,7 @@ async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
   while (database.rows.some(({ queue }) => queue !== "full")) await sleep(500);
   const taken = { a: [] as number[], full: [] as number[], z: [] as number[] };
   for (const name of NAMES) queueOf(client, name).work(({ data }) => void taken[name].push(data), { concurrency: 100 });
-  // The full queue now gets room again and again, which a later job must not take.
+  // The full queue now repeatedly gets free capacity, which a later job must not take.
   for (; database.rows.length > 0; await sleep(prng.between(0, 500))) await follow("full").catch(() => {});
   await sleep(3_000);
   assert.equal(missed, []);

@@ -283,7 +283,7 @@ slow("a push with `from` waits behind a committed job that waits for capacity", 
   assert.equal([(await small.take()).data, (await small.take()).data], ["b", "late"]);
 });
 
-slow("while a committed job waits for room, no push overtakes it, and calls for it say where it is", async () => {
+slow("while a committed job waits for capacity, no push overtakes it, and calls for it say where it is", async () => {
   const { client, schema, sql, transact } = await start();
   const [small, large] = [client.queue("full", { maxItems: 1 }), client.queue("full")];
   await transact((transaction) =>
@@ -303,7 +303,7 @@ slow("while a committed job waits for room, no push overtakes it, and calls for 
   const [others, result] = [Promise.all([client.queue("other").push(1), client.put("a", "b")]), large.result("c")];
   for (const error of await Promise.all(calls.map((call) => call.catch((error) => error)))) {
     assert.is(error.code, "BUSY");
-    assert.match(error.message, `in the table "${schema}".outbox for room in the queue "full"`);
+    assert.match(error.message, `in the table "${schema}".outbox for capacity in the queue "full"`);
   }
   await others;
   assert.equal([await large.getJob("unknown"), (await large.getJob("a"))?.data], [null, "a"]);
@@ -406,7 +406,7 @@ slow("the jobs of a full queue wait in the table, in order, while other queues g
   });
   await whenLeft(`waiting${" new".repeat(9)}`);
   assert.equal(await waitingIn(other), ["passes"]);
-  assert.match((await sql("SELECT max(reason) FROM conclave.outbox"))[0].max, "no room");
+  assert.match((await sql("SELECT max(reason) FROM conclave.outbox"))[0].max, "no capacity");
   await eventually("a warning", () => warnings.some((text) => text.includes('"full" wait in')));
   for (const data of all) {
     const job = await full.take();
@@ -415,7 +415,7 @@ slow("the jobs of a full queue wait in the table, in order, while other queues g
   }
 });
 
-slow("jobs beyond the quota wait in the table until workers have made room", async () => {
+slow("jobs beyond the quota wait in the table until workers have freed capacity", async () => {
   const { client, sql, whenLeft } = await start({ diskQuotaBytes: 4 << 20 });
   await sql(`INSERT INTO conclave.outbox (queue, data, options)
     SELECT 'large', to_json(repeat('x', 100000)), '{"removeOnComplete": true}' FROM generate_series(1, 60)`);

@@ -11,7 +11,7 @@ const SYNC = Buffer.from("S\0\0\0\x04");
 
 /**
  * - `request`: the statement does not reach the server, and the connection breaks.
- * - `answer`: the server commits it, and the connection breaks.
+ * - `response`: the server commits it, and the connection breaks.
  * - `sync`: the server gets all of it but its end, and the connection stays open on the server's side.
  */
 export type Loss = "request" | "response" | "sync";
@@ -65,7 +65,7 @@ export class DatabaseProxy implements AsyncDisposable {
     this.#isSilent = true;
   }
 
-  /** Passes nothing on through the present connections, and keeps them open. New ones work. */
+  /** Passes nothing on through the current connections, and keeps them open. New ones work. */
   silenceOpenConnections(): void {
     for (const socket of this.#sockets) this.#silent.add(socket);
   }

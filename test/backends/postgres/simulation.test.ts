@@ -70,7 +70,7 @@ test("a replica takes over at once after a close, 1 s after a crash, and 3 s aft
   for (const ms of [cutOffMs, pooledMs]) assert.ok(ms > 2_500 && ms < 4_000, `${ms} ms`);
 });
 
-test("while the database answers only reads, as with a full disk, calls wait, and then take effect once", async (host) => {
+test("while the database serves only reads, as with a full disk, calls wait, and then take effect once", async (host) => {
   const { start } = createCluster(host);
   const all = [await start(), await start()];
   for (const [, replica] of all) replica.getLoss = (kind) => (kind === undefined ? null : "request");
@@ -244,7 +244,7 @@ test("the next holder at the same address does not count as a loss", async (host
   assert.is(node.status().failure, null);
 });
 
-test("a holder that was replaced without noticing it answers no read", async (host) => {
+test("a holder that was replaced without noticing it serves no read", async (host) => {
   const { start } = createCluster(host);
   const [old, replica] = await start();
   const [next] = await start();

@@ -45,7 +45,7 @@ async function createStore() {
     sql,
     start: (options: Options = {}, database: Parameters<typeof postgres>[0] = server.url) =>
       join({ storage: postgres(database, { schema }), ...options }).then(allowFailure),
-    /** Returns a function that takes the tables back to the present. */
+    /** Returns a function that takes the tables back to their current state. */
     async saveTables(): Promise<() => Promise<unknown>> {
       await sql(
         `LOCK $.cluster; ${TABLES.map((table) => `CREATE TABLE $.old_${table} AS TABLE $.${table}`).join(";")}`,
@@ -80,7 +80,7 @@ test.slow("replicas that start together share one node, and keep their locks and
   assert.is(await again.client.counter("calls").add(), 7);
 });
 
-test.slow("a holder that is cut off from the database neither writes, nor renews, nor answers a read", async () => {
+test.slow("a holder that is cut off from the database neither writes, nor renews, nor serves a read", async () => {
   const { start, server } = await createStore();
   await using proxy = await DatabaseProxy.start(server.url);
   await using old = await start({}, proxy.url);
@@ -380,7 +380,7 @@ test.slow("replicas have a direct link if they can, and otherwise use the databa
   }
 });
 
-test.slow("the other replicas get their answers while the program of the holder is blocked", async () => {
+test.slow("the other replicas get their responses while the program of the holder is blocked", async () => {
   const { start, server, schema, sql } = await createStore();
   await using holder = await start({ thread: true });
   await holder.client.put("kept", "yes");

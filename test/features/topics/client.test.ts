@@ -134,7 +134,9 @@ test("a message waits for a leader, and fails with UNKNOWN_OUTCOME if it may hav
   assert.is(await cluster.client.publish("a", 1), 0, "this one was sent to the next leader");
 });
 
-/** Sends a request that the leader n1 never answers, and lets n2 lead. Returns its result, and the requests to n1. */
+/**
+ * Sends a request to which the leader n1 never responds, and lets n2 lead. Returns its result, and the requests to n1.
+ */
 async function askSilentLeader<T>({ client, n1, n2 }: Fakes, ask: (client: Client) => Promise<T>) {
   const requested = new Events<string>();
   n1.serveTopics(({ type }) => {
@@ -148,7 +150,7 @@ async function askSilentLeader<T>({ client, n1, n2 }: Fakes, ask: (client: Clien
   return { result: await asked, requested };
 }
 
-test("if a leader does not answer a subscriber, the next leader does, although the link to the last one is kept", () =>
+test("if a leader does not respond to a subscriber, the next leader does, although the link to the last one is kept", () =>
   withFakes(async (fakes) => {
     await askSilentLeader(fakes, (client) => client.subscribe("a", () => {}));
   }));

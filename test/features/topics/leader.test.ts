@@ -23,7 +23,7 @@ interface Client {
   /** The encoded messages. */
   readonly frames: Uint8Array[];
   bufferedBytes: number;
-  /** Sends a request, and returns the answer or the code of the error. */
+  /** Sends a request, and returns the response or the code of the error. */
   ask(type: TopicRequest["type"], topic: string, fields?: Partial<TopicRequest>): Promise<number | string>;
   leave(): Promise<void>;
 }
@@ -74,7 +74,7 @@ function createHub() {
 
 function format(encoded: Uint8Array): string {
   const [frame] = parseFrames(encoded);
-  assert.is(frame?.traffic, TrafficClass.bulk, "answers to calls do not wait for broadcasts");
+  assert.is(frame?.traffic, TrafficClass.bulk, "responses to calls do not wait for broadcasts");
   const reader = new ByteReader(frame?.body ?? NO_VALUE);
   readEnvelope(reader);
   const { type, topic, id } = subscriberProtocol.message.decode(reader.raw(reader.remaining));
@@ -207,7 +207,7 @@ test("requests that wait behind a long broadcast have no effect once their secre
   assert.equal(reader.received, ["message rooms/7"]);
 });
 
-test("a client that waits for no answer can neither join nor request the members, because it can't be slowed down", async () => {
+test("a client that waits for no response can neither join nor request the members, because it can't be slowed down", async () => {
   const { connect, topics } = createHub();
   const sender = { name: "", peer: connect("eve").peer };
   for (const type of ["watch-members", "join"] as const) {

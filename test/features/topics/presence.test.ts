@@ -83,7 +83,7 @@ test("after a change of leader, members do not appear to leave, except those tha
   assert.equal(valuesOf(late.presence), ["ann"], "the next leader knows the others");
 });
 
-test("a member that leaves while it joins a new leader leaves again, even if the answer never arrives", async () => {
+test("a member that leaves while it joins a new leader leaves again, even if the response never arrives", async () => {
   const sent: string[] = [];
   const lists = new MemberLists(realEnvironment, {
     connectingMs: 0,

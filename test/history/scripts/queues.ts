@@ -239,7 +239,7 @@ function editJobs(log: ScriptedLog): void {
   call("throttle", { queue, durationMs: 100 });
   take();
   log.tick(200);
-  // The client repeats a take whose answer was lost, and an earlier attempt reports too late.
+  // The client repeats a take whose response was lost, and an earlier attempt reports too late.
   take(1, "repeated");
   for (const taken of take(1, "repeated")) {
     call("updateData", { queue, id: taken.id, data: "2", token: taken.token - 1 });

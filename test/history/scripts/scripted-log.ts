@@ -35,7 +35,7 @@ type CallsOf<Machine extends AnyMachine> = Machine["commands"] & Machine["querie
 type ArgsOf<Call> = Call extends (state: never, args: infer Args, context: never) => unknown ? Args : never;
 type ResultOf<Call> = Call extends (...args: never) => infer Result ? Result : never;
 
-/** Sends a command, or answers a query. Returns undefined if the call was rejected, or has a lease. */
+/** Sends a command, or runs a query. Returns undefined if the call was rejected, or has a lease. */
 export type Caller<Machine extends AnyMachine> = <Name extends keyof CallsOf<Machine> & string>(
   name: Name,
   args: ArgsOf<CallsOf<Machine>[Name]>,

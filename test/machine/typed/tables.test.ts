@@ -15,7 +15,7 @@ interface Note {
 }
 
 class Notes extends Tables {
-  /** An index: the length of all texts. */
+  /** An index: the length of all strings. */
   length = 0;
   readonly notes = this.addTable<Note>({
     sizeOf: ({ text }) => text.length,
@@ -35,7 +35,7 @@ function load(pieces: Iterable<Uint8Array>): Notes {
 }
 
 function reject(): never {
-  throw new Error("no room");
+  throw new Error("quota full");
 }
 
 const writes = fc.array(
@@ -54,7 +54,7 @@ test("a command that is rejected leaves no trace, and a state that was loaded co
             else notes.put(name, { id, text });
           }
         };
-        if (isRejected) assert.throws(() => original.change(run, reject), /no room/);
+        if (isRejected) assert.throws(() => original.change(run, reject), /quota full/);
         else for (const state of [original, copy]) state.change(run);
         assert.equal(contentOf(original), contentOf(copy));
         copy = load(copy.snapshot());
@@ -90,7 +90,7 @@ test("the quota sees the largest name that grows, with its size before, and no r
   });
 });
 
-test("a command can name the share that must have room for it, and the next command does not inherit that", () => {
+test("a command can name the share that it is charged to, and the next command does not inherit that", () => {
   const state = new Notes();
   state.change(({ notes }) => notes.put("large", { id: "1", text: "x".repeat(100) }));
   state.change(({ notes }) => {

@@ -323,7 +323,7 @@ test("bigints with colliding hashes are rejected quickly", () => {
   assert.ok(cpuMs() - startMs < 500);
 });
 
-test("untrusted Maps and Sets can have 16,384 numbers or 1,024 bigints as keys, and any number of texts", () => {
+test("untrusted Maps and Sets can have 16,384 numbers or 1,024 bigints as keys, and any number of strings", () => {
   const setOf = (count: number, member: (i: number) => unknown) =>
     new Set(Array.from({ length: count }, (_, i) => member(i)));
   const sizeOf = (value: unknown): number => (decodeUntrusted(encodeValue(value)) as Set<unknown>).size;
@@ -340,7 +340,7 @@ const TOO_MANY_KEYS = /at most 1024 keys of up to 1024 characters/;
 const KEYS: Record<string, (i: number) => unknown> = {
   numbers: (i: number) => i / 2,
   digits: (i: number) => `${1e9 + i * 2 ** 16}`,
-  texts: (i: number) => `é${i}`,
+  strings: (i: number) => `é${i}`,
 };
 const COLLECTIONS: Record<string, (keys: readonly unknown[]) => unknown> = {
   "a Set": (keys) => new Set(keys),
@@ -362,9 +362,9 @@ for (const [name, collect] of Object.entries(COLLECTIONS)) {
 }
 
 test("in a value from a user, the name of a property counts once, and a member counts in each Set", () => {
-  const texts = listOf(1_024, (i) => `key ${(i * 389) % 1_024}`);
-  decodeFromUser(encodeValue(listOf(3, () => Object.fromEntries(texts.map((text) => [text, 0])))));
-  assert.throws(() => decodeFromUser(encodeValue(listOf(2, () => new Set(texts.slice(0, 513))))), TOO_MANY_KEYS);
+  const strings = listOf(1_024, (i) => `key ${(i * 389) % 1_024}`);
+  decodeFromUser(encodeValue(listOf(3, () => Object.fromEntries(strings.map((text) => [text, 0])))));
+  assert.throws(() => decodeFromUser(encodeValue(listOf(2, () => new Set(strings.slice(0, 513))))), TOO_MANY_KEYS);
 });
 
 test("a value from a user can't have a key of more than 1,024 characters, or more than 64 large bigints as keys", () => {

@@ -177,7 +177,10 @@ for (const place of ["its own port", "a shared server"]) {
   });
 }
 
-/** Returns both ends of an authenticated connection. The client is that of `ws`, which answers and reports pings. */
+/**
+ * Returns both ends of an authenticated connection. The client is that of `ws`, which responds to pings and reports
+ * them.
+ */
 async function openWebSocket() {
   const { listener, url, accepted } = await serve({ maxMessageBytes: 100_000 });
   afterTest(() => void listener.close());
@@ -262,7 +265,7 @@ function clientHello({ authorities = 0, hasKeyShare = true, recordBytes = 16_000
 }
 
 for (const isUpgrade of [false, true]) {
-  test(`TLS ${isUpgrade ? "after an upgrade" : "on a port of its own"} answers only a short ClientHello that needs no second one`, async () => {
+  test(`TLS ${isUpgrade ? "after an upgrade" : "on a port of its own"} accepts only a short ClientHello that needs no second one`, async () => {
     const listener = await (isUpgrade ? await share("/node") : network).listen({ ...LISTEN, security }, () => {});
     afterTest(() => void listener.close());
     const hasResponse = async (...segments: Uint8Array[]): Promise<boolean> => {

@@ -403,7 +403,7 @@ listening("a connection that does not ask for a WebSocket is closed; a silent We
   await closed(silent);
 });
 
-listening("requests without an upgrade are answered by path and method", async () => {
+listening("requests without an upgrade are routed by path and method", async () => {
   const fail = (): never => {
     throw new Error("a bug");
   };

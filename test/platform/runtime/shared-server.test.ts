@@ -90,7 +90,7 @@ const UPGRADE = [
   "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==",
 ];
 
-/** Lets the program answer each request that the node does not take. */
+/** Lets the program handle each request that the node does not take. */
 const passRequests = (server: Server, { handleRequest }: Node): Server =>
   server.on("request", (request, response) => handleRequest(request, response) || response.end("program"));
 
@@ -122,7 +122,7 @@ for (const isFirst of [true, false]) {
     for (const end of ends) await closed(end);
   });
 
-  test(`a node warns of a listener that was added ${order}, and answers at the node's path`, async () => {
+  test(`a node warns of a listener that was added ${order}, and responds at the node's path`, async () => {
     const server = createServer();
     const port = await listening(server);
     const addGreedy = (): Server => server.on("upgrade", (_request, socket) => socket.write("program"));
@@ -152,7 +152,7 @@ test("Socket.IO does not close the connection of a node as an unanswered upgrade
   await node.listener.close();
 });
 
-test("a request for a WebSocket that a framework also passes to handleRequest gets one answer", async () => {
+test("a request for a WebSocket that a framework also passes to handleRequest gets one response", async () => {
   const server = createServer();
   const port = await listening(server);
   const node = await attach(server);
@@ -214,7 +214,9 @@ function addListeners(server: Server, log: unknown[]): void {
   server.prependOnceListener("request", () => log.push("before the first request"));
 }
 
-/** Sends each request, and after the first answer another one on its connection. Returns what both sides have seen. */
+/**
+ * Sends each request, and after the first response another one on its connection. Returns what both sides have seen.
+ */
 async function recordTraffic(isSecure: boolean, prepare: (server: Server, log: unknown[]) => Promise<void>) {
   const log: unknown[] = [];
   const bodies: string[] = [];
@@ -250,7 +252,7 @@ for (const isSecure of [false, true]) {
   });
 }
 
-test("a server can close while its node has connections, and answers the requests in flight", async () => {
+test("a server can close while its node has connections, and responds to the requests in flight", async () => {
   const requests = new Events<() => void>();
   const server = createServer((_request, response) => requests.add(() => response.end("hello")));
   const port = await listening(server);
@@ -282,7 +284,7 @@ test("a connection that was accepted before the server closed no longer reaches 
   await node.listener.close();
 });
 
-test("the node answers requests for its pages, and the program all others", async () => {
+test("the node serves requests for its pages, and the program all others", async () => {
   const server = createServer();
   const port = await listening(server);
   const node = await attach(server, "/conclave", { "/health": { right: "none", respond: () => ({ body: "ok" }) } });
@@ -294,7 +296,7 @@ test("the node answers requests for its pages, and the program all others", asyn
   assert.equal(await responses(), ["program", "program", "program"]);
 });
 
-test("a request for a page that the program also answers causes no error", async () => {
+test("a request for a page that the program also handles causes no error", async () => {
   const server = createServer();
   const port = await listening(server);
   const node = await attach(server, "/conclave", { "/health": { right: "none", respond: () => ({ body: "ok" }) } });
@@ -336,7 +338,7 @@ test("the client of a node reaches another node on the same server", async () =>
   await closed(end);
 });
 
-test("on an HTTP/2 server, the path of the WebSocket and the pages are answered, and nothing throws", async () => {
+test("on an HTTP/2 server, the path of the WebSocket and the pages are served, and nothing throws", async () => {
   const server = http2.createServer();
   await once(server.listen(0, "127.0.0.1"), "listening");
   const pages = { "/livez": { right: "none", respond: () => ({ body: "ok" }) } } as const;
@@ -354,7 +356,7 @@ test("on an HTTP/2 server, the path of the WebSocket and the pages are answered,
   server.close();
 });
 
-test("an exception in the answer to a request closes its connection, and does not reach the program", async () => {
+test("an exception in the response to a request closes its connection, and does not reach the program", async () => {
   const server = createServer();
   const port = await listening(server);
   const pages = { "/bad": { right: "none", respond: () => ({ headers: { "no name": "" }, body: "" }) } } as const;

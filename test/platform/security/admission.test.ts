@@ -88,9 +88,9 @@ else {
     const [port = 0] = await freePorts(1);
     const url = `wss://127.0.0.1:${port}`;
     await using _node = await join({ id: "a", peers: { a: url }, dataDir: path.join(folder, "mutual"), tls });
-    await using stranger = await connect({ nodes: [url], tls: { ca: tls.ca ?? "" } });
-    const failed = new Promise((resolve) => stranger.on("link-failed", () => resolve("rejected")));
-    assert.is(await Promise.race([failed, stranger.get("a", { timeoutMs: 20_000 })]), "rejected");
+    await using unauthenticated = await connect({ nodes: [url], tls: { ca: tls.ca ?? "" } });
+    const failed = new Promise((resolve) => unauthenticated.on("link-failed", () => resolve("rejected")));
+    assert.is(await Promise.race([failed, unauthenticated.get("a", { timeoutMs: 20_000 })]), "rejected");
     await using client = await connect({ nodes: [url], tls: { ...tls, requestCertificates: false } });
     assert.is(await client.get("a", { timeoutMs: 20_000 }), null);
   });
@@ -212,7 +212,7 @@ test("a node without a secret rejects a local proxy, and the Unix socket on whic
 const REBOUND = [403, 403, 200];
 const OPEN = [101, 200, 200];
 
-test("a node and a directory without a secret answer only to names that no other web site controls", async () => {
+test("a node and a directory without a secret accept only host names that no other web site controls", async () => {
   const [port = 0, directoryPort = 0] = await freePorts(2);
   const config = {
     cluster: "demo",

@@ -110,7 +110,7 @@ const PUT = encodeCommand({ op: "put", key: "a", value: "changed" });
 const target = (changes: Partial<Target>): Uint8Array =>
   writeTarget(new ByteWriter(), { type: "command", machine: "", name: "put", keys: ["a"], ...changes }).finish();
 
-/** Sends queries, and returns the code of the error or the type of the answer. */
+/** Sends queries, and returns the code of the error or the type of the response. */
 const outcomeOf = (response: Promise<NodeResponse>): Promise<string> =>
   response.then(
     ({ type }) => type,

@@ -36,7 +36,7 @@ const handshakes = conversations.flatMap(({ dialer, acceptor }) => [...dialer.sl
 
 const UNKNOWN = "unknown-actor";
 
-/** Whether the node has read everything that was sent before a question to an unknown actor. */
+/** Whether the node has read everything that was sent before a request to an unknown actor. */
 const isResponse = (event?: LinkEndEvent): boolean =>
   event?.type === "close" || (event?.type === "frame" && Buffer.from(event.body).includes(UNKNOWN));
 
@@ -65,7 +65,7 @@ async function attackWith(cluster: SecureCluster, secret: string, maxFrames: num
     for (let at = 0; at < batch.length; at += 50) socket.send(join(batch.slice(at, at + 50)));
     all.length = 0;
     socket.send(ask(UNKNOWN, new Uint8Array(0), 1));
-    await end.events.until("the answer to the last message", () => isResponse(all.at(-1)));
+    await end.events.until("the response to the last message", () => isResponse(all.at(-1)));
     frames += batch.length;
   }
   socket.terminate();

@@ -111,7 +111,7 @@ test.virtual("a gateway admits a secret again soon after its revocation has ende
 
 test.virtual("a client without a secret does not get the secret of its gateway", async (host) => {
   const { dial } = await setUp(host, [SECRET, "none"]);
-  const event = await dial(null).events.when("the answer");
+  const event = await dial(null).events.when("the response");
   assert.match(event.type === "close" ? event.closing.reason : event.type, "this cluster requires a secret");
   await opened(dial(readerOf("ann")));
 });
@@ -124,7 +124,7 @@ test.virtual("a field of Object.prototype does not make a node relay a client ag
   const { dial } = await setUp(host);
   Object.defineProperty(Object.prototype, "target", { value: "ws://gateway:1", writable: true, configurable: true });
   afterTest(() => void Reflect.deleteProperty(Object.prototype, "target"));
-  assert.is((await dial(readerOf("ann")).events.when("the answer")).type, "open");
+  assert.is((await dial(readerOf("ann")).events.when("the response")).type, "open");
 });
 
 /** Returns a process with an HTTP server, for which no node is reachable, and whose clock stands still. */

@@ -127,7 +127,7 @@ test("a changed hello is rejected, on whichever side it was changed", async () =
   await rejects("WRONG_SECRET", shakeHands(withSecrets([SECRET]), withSecrets([SECRET]), { acceptorHello: rename }));
 });
 
-test("an answer or proof of an earlier handshake is rejected", async () => {
+test("a response or proof of an earlier handshake is rejected", async () => {
   const [dialer, acceptor] = [withSecrets([SECRET]), withSecrets([SECRET])];
   let response: Uint8Array = Buffer.alloc(0);
   let proof: Uint8Array = Buffer.alloc(0);
@@ -136,7 +136,7 @@ test("an answer or proof of an earlier handshake is rejected", async () => {
   await rejects("WRONG_SECRET", shakeHands(dialer, acceptor, { proof: () => proof }));
 });
 
-test("a client can't answer as a node, not even to a client with the same secret", async () => {
+test("a client can't respond as a node, not even to a client with the same secret", async () => {
   const client = withSecrets([derived({ right: "admin" })]);
   const impostor = (_response: Uint8Array, exchange: Exchange): Uint8Array => client.respond(client.offer(), exchange);
   await rejects("WRONG_SECRET", shakeHands(client, withSecrets([SECRET]), { respond: impostor }));
@@ -202,7 +202,7 @@ test("invalid bytes are rejected with WRONG_SECRET, and never throw anything els
   }
 });
 
-test("a proof with hundreds of texts is rejected, because a stranger could choose texts with equal hashes", async () => {
+test("a proof with hundreds of strings is rejected, because an attacker could choose strings whose hashes collide", async () => {
   const shakeWith = (count: number): Promise<Identity> => {
     const padding = Array.from({ length: count }, (_, i) => `${i}`);
     const proof = (bytes: Uint8Array) =>

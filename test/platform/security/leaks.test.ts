@@ -38,7 +38,7 @@ test("events, errors, reports, snapshots and files contain no secret and no secr
     ];
     const options = { timeoutMs: 60_000 };
     await nodes[0]?.client.put("a", "1", options);
-    /** A rejected secret is reported at the deadline of a call, if all nodes have answered by then. */
+    /** A rejected secret is reported at the deadline of a call, if all nodes have responded by then. */
     const trySecret = async (secret: string, timeoutMs: number): Promise<void> => {
       try {
         const client = await connect({ secret, timeoutMs });

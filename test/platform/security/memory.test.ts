@@ -51,7 +51,7 @@ const checkMemory = (
     }
     socket.send(ask("unknown", new Uint8Array(0), count + 1));
     await end.events.when(
-      "the answer to the last message",
+      "the response to the last message",
       (event) => event.type === "frame" && event.kind === Kind.error,
     );
     // The last commands may still wait for the disk.

@@ -113,7 +113,12 @@ const changes: Readonly<Record<string, Change>> = {
     change: withoutAuthentication,
     code: "WRONG_SECRET",
   },
-  "the node's answer is left out": { sender: "node", message: 0, change: withoutAuthentication, code: "WRONG_SECRET" },
+  "the node's response is left out": {
+    sender: "node",
+    message: 0,
+    change: withoutAuthentication,
+    code: "WRONG_SECRET",
+  },
   "the proof is empty": {
     sender: "client",
     message: 1,

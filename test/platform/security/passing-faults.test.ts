@@ -1,4 +1,4 @@
-/** Only proof makes an error final: a client with the right secret outlasts whatever answers in place of its node. */
+/** Only proof makes an error final: a client with the right secret outlasts whatever responds in place of its node. */
 
 import { once } from "node:events";
 import { type AddressInfo, createServer, type Socket } from "node:net";
@@ -25,8 +25,8 @@ const FAULTS: Readonly<Record<string, (socket: Socket) => void>> = {
   "closes it after the first bytes": (socket) => socket.once("data", () => socket.end()),
   "resets it after the first bytes": (socket) => socket.once("data", () => socket.resetAndDestroy()),
   "closes it within the handshake of TLS": (socket) => socket.once("data", () => socket.end(Uint8Array.of(22, 3, 3))),
-  "answers 502": respond("502 Bad Gateway"),
-  "answers 503": respond("503 Service Unavailable"),
+  "responds with 502": respond("502 Bad Gateway"),
+  "responds with 503": respond("503 Service Unavailable"),
   "closes it with TLS, and passes the next one to the node": (socket) =>
     socket.once("data", (bytes) => (bytes[0] === 22 ? socket.destroy() : socket.end("HTTP/1.1 426 TLS\r\n\r\n"))),
 };
@@ -46,7 +46,7 @@ for (const [name, fault] of Object.entries(FAULTS)) {
   });
 }
 
-test("a call fails with NO_LEADER if a proxy answers with its own self-signed certificate", async () => {
+test("a call fails with NO_LEADER if a proxy responds with its own self-signed certificate", async () => {
   const server = createTlsServer(CERTIFICATE, respond("503 Service Unavailable"));
   await once(server.listen(0, "127.0.0.1").unref(), "listening");
   await using client = await connect({

@@ -93,8 +93,8 @@ const USES: readonly ((text: string) => Promise<unknown>)[] = [
 ];
 
 test("no error about an address or a setting has a part of a password or secret in it", async () => {
-  const check = async (texts: readonly string[]): Promise<void> => {
-    for (const text of texts)
+  const check = async (strings: readonly string[]): Promise<void> => {
+    for (const text of strings)
       for (const use of USES) assert.not.match(await errorOf(use(text)), WORDS, `${use} ${text}`);
   };
   await check([`${createSecret()}zqxj`, "ws://ann:zqxj", "ann:\\zqxj@db", ...textsWith("ws", "54329/zqxj")]);
@@ -106,8 +106,8 @@ test("no error about an address or a setting has a part of a password or secret 
 });
 
 test("an error shows an address without a password", () => {
-  const texts = ["http://db:1/a", "ws://[::1]:7101", "db:port", "C:\\@shop\\a.json", "ws://conclave-access-0.shop:1"];
-  assert.equal(texts.map(redact), texts);
+  const strings = ["http://db:1/a", "ws://[::1]:7101", "db:port", "C:\\@shop\\a.json", "ws://conclave-access-0.shop:1"];
+  assert.equal(strings.map(redact), strings);
 });
 
 test("the error about a file that is not JSON quotes nothing of it", async () => {

@@ -88,7 +88,7 @@ async function listen(network: Network, host: string, port: number): Promise<num
   return system.listen({ host, port });
 }
 
-/** Sends a hello, and then a proof if the node answers. Returns the code with which the node closes the connection. */
+/** Sends a hello, and then a proof if the node responds. Returns the code with which the node closes the connection. */
 async function shakeHands(network: Network, hello: Uint8Array, proof = JSON.stringify(PROOF)): Promise<number> {
   const end = connect(network, "ws://node:1", 100_000);
   await end.events.first(1);
@@ -144,7 +144,7 @@ test.virtual("a node rejects each variant of a hello without an internal error",
   }),
 );
 
-test("a client rejects each variant of a node's answer as a wrong secret", () =>
+test("a client rejects each variant of a node's response as a wrong secret", () =>
   checkAttack(async () => {
     const client = new SecretAuthenticator({ secrets: [parseSecret(SECRET)] });
     const exchange = { dialerHello: HELLO, acceptorHello: HELLO, certificate: null };

@@ -98,7 +98,7 @@ test("a grant with a misspelled field or an unknown right is rejected, because i
   }
 });
 
-test("a token can allow hundreds of names, but a secret with hundreds of other texts is rejected", () => {
+test("a token can allow hundreds of names, but a secret with hundreds of other strings is rejected", () => {
   const padding = Array.from({ length: 300 }, (_, i) => `${i}":\\`);
   const token = deriveSecret(parseSecret(createSecret()), { allow: { topics: padding } });
   assert.equal(parseGrant(parseSecret(token).grants[0] ?? "").names?.subscribeToTopic, padding);

@@ -105,7 +105,7 @@ export const COMMANDS: Readonly<Record<string, GoldenCommand>> = {
   },
   read: {
     usage: "NODE NAME [lease]",
-    description: "a client reads; with lease, the server may answer under its lease",
+    description: "a client reads; with lease, the server may serve the read under its lease",
     run(world, words) {
       const [id, name, ...rest] = oneOrMore(words);
       const fields = new Fields(rest);

@@ -37,7 +37,7 @@ interface Participant {
   readonly directory: DirectoryRef;
   /** The leader views that were pushed to this participant. */
   readonly pushed: Events<LeaderView>;
-  /** Keeps a link to the directory, subscribes whenever it opens, and returns the answers. */
+  /** Keeps a link to the directory, subscribes whenever it opens, and returns the responses. */
   follow(): Events<LeaderView>;
 }
 
@@ -184,7 +184,7 @@ test("a registration that another link has renewed remains when the first link i
     await register(before.directory, N1);
     await register(after.directory, N1);
     await before.system.close();
-    // The directory handles the loss of that link before it answers this.
+    // The directory handles the loss of that link before it responds to this request.
     await claim(observer.directory, 1, N2);
     await observer.pushed.first(1);
     assert.equal(await lookUp(observer.directory, "n1"), N1);

@@ -77,7 +77,7 @@ test(
 );
 
 test(
-  "a cluster with 64 members rejects a replica, and adds it when there is room",
+  "a cluster with 64 members rejects a replica, and adds it when it has fewer members",
   withReplicas(async (replicas) => {
     const { client } = await replicas.found(1);
     const ids = Array.from({ length: 63 }, (_, i) => `absent${i}`);
@@ -212,7 +212,7 @@ test(
 );
 
 test(
-  "a name service that never answers stops neither join nor close, and replicas go on when it is back",
+  "a name service that never responds stops neither join nor close, and replicas go on when it is back",
   withReplicas(async (replicas) => {
     const { id } = await replicas.found(1);
     replicas.lookup = never;

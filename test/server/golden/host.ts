@@ -125,7 +125,7 @@ export class Host {
     return this.#process?.node !== undefined && (await this.#whyNotReady()) === null;
   }
 
-  /** Returns the answer of `/readyz`, or null if the node is ready. */
+  /** Returns the response of `/readyz`, or null if the node is ready. */
   async #whyNotReady(): Promise<string | null> {
     const request = { host: this.address, body: "", query: new URLSearchParams(), origin: null };
     const page = await this.#process?.pages?.["/readyz"]?.respond(request);

@@ -90,7 +90,7 @@ test(
 );
 
 test(
-  "a node that joins names the URLs that do not answer",
+  "a node that joins names the URLs that do not respond",
   withHosts(async (hosts) => {
     const { reasons, options } = listen();
     await hosts.start("d", { ...options, url: urlOf("d"), joinUrls: [urlOf("a")] });

@@ -227,7 +227,7 @@ test.virtual("a node is not ready with the commit index of a new leader, which m
   ),
 );
 
-test("/livez and /readyz answer on the port of a node", () =>
+test("/livez and /readyz respond on the port of a node", () =>
   withNodes(1, async (cluster) => {
     const get = (page: string): Promise<Response> => fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/${page}`);
     await eventually("readiness", async () => (await get("readyz")).ok);

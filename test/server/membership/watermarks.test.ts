@@ -29,7 +29,7 @@ test("a follower sends a new watermark within 250 ms, except to its leader, and 
   assert.equal([n2.messages, n3.messages, clock.timers], [[], [{ type: "watermark", watermark: [1, 1, 1] }], 0]);
 });
 
-test("a node without links needs no timer, and sends its present watermark over a new link", () => {
+test("a node without links needs no timer, and sends its current watermark over a new link", () => {
   const { clock, watermarks, n2 } = setUp();
   watermarks.run();
   assert.is(clock.timers, 0);

@@ -1,4 +1,7 @@
-/** Whole nodes get answers and messages about membership that no correct member sends. The golden scripts have the rest. */
+/**
+ * Whole nodes get responses and messages about membership that no correct member sends. The golden scripts have the
+ * rest.
+ */
 
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../../src/platform/errors.ts";
@@ -24,7 +27,7 @@ const test = virtualSuite("node: wrong messages about membership");
 
 const withIdleNodes = (body: (cluster: InProcessCluster) => Promise<void>) => () => withNodes(2, body, { idle: true });
 
-/** Starts n1, which joins through a process that answers with these errors, and then never. */
+/** Starts n1, which joins through a process that responds with these errors, and then never. */
 async function joinWithResponses(cluster: InProcessCluster, errors: ConclaveError[]) {
   const requests = new Events<JoinRequest>();
   const url = cluster.urlOf("n2");

@@ -1,4 +1,4 @@
-/** Queries that wait: answered when there is a result or their time is over, within limits, and in slices. */
+/** Queries that wait: they return when there is a result or their time is over, within limits, and in slices. */
 
 import * as assert from "uvu/assert";
 import { encodeCommand, encodeQuery } from "../../../src/features/key-value/commands.ts";
@@ -57,7 +57,7 @@ function setUp(limits: object = {}, changes: object = {}) {
     client,
     electionTimeoutMs: raft.config.electionTimeoutMaxMs,
     run: (): void => polls.run(),
-    /** Adds a poll that is answered from entry `index` on. */
+    /** Adds a poll that has a result from entry `index` on. */
     add: (name: string, index: number, { waitMs = 1_000, id = ++lastId, peer = client, bytes = 0 } = {}): void =>
       polls.add({ id, waitMs, query: Uint8Array.of(index, bytes) }, peer, respondTo(name)),
     report,
@@ -71,7 +71,7 @@ function setUp(limits: object = {}, changes: object = {}) {
 
 const test = suite("node: polls");
 
-test("a poll is answered at once if there is a result, otherwise after an entry that gives one", () => {
+test("a poll returns at once if there is a result, otherwise after an entry that gives one", () => {
   const node = setUp();
   node.applyTo(1);
   node.add("a", 1);
@@ -85,7 +85,7 @@ test("a poll is answered at once if there is a result, otherwise after an entry 
   assert.equal(node.responses, ["a: polled", "b: polled"]);
 });
 
-test("a poll without a result is answered when its time is over, and the answer says that there is none yet", () => {
+test("a poll without a result returns when its time is over, and the response says that there is none yet", () => {
   const node = setUp();
   node.add("short", 9, { waitMs: 200 });
   node.add("long", 9, { waitMs: 1_000 });
@@ -104,7 +104,7 @@ test("a poll without a result is answered when its time is over, and the answer 
   assert.is(node.clock.timers, 0, "no timer is left");
 });
 
-test("a poll is answered with a result that is applied just as its time is over", () => {
+test("a poll returns a result that is applied just as its time is over", () => {
   const node = setUp();
   node.add("a", 1, { waitMs: 100 });
   node.run();
@@ -176,7 +176,7 @@ test("one connection leaves half of the polls to others", () => {
   node.add("other", 9, { peer: createPeer("other") });
 });
 
-test("a poll ends without an answer if its connection is lost or the client cancels it", () => {
+test("a poll ends without a response if its connection is lost or the client cancels it", () => {
   const node = setUp();
   const other = createPeer("other");
   node.add("a", 1, { id: 7 });
@@ -376,7 +376,7 @@ test("a result that does not fit into one message is an error", () => {
   assert.equal(node.responses, ["a: RESPONSE_TOO_LARGE", "b: polled"]);
 });
 
-test("all polls can be rejected at once, and are not answered again", () => {
+test("all polls can be rejected at once, and get no second response", () => {
   const node = setUp();
   node.add("a", 9);
   node.run();

@@ -1,4 +1,4 @@
-/** Every proposal is answered once: with its outcome, or with an error if that is unknown. */
+/** Every proposal gets one response: its outcome, or an error if that is unknown. */
 
 import * as assert from "uvu/assert";
 import { type ConclaveError, hasCode, retryAfterMs } from "../../../src/platform/errors.ts";
@@ -22,7 +22,7 @@ function createClient(): Client {
   return { responses, ok: (response) => void responses.push(response), fail: (error) => void responses.push(error) };
 }
 
-/** The type of each answer, and the code of each error. */
+/** The type of each response, and the code of each error. */
 const codes = ({ responses }: Client): unknown[] =>
   responses.map((response) => ("code" in response ? response.code : response.type));
 
@@ -82,7 +82,7 @@ test("the outcomes of an applied batch are sent to the client that proposed it",
   assert.is(response.index, 6, "the index of the entry");
 });
 
-test("an opened session is answered with its number, an unknown one with SESSION_EXPIRED", () => {
+test("opening a session returns its number, and an unknown session gets SESSION_EXPIRED", () => {
   const { proposals, propose, apply } = setUp();
   const [opening, unknown] = [createClient(), createClient()];
   proposals.handleOutcomes([appended(propose(opening), 5), appended(propose(unknown), 6)]);
@@ -100,7 +100,7 @@ test("if the entry at the index comes from another leader, the outcome is unknow
   assert.equal(codes(client), ["UNKNOWN_OUTCOME"]);
 });
 
-test("after a loss of leadership the outcome of pending proposals is unknown, and they are not answered again", () => {
+test("after a loss of leadership the outcome of pending proposals is unknown, and they get no second response", () => {
   const { proposals, propose, apply } = setUp();
   const client = createClient();
   proposals.handleOutcomes([appended(propose(client), 5)]);

@@ -1,4 +1,4 @@
-/** Reads have limits, and are answered in slices, so that no read delays the other work of a node. */
+/** Reads have limits, and are served in slices, so that no read delays the other work of a node. */
 
 import * as assert from "uvu/assert";
 import { ConclaveError, retryAfterMs } from "../../../src/platform/errors.ts";
@@ -16,7 +16,7 @@ import { createContext, createPeer } from "../context.ts";
 const KiB = 1024;
 const query = (bytes: number): Uint8Array => new Uint8Array(bytes);
 
-/** A node whose machine needs `costMs` for each query, answers it with itself, and throws if it is empty. */
+/** A node whose machine needs `costMs` for each query, echoes it, and throws if it is empty. */
 function setUp(limits: object = {}) {
   const clock = new ManualClock();
   const state = { costMs: 0, executed: 0 };
@@ -46,7 +46,7 @@ function setUp(limits: object = {}) {
       assert.ok(input?.type === "read");
       return input.ticket;
     },
-    /** The majority has confirmed that the read may be answered once this index is applied. */
+    /** The majority has confirmed that the read may be served once this index is applied. */
     confirm: (ticket: number, index: number): void => reads.handleOutcomes([{ ticket, index: logIndex(index) }]),
     addStale: (
       queries: readonly Uint8Array[],
@@ -73,7 +73,7 @@ function createClient() {
 
 const test = suite("node: reads");
 
-test("the queries of one message are answered in slices, each in its own turn", () => {
+test("the queries of one message are served in slices, each in its own turn", () => {
   const node = setUp();
   const { responses, responder } = createClient();
   node.costMs = 2;
@@ -96,7 +96,7 @@ test("a turn ends in time even if every read fails", () => {
 test("reads that wait for processor time have the same limit as those that wait for a majority", () => {
   const node = setUp({ maxReads: 2 });
   const { responses, responder } = createClient();
-  node.costMs = 100; // Each turn answers one query.
+  node.costMs = 100; // Each turn serves one query.
   const addConfirmed = (): void => node.confirm(node.submit([query(1)], responder), 0);
   for (let i = 0; i < 2; i++) addConfirmed();
   node.reads.run();
@@ -105,7 +105,7 @@ test("reads that wait for processor time have the same limit as those that wait 
   addConfirmed();
 });
 
-test("reads are answered in the order in which they become ready", () => {
+test("reads are served in the order in which they become ready", () => {
   const node = setUp();
   const { responses, responder } = createClient();
   const ticket = node.submit([query(1), query(1)], responder);
@@ -129,7 +129,7 @@ test("a read whose results do not fit into one message fails as soon as they exc
   assert.equal([responses, node.executed], [["RESPONSE_TOO_LARGE"], 9]);
 });
 
-test("pending reads are limited in number and bytes, and answered ones no longer count", () => {
+test("pending reads are limited in number and bytes, and served ones no longer count", () => {
   const node = setUp({ maxReads: 3, maxReadBytes: 100 });
   const { responses, responder } = createClient();
   const first = node.submit([query(60)], responder);
@@ -147,7 +147,7 @@ test("pending reads are limited in number and bytes, and answered ones no longer
   node.submit([], responder);
 });
 
-test("a query that the machine throws at fails its own message, and the next one is answered", () => {
+test("a query that the machine throws at fails its own message, and the next one is served", () => {
   const node = setUp();
   const { responses, responder } = createClient();
   node.addStale([query(1), query(0)], responder);
@@ -156,7 +156,10 @@ test("a query that the machine throws at fails its own message, and the next one
   assert.equal(responses, ["MACHINE_FAILED", 1]);
 });
 
-/** Adds a stale read of a client that has seen `minIndex`, and records the index of the answer, or the code of the error. */
+/**
+ * Adds a stale read of a client that has seen `minIndex`, and records the index of the response, or the code of the
+ * error.
+ */
 function readStale({ addStale }: ReturnType<typeof setUp>, minIndex: number, link: Origin = null) {
   const responses: (number | string)[] = [];
   const errors: ConclaveError[] = [];
@@ -179,7 +182,7 @@ test("a stale read waits until the index that its client has seen is applied, an
   assert.equal(
     [first.responses, second.responses, third.responses],
     [[1], [], []],
-    "an answer contains the applied index",
+    "a response contains the applied index",
   );
   node.applyTo(2);
   node.reads.run();
@@ -189,7 +192,7 @@ test("a stale read waits until the index that its client has seen is applied, an
   assert.equal(third.responses, [4]);
 });
 
-test("each stale read is answered as soon as its index is applied, whatever the order of arrival", () => {
+test("each stale read is served as soon as its index is applied, whatever the order of arrival", () => {
   const node = setUp();
   const indexes = [4, 2, 7, 3, 6, 1, 5, 3];
   const reads = indexes.map((index) => readStale(node, index));
@@ -203,14 +206,14 @@ test("each stale read is answered as soon as its index is applied, whatever the 
   }
 });
 
-test("if entries are applied between the queries of a read, its answer contains the later index", () => {
+test("if entries are applied between the queries of a read, its response contains the later index", () => {
   const node = setUp();
   const indexes: number[] = [];
   const responder: Responder<NodeResponse> = {
     ok: (one) => void indexes.push("index" in one ? one.index : -1),
     fail: () => {},
   };
-  node.costMs = 100; // Each turn answers one query.
+  node.costMs = 100; // Each turn serves one query.
   node.addStale([query(1), query(1)], responder);
   node.reads.run();
   node.applyTo(1);
@@ -218,7 +221,7 @@ test("if entries are applied between the queries of a read, its answer contains 
   assert.equal(indexes, [1]);
 });
 
-test("the answer to a linearizable read contains the applied index, not the confirmed one", () => {
+test("the response to a linearizable read contains the applied index, not the confirmed one", () => {
   const node = setUp();
   const responses: NodeResponse[] = [];
   const ticket = node.submit([query(1)], { ok: (one) => void responses.push(one), fail: () => {} });
@@ -244,7 +247,7 @@ test("a node that does not catch up in time rejects the stale read, so that the 
   assert.is(node.clock.timers, 0, "no timer is left");
   node.applyTo(1);
   node.reads.run();
-  assert.equal([first.responses.length, node.executed], [1, 0], "a rejected read is not answered later");
+  assert.equal([first.responses.length, node.executed], [1, 0], "a rejected read is not served later");
 });
 
 test("stale reads that wait for a node to catch up are limited, per connection and in total, and do not block others", () => {
@@ -255,7 +258,7 @@ test("stale reads that wait for a node to catch up are limited, per connection a
   assert.throws(() => readStale(node, 1, greedy), /of this connection/);
   const ready = readStale(node, 0, greedy);
   node.reads.run();
-  assert.equal(ready.responses, [0], "a read that can be answered at once does not wait");
+  assert.equal(ready.responses, [0], "a read that can be served at once does not wait");
   assert.throws(() => {
     for (const link of links.slice(1)) for (let i = 0; i < 2; i++) readStale(node, 1, link);
   }, /Too many reads/);
@@ -302,7 +305,7 @@ test("all reads can be rejected at once, whatever they wait for, and no longer c
   assert.equal(
     [submitted.responses, waiting.responses, ...later.map(({ responses }) => responses)],
     [["UNREACHABLE"], ["UNREACHABLE"], [0], [0]],
-    "each was answered once",
+    "each was served once",
   );
 });
 

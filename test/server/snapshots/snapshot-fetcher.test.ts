@@ -43,7 +43,7 @@ async function createFetcher(onRequest: (offset: number) => void = () => {}) {
   context.peers.add(peer);
   context.peers.update();
   const fetcher = new SnapshotFetcher(context, { requestCompaction() {}, whenIdle: async () => {} });
-  /** Returns whether the snapshot is complete. The disk and n2 answer without timers, so one turn is enough. */
+  /** Returns whether the snapshot is complete. The disk and n2 respond without timers, so one turn is enough. */
   const fetch = async (): Promise<boolean> => {
     fetcher.fetch(source);
     await turns();

@@ -45,7 +45,7 @@ export class Trial {
   readonly #processes = new Map<string, KillableProcess>();
   readonly #nodes = new Map<string, ClusterNode>();
   readonly #disks = new Map<string, Disk>();
-  /** Whether each job has to exist. A job is not listed while the answer to a call for it is missing. */
+  /** Whether each job has to exist. A job is not listed while the response to a call for it is missing. */
   readonly #jobs = new Map<string, boolean>();
   readonly #failed = withResolvers<ConclaveError>();
   #lastId = 0;

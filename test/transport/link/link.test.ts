@@ -489,7 +489,7 @@ test("more frames than a message can hold are sent as several", async () => {
   });
 });
 
-test("a message of 4,000 pings is answered with one pong", async () => {
+test("a message of 4,000 pings gets one pong", async () => {
   const right = linkEnd("right", BIG);
   await withRawPeer(right, async (peer) => {
     await shakeHands(peer, helloOf("left"));
@@ -620,14 +620,14 @@ test("a ping is sent once after silence, and each received message starts the si
     await turns();
     assert.is(kinds().length, 1, "no second ping");
     peer.socket.send(join([frame(LinkKind.pong), frame(MESSAGE, 1)]));
-    await right.events.until("the answer", () => bodies(right).length === 1);
+    await right.events.until("the response", () => bodies(right).length === 1);
     clock.advance(LIMITS.silenceMaxMs - 1);
     await peer.events.until("the second ping", () => kinds().length === 2);
     assert.is((await opened(right)).isOpen, true);
   });
 });
 
-test("a ping is answered with a pong, and not delivered to the owner", async () => {
+test("a ping gets a pong, and not delivered to the owner", async () => {
   const right = linkEnd("right");
   await withRawPeer(right, async (peer) => {
     await shakeHands(peer, helloOf("left"));
@@ -654,7 +654,7 @@ test("a silent peer is closed with 4006 after exactly the longest silence", asyn
   });
 });
 
-test("a ping follows every silence, and a peer that answers keeps its link", async () => {
+test("a ping follows every silence, and a peer that responds keeps its link", async () => {
   const clock = new ManualClock();
   const [left, right] = [linkEnd("left", { clock }), linkEnd("right")];
   const server = await linkServer(right);

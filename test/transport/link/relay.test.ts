@@ -1,4 +1,4 @@
-/** A client, a gateway and a node, as three actor systems. */
+/** A client, a relay and a node, as three actor systems. */
 
 import * as assert from "uvu/assert";
 import { createSecret } from "../../../src/index.ts";
@@ -18,25 +18,25 @@ import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
 
 const test = virtualSuite("link: relay");
 
-const [GATEWAY, NODE] = ["ws://gateway:1", "ws://node:1"];
+const [RELAY, NODE] = ["ws://relay:1", "ws://node:1"];
 
 const readerOf = (id: string, expiresAt?: number): Security | undefined =>
   createSecurity({ secret: secretFor({ right: "read", id, ...(expiresAt && { expiresAt }) }) });
 
 async function setUp({ network }: VirtualHost, nodeSecret = SECRET, wrap = (socket: Socket) => socket) {
-  const start = async (name: string, security: Security | undefined, own: Network, isGateway: boolean) => {
+  const start = async (name: string, security: Security | undefined, own: Network, isRelay: boolean) => {
     const environment = { ...realEnvironment, network: own, security };
-    const findRelay = (target?: string) => routeTo(environment, isGateway && target === NODE ? NODE : null);
+    const findRelay = (target?: string) => routeTo(environment, isRelay && target === NODE ? NODE : null);
     const system = new ActorSystem({ environment, cluster: "test", name, url: `ws://${name}:1`, findRelay });
     afterTest(() => void system.close());
     await system.listen({ host: name, port: 1 });
     return system;
   };
-  /** The sockets that the gateway has dialed, and that are not closed. */
+  /** The sockets that the relay has dialed, and that are not closed. */
   const dialed = { count: 0, open: 0 };
-  const ofGateway = network.at("gateway");
+  const ofRelay = network.at("relay");
   const counting: Network = {
-    listen: ofGateway.listen,
+    listen: ofRelay.listen,
     connect: (url, options, handlers) => {
       dialed.count++;
       dialed.open++;
@@ -44,10 +44,10 @@ async function setUp({ network }: VirtualHost, nodeSecret = SECRET, wrap = (sock
         dialed.open--;
         handlers.onClose(code, reason);
       };
-      return wrap(ofGateway.connect(url, options, { ...handlers, onClose }));
+      return wrap(ofRelay.connect(url, options, { ...handlers, onClose }));
     },
   };
-  await start("gateway", createSecurity({ secret: SECRET }), counting, true);
+  await start("relay", createSecurity({ secret: SECRET }), counting, true);
   const node = await start("node", createSecurity({ secret: nodeSecret }), network.at("node"), false);
   const peers: Peer[] = [];
   node.spawn("open", { ...protocol, rightOf: () => "none" }, () => (batch) => {
@@ -59,15 +59,15 @@ async function setUp({ network }: VirtualHost, nodeSecret = SECRET, wrap = (sock
   });
   testActor(node);
 
-  /** Returns a client that dials the gateway for each URL, or that dials the node itself. */
-  const connect = (security: Security | undefined, url = GATEWAY): ActorSystem => {
+  /** Returns a client that dials the relay for each URL, or that dials the node itself. */
+  const connect = (security: Security | undefined, url = RELAY): ActorSystem => {
     const environment = { ...realEnvironment, network: network.at("client"), security };
     const routes = { getFirst: () => url, findFallback: () => null };
     const system = new ActorSystem({ environment, cluster: "test", name: "client", routes });
     afterTest(() => void system.close());
     return system;
   };
-  const dial = (security: Security | undefined, hello: Partial<Hello> = { target: NODE }, url = GATEWAY): LinkEnd => {
+  const dial = (security: Security | undefined, hello: Partial<Hello> = { target: NODE }, url = RELAY): LinkEnd => {
     const end = linkEnd("client", { limits: DEFAULT_LINK_LIMITS, hello: { cluster: "test", ...hello } });
     Link.dial({ ...end.owner, security }, network.at("client"), url);
     return end;
@@ -79,7 +79,7 @@ async function setUp({ network }: VirtualHost, nodeSecret = SECRET, wrap = (sock
   return { node, dialed, connect, dial, getPeer };
 }
 
-test("a node sees the same identity and name of a client through a gateway as over a direct link", async (host) => {
+test("a node sees the same identity and name of a client through a relay as over a direct link", async (host) => {
   const { connect, getPeer } = await setUp(host);
   const secrets = [SECRET, secretFor({ right: "read", subject: "reports", expiresAt: Date.now() + 60_000 })];
   for (const security of secrets.map((secret) => createSecurity({ secret }))) {
@@ -94,7 +94,7 @@ test("a relayed client gets the hello of the node, and its messages arrive in bo
   const security = createSecurity({ secret: secretFor({ right: "write" }) });
   assert.is((await opened(dial(security))).remote?.name, "node");
   const actor = connect(security).ref(`${NODE}/actor`, protocol);
-  // These answers exceed the window of the flow control, so acknowledgements have to pass too.
+  // These responses exceed the window of the flow control, so acknowledgements have to pass too.
   const responses = await Promise.all(Array.from({ length: 8 }, () => actor.ask({ do: "large", value: 1e6 }, ASK)));
   assert.equal(new Set(responses.map((response) => String(response).length)), new Set([1e6]));
 });
@@ -105,7 +105,7 @@ test("a client without the right of a node can't delegate", async (host) => {
   assert.is((await closing(dial(security, { isDelegated: true }, NODE))).code, CloseCode.wrongIdentity);
 });
 
-test("a gateway dials nothing for a stranger, for a token, or for a target that it does not know", async (host) => {
+test("a relay dials nothing for an unauthenticated client, for a token, or for a target that it does not know", async (host) => {
   const { dial, dialed } = await setUp(host);
   assert.is((await closing(dial(undefined))).code, CloseCode.secretRequired);
   assert.is((await closing(dial(uncheckedSecurityOf(tokenFor("eve", { keys: [""] }))))).code, CloseCode.wrongSecret);
@@ -113,7 +113,7 @@ test("a gateway dials nothing for a stranger, for a token, or for a target that 
   assert.equal([reason, dialed.count], ["the relay has no link to a member with this URL", 0]);
 });
 
-test("a client does not take the wrong secret of its gateway for its own", async (host) => {
+test("a client does not mistake the wrong secret of its relay for its own", async (host) => {
   const { dial } = await setUp(host, createSecret());
   const { code, reason } = await closing(dial(readerOf("ann")));
   assert.equal(
@@ -122,7 +122,7 @@ test("a client does not take the wrong secret of its gateway for its own", async
   );
 });
 
-test("a revocation at the node ends a relayed link, and the gateway then rejects that secret itself", async (host) => {
+test("a revocation at the node ends a relayed link, and the relay then rejects that secret itself", async (host) => {
   const { node, dial, dialed } = await setUp(host);
   const security = readerOf("eve");
   const end = dial(security);
@@ -139,24 +139,24 @@ test("a relayed link ends when its secret expires", async (host) => {
   assert.is((await closing(end)).code, CloseCode.secretExpired);
 });
 
-test("a client notices a silent node behind a gateway, and the gateway ends a relay whose two sides are gone", async (host) => {
+test("a client notices a silent node behind a relay, and the relay closes its links once both sides are gone", async (host) => {
   const { dial, dialed } = await setUp(host);
   const security = readerOf("ann");
   const end = dial(security);
   await opened(end);
   await sleep(60_000);
   assert.is(dialed.open, 1, "an idle relay stays open");
-  host.network.cut("gateway", "node");
+  host.network.cut("relay", "node");
   const cutMs = performance.now();
   await closing(end);
   assert.ok(performance.now() - cutMs <= DEFAULT_LINK_LIMITS.silenceMaxMs + 10);
   host.network.heal();
   await opened(dial(security));
-  for (const other of ["client", "node"]) host.network.cut("gateway", other);
+  for (const other of ["client", "node"]) host.network.cut("relay", other);
   await eventually("the end of the relay", () => dialed.open === 0);
 });
 
-test("a gateway closes a relay whose tiny messages pile up, long before their bytes reach the limit", async (host) => {
+test("a relay closes a link whose tiny messages pile up, long before their bytes reach the limit", async (host) => {
   let queuedCount = 0;
   let isStuck = false;
   const stuck = (socket: Socket): Socket => ({

@@ -15,8 +15,8 @@ const OTHER = { name: "another link" };
 /** No encoded value begins with this byte. */
 const INVALID = Uint8Array.of(63);
 
-/** Asks one question over a link. `ask` asks further ones. */
-function question(options: { timeoutMs?: number; signal?: AbortSignal; carrier?: object } = {}) {
+/** Sends one request over a link. `ask` sends further requests. */
+function setUp(options: { timeoutMs?: number; signal?: AbortSignal; carrier?: object } = {}) {
   const clock = new ManualClock();
   const asks = new Asks(clock);
   const sent: { correlation: number; settle: Settle<number> }[] = [];
@@ -33,8 +33,8 @@ function question(options: { timeoutMs?: number; signal?: AbortSignal; carrier?:
 
 const errorBytes = (code: ErrorCode): Uint8Array => encodeError(new ConclaveError(code, "no"));
 
-test("an answer settles its question, and all questions share one timer", async () => {
-  const { clock, response, respondWith, ask, sent } = question();
+test("a response settles its request, and all requests share one timer", async () => {
+  const { clock, response, respondWith, ask, sent } = setUp();
   const second = ask();
   assert.is(clock.timers, 1);
   respondWith(7);
@@ -44,8 +44,8 @@ test("an answer settles its question, and all questions share one timer", async 
   assert.is(clock.timers, 0);
 });
 
-test("each question has its own deadline", async () => {
-  const { clock, asks, response } = question();
+test("each request has its own deadline", async () => {
+  const { clock, asks, response } = setUp();
   const ended: string[] = [];
   const long = asks.ask({ timeoutMs: 3_000 }, codec, () => {});
   const short = asks.ask({ timeoutMs: 10 }, codec, () => {});
@@ -58,19 +58,19 @@ test("each question has its own deadline", async () => {
     ended.push("|");
   }
   await Promise.all(all);
-  assert.equal(ended, ["short TIMEOUT", "|", "answer TIMEOUT", "|", "long TIMEOUT", "|"]);
+  assert.equal(ended, ["short TIMEOUT", "|", "response TIMEOUT", "|", "long TIMEOUT", "|"]);
 });
 
-test("questions can be answered in any order", async () => {
-  const { ask, sent, response, respondWith } = question();
+test("responses can arrive in any order", async () => {
+  const { ask, sent, response, respondWith } = setUp();
   const second = ask();
   respondWith(2, sent[1]?.correlation);
   respondWith(1);
   assert.equal([await response, await second], [1, 2]);
 });
 
-test("open questions have different correlations, and none has the correlation 0", () => {
-  const { ask, sent, respondWith } = question();
+test("open requests have different correlations, and none has the correlation 0", () => {
+  const { ask, sent, respondWith } = setUp();
   const open = Array.from({ length: 100 }, () => ask().catch(() => {}));
   assert.is(open.length, 100);
   const used = sent.map(({ correlation }) => correlation);
@@ -79,16 +79,16 @@ test("open questions have different correlations, and none has the correlation 0
   assert.not.throws(() => respondWith(1, 0));
 });
 
-test("an answer that comes over another link than the question is ignored", async () => {
-  const { asks, response, respondWith, correlation } = question();
+test("a response that comes over another link than the request is ignored", async () => {
+  const { asks, response, respondWith, correlation } = setUp();
   respondWith(1, correlation, OTHER);
   asks.failed(correlation, OTHER, errorBytes("BUSY"));
   respondWith(2);
   assert.is(await response, 2);
 });
 
-test("a second answer is ignored, and so is an answer without a question", async () => {
-  const { asks, response, respondWith, correlation } = question();
+test("a second response is ignored, and so is a response without a request", async () => {
+  const { asks, response, respondWith, correlation } = setUp();
   respondWith(1);
   respondWith(2);
   respondWith(3, 4_711);
@@ -97,7 +97,7 @@ test("a second answer is ignored, and so is an answer without a question", async
 });
 
 test("an error keeps its code, message and details", async () => {
-  const { asks, response, correlation } = question();
+  const { asks, response, correlation } = setUp();
   const error = new ConclaveError("NOT_LEADER", "n2 leads", { details: { leader: "n2" } });
   asks.failed(correlation, LINK, encodeError(error));
   const caught = await response.catch((reason: unknown) => reason);
@@ -106,8 +106,8 @@ test("an error keeps its code, message and details", async () => {
   assert.equal([caught.code, caught.message, caught.details], ["NOT_LEADER", "n2 leads", { leader: "n2" }]);
 });
 
-test("an answer or an error that can't be decoded fails the question with BAD_MESSAGE", async () => {
-  const { asks, response, ask, sent, correlation } = question();
+test("a response or an error that can't be decoded fails the request with BAD_MESSAGE", async () => {
+  const { asks, response, ask, sent, correlation } = setUp();
   const second = ask();
   asks.handleResponse(correlation, LINK, INVALID);
   asks.failed(sent[1]?.correlation ?? 0, LINK, INVALID);
@@ -115,8 +115,8 @@ test("an answer or an error that can't be decoded fails the question with BAD_ME
   assert.is(await codeOf(second), "BAD_MESSAGE");
 });
 
-test("a question fails with TIMEOUT at its deadline and not before", async () => {
-  const { clock, response, respondWith } = question({ timeoutMs: 100 });
+test("a request fails with TIMEOUT at its deadline and not before", async () => {
+  const { clock, response, respondWith } = setUp({ timeoutMs: 100 });
   let isSettled = false;
   void response
     .catch(() => {})
@@ -131,16 +131,16 @@ test("a question fails with TIMEOUT at its deadline and not before", async () =>
   respondWith(1); // Too late: ignored.
 });
 
-test("a question whose signal is already aborted is not sent", async () => {
-  const { response, sent, clock } = question({ signal: AbortSignal.abort() });
+test("a request whose signal is already aborted is not sent", async () => {
+  const { response, sent, clock } = setUp({ signal: AbortSignal.abort() });
   assert.is(await codeOf(response), "ABORTED");
   assert.is(sent.length, 0);
   assert.is(clock.timers, 0);
 });
 
-test("a signal that is aborted later ends the question, and its reason is the cause of the error", async () => {
+test("a signal that is aborted later ends the request, and its reason is the cause of the error", async () => {
   const controller = new AbortController();
-  const { response, clock } = question({ signal: controller.signal });
+  const { response, clock } = setUp({ signal: controller.signal });
   controller.abort("no longer needed");
   const caught = await response.catch((reason: unknown) => reason);
   assert.ok(caught instanceof ConclaveError && caught.code === "ABORTED" && caught.cause === "no longer needed");
@@ -148,7 +148,7 @@ test("a signal that is aborted later ends the question, and its reason is the ca
   assert.is(clock.timers, 0);
 });
 
-test("an answered question removes the listener from its signal", async () => {
+test("a completed request removes the listener from its signal", async () => {
   const controller = new AbortController();
   const listeners = { added: 0, removed: 0 };
   const { signal } = controller;
@@ -162,14 +162,14 @@ test("an answered question removes the listener from its signal", async () => {
     listeners.removed++;
     remove(...given);
   };
-  const { response, respondWith } = question({ signal });
+  const { response, respondWith } = setUp({ signal });
   respondWith(1);
   await response;
   assert.equal(listeners, { added: 1, removed: 1 });
 });
 
-test("the loss of a link fails the questions that were sent over it, and no others", async () => {
-  const { asks, response, clock } = question();
+test("the loss of a link fails the requests that were sent over it, and no others", async () => {
+  const { asks, response, clock } = setUp();
   const other = asks.ask({ timeoutMs: 1_000 }, codec, (_correlation, settle) =>
     settle.sentOver(OTHER, new Uint8Array(0)),
   );
@@ -180,9 +180,9 @@ test("the loss of a link fails the questions that were sent over it, and no othe
   assert.is(await codeOf(other), "UNREACHABLE");
 });
 
-test("questions that waited at an endpoint depend on the link over which they were sent", async () => {
+test("requests that waited at an endpoint depend on the link over which they were sent", async () => {
   const ENDPOINT = { name: "an endpoint" };
-  const { asks, response, respondWith, ask } = question({ carrier: ENDPOINT });
+  const { asks, response, respondWith, ask } = setUp({ carrier: ENDPOINT });
   const second = ask();
   asks.moved(ENDPOINT, LINK);
   asks.lost(ENDPOINT, "no longer relevant");
@@ -192,7 +192,7 @@ test("questions that waited at an endpoint depend on the link over which they we
   assert.is(await codeOf(second), "UNREACHABLE");
 });
 
-test("a question whose sending throws fails with the thrown error", async () => {
+test("a request whose sending throws fails with the thrown error", async () => {
   const clock = new ManualClock();
   const asks = new Asks(clock);
   const response = asks.ask({ timeoutMs: 1_000 }, codec, () => {
@@ -203,8 +203,8 @@ test("a question whose sending throws fails with the thrown error", async () => 
   assert.is(clock.timers, 0);
 });
 
-test("closing fails open and later questions with CLOSED, and leaves no timer", async () => {
-  const { asks, response, ask, clock } = question();
+test("closing fails open and later requests with CLOSED, and leaves no timer", async () => {
+  const { asks, response, ask, clock } = setUp();
   asks.closeAll();
   assert.is(await codeOf(response), "CLOSED");
   assert.is(await codeOf(ask()), "CLOSED");

@@ -18,5 +18,5 @@ await withSystems(async (start) => {
   actor.context.keepLink(caller.url);
   const open = ref.ask({ do: "keep", value: 2 }, { timeoutMs: 60_000 }).catch((error) => error.code);
   await caller.system.close();
-  console.log(`open question: ${await open}`);
+  console.log(`open request: ${await open}`);
 });

@@ -19,7 +19,7 @@ async function timed(run: () => Promise<void>): Promise<number> {
   return performance.now() - startMs;
 }
 
-test("closing fails open and later questions with CLOSED", () =>
+test("closing fails open and later requests with CLOSED", () =>
   withSystems(async (start) => {
     const [home, caller] = [await start("home"), await start("caller")];
     const actor = testActor(home.system);
@@ -62,7 +62,7 @@ test.real("messages that were sent right before closing arrive", () =>
   }),
 );
 
-test.real("closing does not wait for peers that do not answer", () =>
+test.real("closing does not wait for peers that do not respond", () =>
   withSystems(async (start) => {
     const home = await start("home");
     const port = Number(new URL(home.url).port);
@@ -187,7 +187,7 @@ test.real("a process that has closed its systems ends by itself, without waiting
   child.stderr.on("data", read);
   const code = await new Promise<number | null>((resolve) => child.once("close", resolve));
   assert.is(code, 0, output);
-  assert.match(output, "open question: CLOSED");
+  assert.match(output, "open request: CLOSED");
 });
 
 test.after(closeServers);

@@ -299,7 +299,7 @@ for (const [which, verify] of Object.entries(verifies)) {
   });
 }
 
-test("two processes that connect to each other at the same time answer every question", async () => {
+test("two processes that connect to each other at the same time respond to every request", async () => {
   const failed: string[] = [];
   for (let round = 0; round < ROUNDS; round++) {
     await withSystems(async (start) => {
@@ -309,7 +309,7 @@ test("two processes that connect to each other at the same time answer every que
       const asked: Promise<unknown>[] = [];
       for (let i = 0; i < MESSAGES; i++) {
         for (const ref of i >= round % 5 ? [toRight, toLeft] : [toRight]) {
-          asked.push(ref.ask(echo(i), ASK).catch((error) => failed.push(`round ${round}, question ${i}: ${error}`)));
+          asked.push(ref.ask(echo(i), ASK).catch((error) => failed.push(`round ${round}, request ${i}: ${error}`)));
         }
         await turns(1);
       }
@@ -317,7 +317,7 @@ test("two processes that connect to each other at the same time answer every que
       await haveOneLink(both);
     });
   }
-  assert.equal(failed.slice(0, 3), [], `${failed.length} questions failed`);
+  assert.equal(failed.slice(0, 3), [], `${failed.length} requests failed`);
 });
 
 test("two processes that keep a link to each other have one link, and both report it", async () => {
@@ -342,7 +342,7 @@ test("two processes that keep a link to each other have one link, and both repor
   }
 });
 
-test("a process whose own attempt to connect gets no answer accepts the connection of the other side", () =>
+test("a process whose own attempt to connect gets no response accepts the connection of the other side", () =>
   withSystems(async (start) => {
     const silent = await serve();
     // A process that rejects a connection has the smaller id.
@@ -360,7 +360,7 @@ test("a process whose own attempt to connect gets no answer accepts the connecti
     await silent.listener.close();
   }));
 
-// Which answers are accepted
+// Which responses are accepted
 
 /** A server that completes the handshake; the test decides what it sends after that. */
 async function rawServer(
@@ -381,14 +381,14 @@ async function rawServer(
     end: () => opened,
     asked: async () => {
       const end = await opened;
-      const questions = () => framesAt(end).flatMap((frames) => frames.filter(({ kind }) => kind === Kind.ask));
-      await end.events.until("a question", () => questions().length > 0);
-      return questions()[0]?.correlation ?? 0;
+      const requests = () => framesAt(end).flatMap((frames) => frames.filter(({ kind }) => kind === Kind.ask));
+      await end.events.until("a request", () => requests().length > 0);
+      return requests()[0]?.correlation ?? 0;
     },
   };
 }
 
-test("an answer from a process that did not get the question is ignored", () =>
+test("a response from a process that did not get the request is ignored", () =>
   withSystems(async (start) => {
     const { system } = await start("caller");
     const [asked, other] = [await rawServer("asked"), await rawServer("other")];
@@ -398,7 +398,7 @@ test("an answer from a process that did not get the question is ignored", () =>
     const actor = testActor(system);
     const wrong = await other.end();
     const body = encode(protocol.response, 666);
-    // The message after the wrong answers shows that they have arrived.
+    // The message after the wrong responses shows that they have arrived.
     const message = Uint8Array.of(5, ...new TextEncoder().encode("actor"), 0, ...encode(protocol.message, echo(3)));
     for (const one of [
       { kind: Kind.response, correlation, body },
@@ -415,7 +415,7 @@ test("an answer from a process that did not get the question is ignored", () =>
     await Promise.all([asked.server.listener.close(), other.server.listener.close()]);
   }));
 
-test("an answer to a question that timed out is ignored", () =>
+test("a response to a request that timed out is ignored", () =>
   withSystems(async (start) => {
     const { system } = await start("caller");
     const asked = await rawServer("asked");

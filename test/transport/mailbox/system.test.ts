@@ -9,7 +9,7 @@ import {
   echo,
   freePort,
   protocol,
-  type Question,
+  type TestRequest,
   receivedValues,
   type Start,
   type StartOptions,
@@ -27,7 +27,7 @@ interface Scene {
   readonly home: TestSystem;
   /** The system that uses `ref`. */
   readonly caller: TestSystem;
-  readonly ref: ActorRef<Question, number | string>;
+  readonly ref: ActorRef<TestRequest, number | string>;
   readonly start: Start;
 }
 
@@ -75,7 +75,7 @@ for (const [place, withActor] of Object.entries(places)) {
       assert.equal(receivedValues(actor), values);
     }));
 
-  test(`questions are answered, ${place}`, () =>
+  test(`requests get responses, ${place}`, () =>
     withActor(async ({ ref }) => {
       const responses = await Promise.all([1, 2, 3].map((value) => ref.ask(echo(value), ASK)));
       assert.equal(responses, [1, 2, 3]);
@@ -88,24 +88,24 @@ for (const [place, withActor] of Object.entries(places)) {
       if (hasCode(caught, "NOT_LEADER")) assert.equal([caught.message, caught.details], ["n2 leads", { leader: "n2" }]);
     }));
 
-  test(`a question without an answer fails with TIMEOUT, ${place}`, () =>
+  test(`a request without a response fails with TIMEOUT, ${place}`, () =>
     withActor(async ({ ref }) => {
       assert.is(await codeOf(ref.ask({ do: "keep", value: 0 }, { timeoutMs: 50 })), "TIMEOUT");
     }));
 
-  test(`a signal ends a question, before and after it is sent, ${place}`, () =>
+  test(`a signal ends a request, before and after it is sent, ${place}`, () =>
     withActor(async ({ ref, actor }) => {
       const early = ref.ask(echo(1), { ...ASK, signal: AbortSignal.abort() });
       assert.is(await codeOf(early), "ABORTED");
       const controller = new AbortController();
       const late = ref.ask({ do: "keep", value: 2 }, { ...ASK, signal: controller.signal });
-      await actor.received.when("the question", (event) => event.type === "message" && event.value === 2);
+      await actor.received.when("the request", (event) => event.type === "message" && event.value === 2);
       controller.abort();
       assert.is(await codeOf(late), "ABORTED");
       assert.equal(receivedValues(actor), [2]);
     }));
 
-  test(`a handler that throws answers ACTOR_FAILED, is reported, and continues, ${place}`, () =>
+  test(`a handler that throws responds with ACTOR_FAILED, is reported, and continues, ${place}`, () =>
     withActor(async ({ ref, home }) => {
       assert.is(await codeOf(ref.ask({ do: "throw", value: 0 }, ASK)), "ACTOR_FAILED");
       const event = await home.events.when("the failure", ({ type }) => type === "handler-failed");
@@ -113,7 +113,7 @@ for (const [place, withActor] of Object.entries(places)) {
       assert.is(await ref.ask(echo(1), ASK), 1);
     }));
 
-  test(`a handler that rejects answers ACTOR_FAILED, is reported, and continues, ${place}`, () =>
+  test(`a handler that rejects responds with ACTOR_FAILED, is reported, and continues, ${place}`, () =>
     withActor(async ({ ref, home }) => {
       assert.is(await codeOf(ref.ask({ do: "reject", value: 0 }, ASK)), "ACTOR_FAILED");
       const event = await home.events.when("the failure", ({ type }) => type === "handler-failed");
@@ -121,7 +121,7 @@ for (const [place, withActor] of Object.entries(places)) {
       assert.is(await ref.ask(echo(1), ASK), 1);
     }));
 
-  test(`a full mailbox answers BUSY, is reported, and accepts messages again later, ${place}`, () =>
+  test(`a full mailbox responds with BUSY, is reported, and accepts messages again later, ${place}`, () =>
     withActor(
       async ({ ref, actor, home }) => {
         const handled = ref.ask({ do: "wait", value: 1 }, ASK);
@@ -185,7 +185,7 @@ test("a full mailbox does not delay another actor", () =>
     { maxMailboxSize: 2 },
   ));
 
-test("a question to an unknown actor fails with UNKNOWN_ACTOR, in this process and in another one", () =>
+test("a request to an unknown actor fails with UNKNOWN_ACTOR, in this process and in another one", () =>
   withSystems(async (start) => {
     const [home, caller] = [await start("home", { announcesUrl: true }), await start("caller")];
     assert.is(await codeOf(home.system.ref(`${home.url}/unknown`, protocol).ask(echo(1), ASK)), "UNKNOWN_ACTOR");
@@ -193,7 +193,7 @@ test("a question to an unknown actor fails with UNKNOWN_ACTOR, in this process a
     assert.is(home.system.ref(`${home.url}/unknown`, protocol).tell(echo(1)), false);
   }));
 
-test("a message that the actor can't decode is answered with BAD_MESSAGE, and the actor continues", () =>
+test("a message that the actor can't decode is rejected with BAD_MESSAGE, and the actor continues", () =>
   remotely(async ({ home, caller, actor, ref }) => {
     const message = packed(v.object({ eat: v.string() }));
     const wrong: Protocol<{ eat: string }, never> = {
@@ -208,14 +208,14 @@ test("a message that the actor can't decode is answered with BAD_MESSAGE, and th
     assert.equal(receivedValues(actor), [1]);
   }));
 
-test("an answer that can't be decoded fails the question with BAD_MESSAGE", () =>
+test("a response that can't be decoded fails the request with BAD_MESSAGE", () =>
   remotely(async ({ home, caller }) => {
     const wrong = { ...protocol, response: packed(v.boolean()) };
     const ref = caller.system.ref(`${home.url}/actor`, wrong);
     assert.is(await codeOf(ref.ask(echo(1), ASK)), "BAD_MESSAGE");
   }));
 
-test("an answer larger than the largest message fails with RESPONSE_TOO_LARGE, and the link stays open", () =>
+test("a response larger than the largest message fails with RESPONSE_TOO_LARGE, and the link stays open", () =>
   remotely(
     async ({ ref, caller }) => {
       assert.is(await codeOf(ref.ask({ do: "large", value: 20_000 }, ASK)), "RESPONSE_TOO_LARGE");
@@ -233,7 +233,7 @@ const blob: Protocol<string, number> = {
   response: packed(v.number()),
 };
 
-test("a question larger than the largest message fails with TOO_LARGE", () =>
+test("a request larger than the largest message fails with TOO_LARGE", () =>
   remotely(
     async ({ ref, home, caller }) => {
       await ref.ask(echo(1), ASK); // Now there is a link.
@@ -245,7 +245,7 @@ test("a question larger than the largest message fails with TOO_LARGE", () =>
     { linkLimits: { maxMessageBytes: 10_000 } },
   ));
 
-test("a question that is too large fails with TOO_LARGE although there is no link yet", () =>
+test("a request that is too large fails with TOO_LARGE although there is no link yet", () =>
   remotely(
     async ({ home, caller }) => {
       const large = caller.system.ref(`${home.url}/actor`, blob);
@@ -254,7 +254,7 @@ test("a question that is too large fails with TOO_LARGE although there is no lin
     { linkLimits: { maxMessageBytes: 10_000 } },
   ));
 
-test("only the first answer to a question is sent", () =>
+test("only the first response to a request is sent", () =>
   withSystems(async (start) => {
     const [home, caller] = [await start("home"), await start("caller")];
     home.system.spawn("twice", protocol, () => (batch) => {
@@ -262,7 +262,7 @@ test("only the first answer to a question is sent", () =>
         if (delivery.type !== "message") continue;
         delivery.responder?.ok(1);
         delivery.responder?.ok(2);
-        throw new Error("it broke after the answer");
+        throw new Error("it broke after the response");
       }
     });
     const ref = caller.system.ref(`${home.url}/twice`, protocol);
@@ -343,14 +343,14 @@ test("an invalid address is rejected with INVALID_ARGUMENT, without an attempt t
     );
   }));
 
-test("a question to a port on which no process listens fails with UNREACHABLE, before its timeout", () =>
+test("a request to a port on which no process listens fails with UNREACHABLE, before its timeout", () =>
   withSystems(async (start) => {
     const caller = await start("caller");
     const ref = caller.system.ref(`ws://127.0.0.1:${await freePort()}/actor`, protocol);
     assert.is(await codeOf(ref.ask(echo(1), ASK)), "UNREACHABLE");
   }));
 
-test("a question that has failed with UNREACHABLE is not delivered later", () =>
+test("a request that has failed with UNREACHABLE is not delivered later", () =>
   withSystems(async (start) => {
     const [caller, port] = [await start("caller"), await freePort()];
     const ref = caller.system.ref(`ws://127.0.0.1:${port}/actor`, protocol);
@@ -360,7 +360,7 @@ test("a question that has failed with UNREACHABLE is not delivered later", () =>
     assert.equal(receivedValues(actor), [2]);
   }));
 
-test("a question whose link is lost fails with UNREACHABLE, before its timeout", () =>
+test("a request whose link is lost fails with UNREACHABLE, before its timeout", () =>
   remotely(async ({ ref, home, actor }) => {
     const response = codeOf(ref.ask({ do: "keep", value: 1 }, ASK));
     await actor.received.first(1);

@@ -1,4 +1,4 @@
-/** The encoding of the messages and answers of all actors. */
+/** The encoding of the messages and responses of all actors. */
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
@@ -236,9 +236,9 @@ function testCodec<T>(what: string, codec: Codec<T>, value: fc.Arbitrary<T>): vo
 }
 
 testCodec("messages to a node", nodeProtocol.message, anyOf(NODE_MESSAGES));
-testCodec("answers of a node", nodeProtocol.response, anyOf(NODE_RESPONSES));
+testCodec("responses of a node", nodeProtocol.response, anyOf(NODE_RESPONSES));
 testCodec("messages to a directory", directoryProtocol.message, anyOf(DIRECTORY_MESSAGES));
-testCodec("answers of a directory", directoryProtocol.response, anyOf(DIRECTORY_RESPONSES));
+testCodec("responses of a directory", directoryProtocol.response, anyOf(DIRECTORY_RESPONSES));
 testCodec(
   "messages to a client",
   clientProtocol.message,
@@ -297,7 +297,7 @@ test("a message type without a declared right does not compile", () => {
   assert.ok(incomplete);
 });
 
-test("a client rejects every answer, because it answers no messages itself", () =>
-  assert.throws(() => clientProtocol.response.decode(new Uint8Array(0)), /does not answer/));
+test("a client rejects every response, because it accepts no requests itself", () =>
+  assert.throws(() => clientProtocol.response.decode(new Uint8Array(0)), /does not accept requests/));
 
 test.run();

@@ -147,7 +147,7 @@ test("a manipulated query returns only keys of its target from the key-value sto
   fc.assert(
     fc.property(forged(query.map(encodeQuery)), (call) => {
       const target = tryTargetOf(call);
-      if (target?.name === "changes") return; // Its answer has another format.
+      if (target?.name === "changes") return; // Its response has another format.
       for (const { key } of decodePage(filledStore().query(call)).entries) {
         assert.ok(isWithin(target, key), `${key} was returned`);
       }

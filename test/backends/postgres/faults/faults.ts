@@ -15,7 +15,7 @@ export interface Scene {
   /** The replica that runs the node. It also has a lock, for which the others wait. */
   readonly holder: Replica;
   readonly others: readonly Replica[];
-  /** Resolves when one of the others has got that lock. */
+  /** Resolves when one of the others has acquired that lock. */
   readonly lockMoved: Promise<unknown>;
 }
 

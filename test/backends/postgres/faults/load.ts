@@ -172,7 +172,7 @@ export class Load {
 
   async #checkJobs(): Promise<void> {
     for (let isEmpty = false; !isEmpty; await sleep(POLL_MS)) {
-      // All replicas answer, so that the test has read their earlier events.
+      // Waits for a response from all replicas, so that the test has read their earlier events.
       const all = await Promise.all(this.#replicas.current.map((one) => one.call<JobCounts>("jobCounts")));
       isEmpty = all.every(({ waiting, delayed, active }) => waiting + delayed + active === 0);
     }
@@ -188,7 +188,7 @@ export class Load {
 interface Held {
   readonly name: string;
   readonly token: number;
-  /** Unique for each time that a process has got a lock. */
+  /** Unique for each time that a process has acquired a lock. */
   readonly holder: string;
   readonly time: number;
 }

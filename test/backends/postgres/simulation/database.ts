@@ -21,7 +21,7 @@ const createTables = (nowMs: number) => ({
 type PostgresTables = ReturnType<typeof createTables>;
 
 /** The kinds of writes, with the text by which they are known. */
-const TEXTS = {
+const STATEMENTS = {
   acquire: "epoch = epoch + 1",
   begin: "status = 'running',",
   publish: "url = $5",
@@ -34,10 +34,10 @@ const TEXTS = {
   renew: "WITH fence",
   mark: "SET status = 'rolled-back'",
 };
-export type Kind = keyof typeof TEXTS;
+export type Kind = keyof typeof STATEMENTS;
 
 export const kindOf = (text: string): Kind | undefined =>
-  (Object.keys(TEXTS) as Kind[]).find((kind) => text.includes(TEXTS[kind]));
+  (Object.keys(STATEMENTS) as Kind[]).find((kind) => text.includes(STATEMENTS[kind]));
 
 function change({ cluster, epochs, files }: PostgresTables, kind: Kind, [a, b, c]: unknown[], nowMs: number): void {
   Object.assign(

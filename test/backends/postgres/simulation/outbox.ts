@@ -1,4 +1,4 @@
-/** A database in memory that also has the table `outbox`. It knows the statements of `outbox.ts` by their texts. */
+/** A database in memory that also has the table `outbox`. It knows the statements of `outbox.ts` by their SQL. */
 
 import type { Row } from "../../../../src/backends/postgres/driver.ts";
 import { FIRST_COMMIT_DELAY_MS } from "../../../../src/backends/postgres/outbox.ts";
