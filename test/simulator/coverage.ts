@@ -85,8 +85,8 @@ export const NO_COVERAGE = {
   divergences: 0,
   /** Diverged nodes that refused to start again, and then got an empty disk. */
   replacements: 0,
-  /** Clients that could reach the cluster only through gateways. */
-  clientsBehindGateways: 0,
+  /** Clients that could reach the cluster only through relays. */
+  clientsBehindRelays: 0,
   /** Times that a page has connected to a web server, and times that it was told that it has missed messages. */
   pageConnections: 0,
   pageGaps: 0,

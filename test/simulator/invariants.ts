@@ -156,7 +156,7 @@ export const INVARIANTS = {
   "invalid-rejected": "An invalid call fails with the documented code, and changes nothing.",
   "access-limited": "A process can do only what its secret or token allows, and nothing after that was revoked.",
   "delegation-limited":
-    "Only a process with the right `node` can open a link for another client, and a gateway dials only members.",
+    "Only a process with the right `node` can open a link for another client, and a relay dials only members.",
   "pages-current":
     "A page gets no value that was replaced before it asked, and its watches reach the current values after any gap.",
   "pages-served":

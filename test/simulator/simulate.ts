@@ -7,7 +7,7 @@ import { LivenessChecker } from "./checkers/liveness-checker.ts";
 import { RaftChecker } from "./checkers/raft-checker.ts";
 import { Timeline } from "./checkers/timeline.ts";
 import { type ClusterEvent, SimulatedCluster } from "./cluster/cluster.ts";
-import { pickGateways } from "./cluster/entrances.ts";
+import { pickRelays } from "./cluster/entrances.ts";
 import { isLongRun, pickSettings, withSlowTiming } from "./cluster/settings.ts";
 import { countEvent } from "./coverage.ts";
 import { SimulatedNetwork } from "./engine/network.ts";
@@ -38,8 +38,8 @@ export const DEFAULT_EVENTS = 10_000;
 
 /** The probability of a rolling upgrade, if the workload has an old state machine. */
 const UPGRADE_CHANCE = 0.3;
-/** The probability that a run with gateways has the fault `isolated-gateway`, in one of `ISOLATING_PROFILES`. */
-const ISOLATED_GATEWAY_CHANCE = 0.5;
+/** The probability that a run with relays has the fault `isolated-relay`, in one of `ISOLATING_PROFILES`. */
+const ISOLATED_RELAY_CHANCE = 0.5;
 const ISOLATING_PROFILES: readonly Profile[] = ["faulty", "partitioned", "adversarial"];
 /** The average time between two comparisons of all states, in addition to those that the nodes make. */
 const COMPARISON_INTERVAL_MS = 700;
@@ -144,11 +144,11 @@ class Simulation {
     const context = { ...settings, hasSecrets, limits, scheduler, network, report, prng: prng.fork() };
     const idle = new IdlePeriods(scheduler, settings.idleShare * DEFAULT_EVENTS);
     this.#idle = idle;
-    const gateways = pickGateways(options, hasSecrets);
-    const isolatesGateway = gateways?.chance(ISOLATED_GATEWAY_CHANCE) && ISOLATING_PROFILES.includes(profile);
+    const relays = pickRelays(options, hasSecrets);
+    const isolatesRelay = relays?.chance(ISOLATED_RELAY_CHANCE) && ISOLATING_PROFILES.includes(profile);
     this.#cluster = new SimulatedCluster(context, {
       bootstrap: profile === "bootstrapped" ? prng.fork() : null,
-      gateways,
+      relays,
       raftChecker: this.#raftChecker,
       createMachine: () => workload.machine(),
       createOldMachine: isUpgrade ? createOldMachine : null,
@@ -183,7 +183,7 @@ class Simulation {
       isPostponed: () => this.#liveness.isWaiting,
       onStep: () => this.#liveness.disturb(),
       kinds: isLone ? LONE_NODE_FAULTS : (options.faultKinds ?? null),
-      addedKinds: [...(workload.faultKinds ?? []), ...(isolatesGateway ? (["isolated-gateway"] as const) : [])],
+      addedKinds: [...(workload.faultKinds ?? []), ...(isolatesRelay ? (["isolated-relay"] as const) : [])],
       only: options.faults === undefined ? null : new Set(options.faults),
       onFault: (number, kind, detail) => this.#faultOccurred(number, kind, detail),
     });

@@ -34,8 +34,8 @@ export interface SimulationOptions {
   readonly features?: readonly string[];
   /** The kinds of faults that occur, such as `crash`. By default, the seed picks a few of the profile's kinds. */
   readonly faultKinds?: readonly FaultKind[];
-  /** Whether some clients reach the cluster only through gateways; by default the seed decides. */
-  readonly gateways?: boolean;
+  /** Whether some clients reach the cluster only through relays; by default the seed decides. */
+  readonly relays?: boolean;
   /** The faults of a run are numbered. If this is set, only the faults with these numbers occur. `shrink` uses it. */
   readonly faults?: readonly number[];
   /** Called for each line of the trace: each event of the scheduler, each log event of a node, and each fault. */

@@ -157,7 +157,7 @@ export class LivenessChecker {
 
   /**
    * Returns true if the client is not paused, knows the address of a node of the majority, and can reach all nodes of
-   * the majority and the leader. A client with an entrance needs a gateway instead of an address: a node of the majority,
+   * the majority and the leader. A client with an entrance needs a relay instead of an address: a node of the majority,
    * or the directory, that reaches the same nodes.
    */
   #canCall({ process, nodes, entrance }: SimulatedClient, majority: readonly string[]): boolean {
@@ -165,12 +165,11 @@ export class LivenessChecker {
     const { availability, leader } = cluster;
     const reachesAll = (host: string): boolean =>
       [...majority, leader ?? host].every((id) => availability.canReach(host, id));
-    const isGateway = (host: string): boolean =>
+    const isRelay = (host: string): boolean =>
       (host === DIRECTORY ? cluster.directory.isRunning : majority.includes(host)) &&
       availability.canReach(process.name, host) &&
       reachesAll(host);
-    const hasAddress =
-      entrance?.listHosts().some(isGateway) ?? majority.some((id) => nodes.includes(cluster.getUrl(id)));
+    const hasAddress = entrance?.listHosts().some(isRelay) ?? majority.some((id) => nodes.includes(cluster.getUrl(id)));
     return availability.isResponsive(process) && hasAddress && reachesAll(process.name);
   }
 

@@ -48,7 +48,7 @@ export interface SimulatedClusterOptions
   /** Determines the first start of a cluster that is bootstrapped; null if all nodes start together. */
   readonly bootstrap: Prng | null;
   /** Determines the entrances of the clients; null if all clients can dial all nodes. */
-  readonly gateways: Prng | null;
+  readonly relays: Prng | null;
   readonly count: Count;
   onEvent(process: string, event: ClusterEvent): void;
   /** Called when the process of a node has exited. */
@@ -101,11 +101,7 @@ export class SimulatedCluster {
     this.disks = new DiskFaults((id) => this.#getHost(id), this.payloadChecker);
     this.endState = new ExpectedEndState(this.#hosts, raftChecker, limits.maxLogBytes);
     this.availability = new Availability(context, this.#hosts, raftChecker, this.endState);
-    this.clients = new ExternalClients(
-      context,
-      options.gateways && this.#createEntrances(options.gateways),
-      options.count,
-    );
+    this.clients = new ExternalClients(context, options.relays && this.#createEntrances(options.relays), options.count);
     const ids = Array.from({ length: nodes + MAX_ADDED_HOSTS }, (_, i) => `n${i + 1}`);
     this.directory = new SimulatedDirectory(context, {
       getMembers: () => ids.map((id) => ({ id, url: this.getUrl(id) })),

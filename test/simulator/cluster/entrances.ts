@@ -48,22 +48,22 @@ export interface Entrance {
 
 /** A host that never responds. */
 const SILENT_HOST = "unreachable";
-/** Separates the random numbers of gateways from all others, so that a run without gateways draws none for them. */
+/** Separates the random numbers of relays from all others, so that a run without relays draws none for them. */
 const STREAM = 0x67617465;
 
-/** The probability that a run has gateways. It is higher with secrets, because gateways then pass on rights. */
-const GATEWAYS_CHANCE = { withSecrets: 0.5, withoutSecrets: 0.2 };
-/** The share of the external clients that have an entrance, in a run with gateways. */
+/** The probability that a run has relays. It is higher with secrets, because relays then pass on rights. */
+const RELAYS_CHANCE = { withSecrets: 0.5, withoutSecrets: 0.2 };
+/** The share of the external clients that have an entrance, in a run with relays. */
 const ENTRANCE_CHANCE = 0.7;
 
-/** Returns the random numbers for the gateways of a run, or null if the run has no gateways. */
-export function pickGateways(
-  { seed, gateways }: { readonly seed: number; readonly gateways?: boolean },
+/** Returns the random numbers for the relays of a run, or null if the run has no relays. */
+export function pickRelays(
+  { seed, relays }: { readonly seed: number; readonly relays?: boolean },
   hasSecrets: boolean,
 ): Prng | null {
   const prng = new Prng(seed ^ STREAM);
-  const isPicked = prng.chance(GATEWAYS_CHANCE[hasSecrets ? "withSecrets" : "withoutSecrets"]);
-  return (gateways ?? isPicked) ? prng : null;
+  const isPicked = prng.chance(RELAYS_CHANCE[hasSecrets ? "withSecrets" : "withoutSecrets"]);
+  return (relays ?? isPicked) ? prng : null;
 }
 
 export class Entrances {

@@ -53,7 +53,7 @@ export class ExternalClients {
     const { maxMessageBytes } = limits;
     const { environment } = process;
     const entrance = this.#entrances?.pick();
-    if (entrance !== undefined) this.#count("clientsBehindGateways");
+    if (entrance !== undefined) this.#count("clientsBehindRelays");
     const client = new Client(
       { directories, nodes, ...entrance?.seeds, cluster: CLUSTER, timeoutMs, maxMessageBytes },
       { ...environment, network: entrance?.restrict(environment.network) ?? environment.network },

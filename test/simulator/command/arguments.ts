@@ -49,8 +49,8 @@ export const define = (command: Command) =>
       "--fault-kinds <list>",
       "the kinds of faults, such as crash,slow-disk; by default each seed picks a few of its profile",
     )
-    .option("--gateways", "some clients reach the cluster only through gateways; by default the seed decides")
-    .option("--no-gateways", "all clients can dial all nodes")
+    .option("--relays", "some clients reach the cluster only through relays; by default the seed decides")
+    .option("--no-relays", "all clients can dial all nodes")
     .option("--faults <list>", "inject only the faults with these numbers, such as 3,17,40; or none", parseFaults)
     .option(
       "--shrink",
@@ -94,7 +94,7 @@ export function readPlan(args: SimulateArguments): SimulationPlan {
       // The names are not checked here, because `simulate` rejects unknown names.
       ...(args.features === undefined ? {} : { features: args.features.split(",") }),
       ...(kinds === undefined ? {} : { faultKinds: kinds.split(",") as FaultKind[] }),
-      ...(args.gateways === undefined ? {} : { gateways: args.gateways }),
+      ...(args.relays === undefined ? {} : { relays: args.relays }),
       ...(faults === undefined ? {} : { faults }),
     },
   };

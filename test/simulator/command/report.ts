@@ -39,20 +39,20 @@ function addCounts(sums: Record<string, number>, counts: Readonly<Record<string,
 /** The options that determine a run. */
 export type RunOptions = Pick<
   SimulationOptions,
-  "seed" | "profile" | "nodes" | "events" | "features" | "faultKinds" | "gateways" | "faults"
+  "seed" | "profile" | "nodes" | "events" | "features" | "faultKinds" | "relays" | "faults"
 >;
 
 export const PROGRAM = "node scripts/simulate.ts";
 
 /** Returns the command that repeats a run. */
 export function formatCommand(options: RunOptions): string {
-  const { seed, profile = "adversarial", nodes, events, features, faultKinds, gateways, faults } = options;
+  const { seed, profile = "adversarial", nodes, events, features, faultKinds, relays, faults } = options;
   const words = [PROGRAM, `--seed ${seed}`, `--profile ${profile}`];
   if (nodes !== undefined) words.push(`--nodes ${nodes}`);
   if (events !== undefined) words.push(`--events ${events}`);
   if (features !== undefined) words.push(`--features ${features.join(",")}`);
   if (faultKinds !== undefined) words.push(`--fault-kinds ${faultKinds.join(",")}`);
-  if (gateways !== undefined) words.push(gateways ? "--gateways" : "--no-gateways");
+  if (relays !== undefined) words.push(relays ? "--relays" : "--no-relays");
   if (faults !== undefined) words.push(`--faults ${faults.length === 0 ? "none" : faults.join(",")}`);
   return words.join(" ");
 }

@@ -37,10 +37,10 @@ const RARE_RUNS: readonly Run[] = [
   // A seed uses only some parts of these two workloads, such as one-way calls or the loss of a majority.
   ...Array<Run>(4).fill({ features: ["actors"] }),
   ...Array<Run>(4).fill({ profile: "replicas", faultKinds: ["disk-loss", "shutdown", "membership-change"] }),
-  { features: ["key-value"], faultKinds: ["isolated-gateway", "kill"], gateways: true },
+  { features: ["key-value"], faultKinds: ["isolated-relay", "kill"], relays: true },
 ];
 
-type Run = Pick<SimulationOptions, "profile" | "features" | "faultKinds" | "gateways">;
+type Run = Pick<SimulationOptions, "profile" | "features" | "faultKinds" | "relays">;
 
 /** For each file, whether each of its functions was called, by its offset and name. */
 type Functions = Map<string, Map<string, boolean>>;
@@ -123,7 +123,7 @@ async function simulateRound(round: number): Promise<boolean> {
       timeScale === 1 && (hasSecrets || !needsSecrets);
     do seed++;
     while (!isSuitable(pickSettings(new Prng(seed).fork())));
-    const options = { gateways: false, ...run, seed, events: EVENTS };
+    const options = { relays: false, ...run, seed, events: EVENTS };
     const { violation } = await simulate(options);
     if (violation === null) continue;
     console.log(`✘ ${violation.invariant}: ${violation.detail}\n  simulate(${JSON.stringify(options)})`);

@@ -221,7 +221,7 @@ export class FaultInjector {
       case "slow-disks":
       case "long-round-trips":
       case "busy-program":
-      case "isolated-gateway":
+      case "isolated-relay":
       case "long-outage":
       case "idle-period":
         return this.#lasting.inject(kind, prng);

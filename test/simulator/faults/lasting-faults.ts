@@ -9,7 +9,7 @@ export type LastingFault =
   | "slow-disks"
   | "long-round-trips"
   | "busy-program"
-  | "isolated-gateway"
+  | "isolated-relay"
   | "long-outage"
   | "idle-period";
 
@@ -61,7 +61,7 @@ export class LastingFaults {
       "slow-disks": () => this.#slowDownDisks(ids, prng),
       "long-round-trips": () => this.#delayMessages(ids, prng),
       "busy-program": () => this.#blockRepeatedly(ids, prng),
-      "isolated-gateway": () => this.#isolateGateway(prng),
+      "isolated-relay": () => this.#isolateRelay(prng),
     }[kind]();
     const end = this.#register(kind, undo);
     if (prng.chance(UNTIL_RECOVERY_SHARE)) return `${detail}, until recovery`;
@@ -123,12 +123,12 @@ export class LastingFaults {
   }
 
   /** Prefers a node to which the entrance of a client leads. */
-  #isolateGateway(prng: Prng): Started {
+  #isolateRelay(prng: Prng): Started {
     const { network, cluster } = this.#options;
     const { nodes } = cluster.endState;
     const used = cluster.allClients.flatMap(({ entrance }) => entrance?.listHosts() ?? []);
-    const gateways = nodes.filter((id) => used.includes(id));
-    const id = prng.pick(gateways.length > 0 ? gateways : nodes);
+    const relays = nodes.filter((id) => used.includes(id));
+    const id = prng.pick(relays.length > 0 ? relays : nodes);
     const others = cluster.ids.filter((other) => other !== id);
     return { detail: id, undo: [network.partition([id], others)] };
   }

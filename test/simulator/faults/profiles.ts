@@ -86,8 +86,7 @@ export const FAULTS = {
   "slow-disks": "Every flush takes up to a second, on some nodes or on all, for much of the run.",
   "long-round-trips": "Round trips take up to 350 ms, for some nodes or for all, for much of the run.",
   "busy-program": "The event loops of some nodes or of all are blocked again and again, for much of the run.",
-  "isolated-gateway":
-    "The gateway of a client is cut off from the other nodes, but not from clients, for much of the run.",
+  "isolated-relay": "The relay of a client is cut off from the other nodes, but not from clients, for much of the run.",
   "long-outage": "Nodes or a client are down or isolated, or all hosts are down, for seconds to hours.",
   "idle-period": "The clients start no operations, for seconds to hours.",
   "double-apply": "A state machine applies a command twice, so that its state diverges.",

@@ -34,12 +34,12 @@ async function detect({ mutant: name, profile, firstSeeds, maxSeeds, events }: T
   else if (name !== null) throw new RangeError(`there is no mutant ${name}`);
   // Imported only now, so that it contains the mutant.
   const { simulateWithRejections } = await import("../command/unhandled-rejections.ts");
-  const { features, faultKinds, gateways } =
-    mutant === undefined ? {} : { features: ["key-value"], gateways: false, ...mutant };
+  const { features, faultKinds, relays } =
+    mutant === undefined ? {} : { features: ["key-value"], relays: false, ...mutant };
   const options = {
     ...(features && { features }),
     ...(faultKinds && { faultKinds }),
-    ...(gateways !== undefined && { gateways }),
+    ...(relays !== undefined && { relays }),
   };
   for (const firstSeed of firstSeeds) {
     const startMs = performance.now();

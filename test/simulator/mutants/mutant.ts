@@ -23,8 +23,8 @@ export interface Mutant {
   readonly features?: readonly string[];
   /** The kinds of faults that detect it; by default each seed picks a few. */
   readonly faultKinds?: readonly FaultKind[];
-  /** Whether some clients reach the cluster only through gateways. Default: false. */
-  readonly gateways?: boolean;
+  /** Whether some clients reach the cluster only through relays. Default: false. */
+  readonly relays?: boolean;
   /** The invariants that may detect it; any by default. */
   readonly caughtBy?: readonly Invariant[];
   /** Why no run can detect it: another rule makes up for it. Tested only if it is named. */

@@ -9,7 +9,6 @@ import { DEADLINE_MUTANTS } from "./deadline-mutants.ts";
 import { ELECTION_MUTANTS } from "./election-mutants.ts";
 import { FEATURE_MUTANTS } from "./feature-mutants.ts";
 import { FLOW_MUTANTS } from "./flow-mutants.ts";
-import { GATEWAY_MUTANTS } from "./gateway-mutants.ts";
 import { GROUP_MUTANTS } from "./group-mutants.ts";
 import { IDENTITY_MUTANTS } from "./identity-mutants.ts";
 import { JOB_EDIT_MUTANTS } from "./job-edit-mutants.ts";
@@ -25,6 +24,7 @@ import { PAYLOAD_MUTANTS } from "./payload-mutants.ts";
 import { QUOTA_MUTANTS } from "./quota-mutants.ts";
 import { READ_MUTANTS } from "./read-mutants.ts";
 import { RECIPE_MUTANTS } from "./recipe-mutants.ts";
+import { RELAY_MUTANTS } from "./relay-mutants.ts";
 import { REPLICA_MUTANTS } from "./replica-mutants.ts";
 import { REPLICATION_MUTANTS } from "./replication-mutants.ts";
 import { RESTORE_MUTANTS } from "./restore-mutants.ts";
@@ -73,7 +73,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...ACTOR_EXECUTOR_MUTANTS,
   ...ROW_MUTANTS,
   ...ACCESS_MUTANTS,
-  ...GATEWAY_MUTANTS,
+  ...RELAY_MUTANTS,
   ...PAGE_MUTANTS,
   ...USER_MUTANTS,
   ...SLOW_LINK_MUTANTS,

@@ -17,7 +17,7 @@ import { Tally } from "./tally.ts";
 
 const NAMES = ["client1", "client2"];
 const MAX_PAUSE_MS = 2_000;
-/** Allows for a gateway whose host has failed, which a client notices only after 8 s of silence. */
+/** Allows for a relay whose host has failed, which a client notices only after 8 s of silence. */
 const TIMEOUT_MS = 30_000;
 
 export interface BalancedClientsOptions {
@@ -49,7 +49,7 @@ export function startBalancedClients({
   const tally = new Tally("the counter of the clients", report);
   const run = async ({ name, environment }: Process): Promise<void> => {
     const entrance = entrances.create();
-    count("clientsBehindGateways");
+    count("clientsBehindRelays");
     const options = { ...entrance.seeds, cluster: CLUSTER, timeoutMs: TIMEOUT_MS };
     const client = new Client(options, { ...environment, network: entrance.restrict(environment.network) });
     for (;;) {

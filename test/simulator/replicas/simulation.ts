@@ -4,7 +4,7 @@
  */
 
 import { RaftChecker } from "../checkers/raft-checker.ts";
-import { pickGateways } from "../cluster/entrances.ts";
+import { pickRelays } from "../cluster/entrances.ts";
 import { countEvent } from "../coverage.ts";
 import { SimulatedNetwork } from "../engine/network.ts";
 import { Prng } from "../engine/prng.ts";
@@ -86,9 +86,9 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
 
   async function takeSteps(): Promise<void> {
     await platform.found(options.nodes ?? size, claim !== undefined);
-    const gateways = pickGateways(options, false);
+    const relays = pickRelays(options, false);
     const stopClients =
-      gateways && startBalancedClients({ scheduler, network, prng: gateways, fleet, programs, report, count });
+      relays && startBalancedClients({ scheduler, network, prng: relays, fleet, programs, report, count });
     for (
       let number = 1;
       number <= MAX_STEPS && kinds.length > 0 && scheduler.events < EVENTS_FACTOR * events;

@@ -1,7 +1,7 @@
 /**
  * An attacker: a process that sends raw messages, without the checks of the real client. Reports a violation if a node
  * accepts a message that the attacker's role does not allow, or sends confidential data to the attacker. If
- * its worker has an entrance, the attacker sends its messages through gateways, where it must have the same rights.
+ * its worker has an entrance, the attacker sends its messages through relays, where it must have the same rights.
  */
 
 import { WAITS_ACTOR } from "../../../../src/features/queue/waits/idle-workers.ts";

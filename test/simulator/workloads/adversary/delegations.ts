@@ -1,4 +1,4 @@
-/** Attacks on the handshake of gateways: delegations without the right `node`, and targets that are not members. */
+/** Attacks on the handshake of relays: delegations without the right `node`, and targets that are not members. */
 
 import { encodeText } from "../../../../src/platform/codec/bytes.ts";
 import type { Network } from "../../../../src/platform/runtime/environment.ts";
@@ -63,7 +63,7 @@ const MALFORMED: readonly Uint8Array[] = [
 
 const encode = (identity: Identity): Uint8Array => encodeDelegation({ identity, address: null });
 
-/** Attacks only from the workers that have an entrance, so that the runs without gateways stay the same. */
+/** Attacks only from the workers that have an entrance, so that the runs without relays stay the same. */
 export class DelegationAttacks {
   readonly #report: ReportViolation;
   readonly #withTrap = new WeakSet<Process>();
@@ -90,7 +90,7 @@ export class DelegationAttacks {
 
   async #delegate(worker: Worker, entrance: Entrance, { name, createSecurity }: Credentials, waitMs: number) {
     const { prng } = worker;
-    const url = pickGateway(worker, entrance);
+    const url = pickRelay(worker, entrance);
     const { isAsked, hasOpened } = await shakeHands(worker, waitMs, {
       url,
       security: createSecurity(),
@@ -106,10 +106,10 @@ export class DelegationAttacks {
     const trap = getUrl(process.name, TRAP_PORT);
     if (!this.#withTrap.has(process)) {
       this.#withTrap.add(process);
-      const report = (): void => this.#report("delegation-limited", `a gateway dials ${trap}, which is not a member`);
+      const report = (): void => this.#report("delegation-limited", `a relay dials ${trap}, which is not a member`);
       await listen(process, TRAP_PORT, report);
     }
-    const url = pickGateway(worker, entrance);
+    const url = pickRelay(worker, entrance);
     // The second target begins with the URL of a member, but that part is only a user name and a password.
     const targets = [trap, trap.replace("ws://", `${getUrl(prng.pick(worker.nodes))}@`), getUrl(DIRECTORY), "n1"];
     const target = prng.pick(targets.filter((one) => one !== url));
@@ -118,7 +118,7 @@ export class DelegationAttacks {
   }
 
   /**
-   * Acts as a gateway that has the secret of the nodes, but has a bug, has missed a revocation, or has a slow clock. The
+   * Acts as a relay that has the secret of the nodes, but has a bug, has missed a revocation, or has a slow clock. The
    * leader has to check the delegation itself.
    */
   async #checkDelegations(worker: Worker, entrance: Entrance): Promise<void> {
@@ -147,7 +147,7 @@ export class DelegationAttacks {
 }
 
 /** Returns the URL of any node, or of the directory. An attacker is not bound to its entrance. */
-const pickGateway = ({ prng, nodes }: Worker, { seeds }: Entrance): string =>
+const pickRelay = ({ prng, nodes }: Worker, { seeds }: Entrance): string =>
   prng.pick([...nodes.map((id) => getUrl(id)), ...seeds.directories]);
 
 /** Opens a link, and closes it again. Gives up after `waitMs`. */

@@ -1,15 +1,15 @@
-/** Mutants of gateways, of delegations, and of the routes of clients that have only one URL. */
+/** Mutants of relays, of delegations, and of the routes of clients that have only one URL. */
 
 import type { Mutant } from "./mutant.ts";
 
 const HANDSHAKE = "transport/link/handshake.ts";
 const DELEGATION = "transport/link/delegation.ts";
 const RELAY = "transport/link/relay.ts";
-const ADVERSARY = { profile: "calm", features: ["adversary"], gateways: true } as const;
+const ADVERSARY = { profile: "calm", features: ["adversary"], relays: true } as const;
 const RIGHT_TO_DELEGATE = 'if (identity.right !== "node") return NO_DELEGATION;';
 const DELEGATED = "identity: this.#client.identity,";
 
-export const GATEWAY_MUTANTS: readonly Mutant[] = [
+export const RELAY_MUTANTS: readonly Mutant[] = [
   {
     name: "anyone-delegates",
     rule: "A client can't open a link on behalf of another client.",
@@ -46,7 +46,7 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "gateway-identity-kept",
-    rule: "A relayed client has its own rights, and not those of its gateway.",
+    rule: "A relayed client has its own rights, and not those of its relay.",
     ...ADVERSARY,
     caughtBy: ["access-limited", "log-protected", "secrets-kept"],
     edits: [{ file: HANDSHAKE, find: "url: null }, identity));", replace: "url: null }, UNRESTRICTED));" }],
@@ -80,7 +80,7 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "delegated-revoked-secret-admitted",
-    rule: "A node rejects a revoked secret, even if a gateway has accepted it.",
+    rule: "A node rejects a revoked secret, even if a relay has accepted it.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [
@@ -119,9 +119,9 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "program-never-falls-back",
-    rule: "A program uses a gateway if the leader's own URL does not respond.",
+    rule: "A program uses a relay if the leader's own URL does not respond.",
     profile: "calm",
-    gateways: true,
+    relays: true,
     caughtBy: ["calls-succeed", "calls-answered", "convergence"],
     edits: [
       {
@@ -135,8 +135,8 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
     name: "dead-end-kept",
     rule: "A client dials a load balancer again if its node leads the client to no leader.",
     profile: "faulty",
-    gateways: true,
-    faultKinds: ["isolated-gateway"],
+    relays: true,
+    faultKinds: ["isolated-relay"],
     caughtBy: ["calls-succeed", "calls-answered", "convergence"],
     edits: [{ file: "client/leader-search.ts", find: "search.rounds % REDIAL_ROUNDS === 0", replace: "false" }],
   },

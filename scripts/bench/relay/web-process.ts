@@ -1,4 +1,4 @@
-/** A web server with a gateway. It gets its port and the options of `join`, and reports whether it leads. */
+/** A web server that relays links. It gets its port and the options of `join`, and reports whether it leads. */
 
 import { createServer } from "node:http";
 import { postgres } from "../../../src/backends/postgres/index.ts";

@@ -1,4 +1,4 @@
-/** `npm run bench:gateway`: compares the reads of programs through gateways with reads over a direct link to the leader. */
+/** `npm run bench:relay`: compares the reads of programs through relays with reads over a direct link to the leader. */
 
 import { once } from "node:events";
 import * as path from "node:path";
@@ -17,13 +17,13 @@ import { median } from "./samples.ts";
 import { nextFolder, runProgram, withSystems } from "./systems.ts";
 import { usageOf } from "./usage.ts";
 
-const PROGRAM = path.join(import.meta.dirname, "gateway", "web-process.ts");
+const PROGRAM = path.join(import.meta.dirname, "relay", "web-process.ts");
 const SECRET = createSecret();
 const CLOSED_PORT = "ws://127.0.0.1:1";
 const ROUND_MS = 1_000;
 
-const { rounds } = createCommand("npm run bench:gateway --")
-  .description("Measures reads through a gateway in each deployment. It needs the programs of PostgreSQL.")
+const { rounds } = createCommand("npm run bench:relay --")
+  .description("Measures reads through a relay in each deployment. It needs the programs of PostgreSQL.")
   .option("--rounds <n>", "the rounds of one second for each route, after as many for the warm-up", integer(1, 100), 7)
   .parse()
   .opts();
