@@ -19,7 +19,7 @@ export interface BackupsOptions {
   readonly requests: Requests;
 }
 
-/** A part of a backup. Each part continues the one before, except that a part with offset 0 starts the file again. */
+/** A part of a backup. Each part follows the previous part, except that a part with offset 0 restarts the file. */
 export interface BackupPart {
   readonly bytes: Uint8Array;
   /** The position of `bytes` in the file. */
@@ -32,7 +32,10 @@ export interface BackupPart {
   readonly url: string;
 }
 
-/** The default time without progress after which a backup fails. It is long because a large snapshot takes long. */
+/**
+ * The default time without progress after which a backup fails. It is generous, because writing a large snapshot is
+ * slow.
+ */
 const MAX_STALL_MS = 60_000;
 const PART_TIMEOUT_MS = 10_000;
 /** After this many failures of one part, the download starts over with another node. */

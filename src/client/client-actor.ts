@@ -1,6 +1,6 @@
 /**
  * The core of a client: it tracks the leader, and sends commands, queries and watches to the nodes. Features such as
- * locks are built on this class, which knows none of them.
+ * locks build on this class, but it depends on none of them.
  */
 
 import type { AnyMachine, Machine } from "../machine/typed/definition.ts";
@@ -69,7 +69,9 @@ const PING_AFTER_MS = 1_500;
  * tick, so that none is dropped.
  */
 const MAX_MAILBOX_SIZE = 1_000_000;
-/** An urgent command keeps its place among the other commands unless more than this waits to be sent before it. */
+/**
+ * An urgent command stays in order with the other commands, unless more than this many bytes are queued ahead of it.
+ */
 const MAX_BYTES_AHEAD = 64 * 1024;
 
 export class ClientActor implements StateMachineClient {

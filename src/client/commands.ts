@@ -1,7 +1,7 @@
 /**
  * Sends commands to the leader. Each command has a number within the client's session, so that the cluster applies it
- * once and in order, however often it is sent (thesis, section 6.3). When the leader dies, the unanswered commands are
- * sent to the next leader.
+ * exactly once and in order, even if it is retried (thesis, section 6.3). When the leader dies, the unanswered commands
+ * are sent to the next leader.
  */
 
 import { Rejection } from "../machine/typed/definition.ts";
@@ -50,7 +50,7 @@ class Command extends Request {
   }
 
   /**
-   * Ends the call with the cluster's response. "gap" means that earlier commands have not been applied yet. This
+   * Settles the call with the cluster's response. "gap" means that earlier commands have not been applied yet. This
    * command then stays open, and is sent again after them.
    */
   settle(outcome: Outcome): void {
@@ -138,7 +138,7 @@ export class Commands {
     );
   }
 
-  /** Keeps all commands that are submitted from now on from being sent, until the promise is settled. */
+  /** Holds back all commands that are submitted from now on, until the promise settles. */
   holdUntil(settled: Promise<unknown>): void {
     const hold = { from: this.#submitted };
     this.#holds.add(hold);
@@ -194,7 +194,7 @@ export class Commands {
       if (outcomes.length !== batch.length) throw invalidResponse();
       for (const { trace } of batch) if (trace !== null) trace.index = response.index;
       lastSeen.advanceFromLeader(response.index, seenBefore);
-      // Each response that shows progress restarts the default timeouts. In a large burst, later commands would
+      // Each response that shows progress resets the default timeouts. In a large burst, later commands would
       // otherwise time out with `UNKNOWN_OUTCOME` while they only wait for their turn.
       if (outcomes[0]?.type !== "gap") this.#calls.postpone();
       for (const [i, outcome] of outcomes.entries()) batch[i]?.settle(outcome);

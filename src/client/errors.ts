@@ -32,7 +32,7 @@ export const closedError = (): ConclaveError => new ConclaveError("CLOSED", "The
 export const timeoutError = (timeoutMs: number): ConclaveError =>
   new ConclaveError("TIMEOUT", `The cluster did not respond within ${timeoutMs} ms.`);
 
-/** Returns the sentences for an error after a deadline if data was still being sent, and otherwise null. */
+/** Returns the explanation for a timeout error if data was still being sent, and otherwise null. */
 export const describeTransfer = (transferMs: number, nowMs: number): string | null =>
   isTransferring(transferMs, nowMs)
     ? "Data was still being sent over a slow link. Raise `timeoutMs`, or send less data at once."

@@ -65,7 +65,7 @@ export interface Search {
   distrustedTerm: number;
   /** The leader, if there is a link to it. */
   connected: LeaderInfo | null;
-  /** The leader that the program's listeners were most recently told of, whether or not it is connected. */
+  /** The leader most recently announced to the program's listeners, whether or not it is connected. */
   announced: LeaderInfo | null;
   /** The number of rounds since the client was most recently connected to a leader. */
   rounds: number;
@@ -132,7 +132,7 @@ const ROUND_MS = 100;
 const MAX_ROUND_MS = 1_000;
 /**
  * An idle client connects to a new leader after a random delay in this range. Thousands of clients that connect at once
- * would keep the leader from its work.
+ * would overload the leader (thundering herd).
  */
 const MIN_IDLE_CONNECT_MS = 2_000;
 const MAX_IDLE_CONNECT_MS = 10_000;
@@ -143,7 +143,7 @@ const MAX_IDLE_CONNECT_MS = 10_000;
  */
 const HANG_MS = 2_000;
 /**
- * Once in this many rounds, the client connects again to a load balancer whose node does not lead it to a leader. That
+ * At this interval, in rounds, the client reconnects to a load balancer if the node behind it yields no leader. That
  * node might be cut off, or might have left the cluster, and the next connection can reach another node.
  */
 const REDIAL_ROUNDS = 3;
@@ -290,7 +290,7 @@ function handleReport(step: Step, { term, leader }: LeaderView, isFromDirectory:
   search.report = { term, leader, isConfirmed: !isFromDirectory, isSuspect: false };
   const source = addNode(search, leader.url, leader.id);
   // This report might be outdated, and its leader might have reported a successor already. A source does not repeat a
-  // report by itself, so asks that node again.
+  // report by itself, so the client asks that node again.
   if (isOlder && source.linkedTo !== null)
     step.effects.push({ type: "subscribe", url: leader.url, isDirectory: false });
   const isIdle = search.hadLeader && step.openSinceMs === NEVER;
@@ -435,7 +435,7 @@ function checkCalls({ search, nowMs, openSinceMs }: Step): void {
 }
 
 /**
- * Returns the nodes to stay linked to beside the leader, so that the client learns of a successor if the leader hangs.
+ * Returns the nodes to stay linked to besides the leader, so that the client learns of a successor if the leader hangs.
  * One node is enough, preferably the node in this process. With directories, no other node is needed. Returns all nodes
  * while no other node is linked, or while the leader seems to hang.
  */

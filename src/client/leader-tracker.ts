@@ -63,7 +63,7 @@ export interface LeaderTrackerOptions {
   onLost(): void;
   onChange(leader: LeaderInfo | null): void;
   onLinkFailed(failure: LinkFailure): void;
-  /** Called in each round while the cluster rejects the client's secret for good, so that calls need not wait. */
+  /** Called in each round while the cluster rejects the client's secret permanently, so that calls need not wait. */
   onRejected(error: ConclaveError): void;
 }
 

@@ -59,7 +59,7 @@ export interface LeaseBackend {
 export interface LeaseContext {
   readonly environment: ClientEnvironment;
   readonly backend: LeaseBackend;
-  /** Repeats a call until it returns true, and retries after temporary errors. @throws any other error */
+  /** Calls a function until it returns true, and retries after temporary errors. @throws any other error */
   repeat(call: () => Promise<boolean>): Promise<void>;
   /**
    * Called when a lease has no handles left. The lease stays open for a while, so that the next handle can reuse it.

@@ -40,7 +40,7 @@ const TOO_EARLY = "The cluster was just restored or forced, and waits until earl
 export interface AcquireOptions {
   readonly ttlMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
-  /** If true, the attempt is repeated until the cluster responds. */
+  /** If true, the attempt is retried until the cluster responds. */
   readonly wait: boolean;
   /** The subject of the error messages of the handle's signal, such as `The lock "a"`. Default: "The lease". */
   readonly what?: string;
@@ -132,7 +132,7 @@ export class Leases {
    * attempt's result.
    *
    * If the attempt fails, the handle is released. That also undoes any call of the attempt whose outcome is unknown. If
-   * the lease is lost during the attempt, the attempt is repeated with a new handle.
+   * the lease is lost during the attempt, the attempt is retried with a new handle.
    *
    * @param attempt gets a signal that is aborted when the caller aborts or the handle ends. If the attempt calls
    * `forget`, its result counts even though the handle has ended

@@ -46,8 +46,8 @@ export interface ConnectOptions {
   /**
    * The timeout of calls that have no `timeoutMs` of their own, counted from the start of each call.
    *
-   * Default: 5,000 ms. For a write, this default starts again whenever the cluster responds to an earlier write of this
-   * client, so that a large burst of writes does not time out. For any call, it also starts again while data crosses a
+   * Default: 5,000 ms. For a write, this default timeout resets whenever the cluster responds to an earlier write of
+   * this client, so that a large burst of writes does not time out. For any call, it also resets while data crosses a
    * slow link.
    */
   readonly timeoutMs?: number;

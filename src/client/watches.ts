@@ -346,7 +346,7 @@ export class Watches {
 
 const unreadBytesOf = ({ unread }: Watch<unknown>): number => unread.reduce((sum, { bytes }) => sum + bytes, 0);
 
-/** Checks that the changes continue where the page before ended. @throws RangeError */
+/** Checks that the changes continue where the previous page ended. @throws RangeError */
 function checkPage<Change>(page: WatchPage<Change>, from: number): WatchPage<Change> {
   if (page.type === "compacted") return page;
   let next = from;

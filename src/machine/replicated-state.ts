@@ -43,7 +43,7 @@ export interface StateSnapshot {
   readonly pieces: IterableIterator<SnapshotPiece>;
 }
 
-/** The id of the one timer by which all histories age. No machine has this name. */
+/** The id of the single timer that expires old entries of all histories. No machine has this name. */
 const HISTORY_TIMER = "#history:";
 
 export class ReplicatedState {

@@ -49,7 +49,7 @@ const isWritingVote = (raft: Raft): boolean => raft.persistsInFlight.some(({ has
 
 /**
  * The longest wait for the votes of other servers, in election timeouts. The wait is estimated from this server's own
- * write, which misleads if the write has waited for disk space, or if the process was paused.
+ * write, which is misleading if the write has waited for disk space, or if the process was paused.
  */
 const MAX_FLUSH_WAIT_TIMEOUTS = 4;
 

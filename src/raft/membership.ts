@@ -38,7 +38,7 @@ import {
 import { transferAtOnce } from "./transfer.ts";
 import { EntryKind, type LogIndex, logIndex } from "./types.ts";
 
-/** Starts a change of the members that a client has requested, or rejects it. */
+/** Starts a membership change that a client has requested, or rejects it. */
 export function handleChange(
   raft: Raft,
   effects: Effects,

@@ -21,7 +21,7 @@ export function advanceCommitIndex(raft: Raft): void {
     voter === raft.config.id ? raft.durableIndex : (role.followers.get(voter)?.matchIndex ?? NO_INDEX),
   ) as LogIndex;
   if (quorumIndex > raft.commitIndex && raft.log.termAt(quorumIndex) === raft.term) raft.commitIndex = quorumIndex;
-  // Also without a new commit, because a slow follower learns of a commit only after it has acknowledged the entry.
+  // Runs even without a new commit, because a slow follower learns of a commit only after it acknowledges the entry.
   if (role.followers.size > 0) hastenHeartbeat(raft, role);
 }
 

@@ -1,6 +1,6 @@
 /**
- * Snapshots and log compaction (paper, section 7; thesis, chapter 5). Raft decides who needs a snapshot and what
- * follows once it has arrived. Taking, sending and storing its bytes is the driver's job.
+ * Snapshots and log compaction (paper, section 7; thesis, chapter 5). Raft decides which follower needs a snapshot, and
+ * what happens once it has arrived. Taking, sending and storing its bytes is the driver's job.
  */
 
 import type { Effects, Snapshot } from "./effects.ts";

@@ -284,7 +284,7 @@ export function becomeFollower(
   raft.role = { name: "follower", leader, electionDeadlineMs, preVoteReason: "election-timeout" };
 }
 
-/** Applies with a long election timeout, because changes of the members wait for responses to heartbeats. */
+/** Caps the gap if the election timeout is long, because membership changes wait for responses to heartbeats. */
 const MAX_IDLE_GAP_MS = 250;
 
 /**

@@ -19,7 +19,7 @@ export class Applier {
   readonly #context: NodeContext;
   readonly #snapshotRule: Pick<SnapshotRule, "handleApplied" | "canApply">;
   #commitIndex: LogIndex = NO_INDEX;
-  /** The number of calls of `pause` without a `resume`. No entry is applied unless it is 0. */
+  /** The number of `pause` calls without a matching `resume`. Entries are applied only while it is 0. */
   #pauses = 0;
   #isReading = false;
   /** Committed entries that were read from the disk. */

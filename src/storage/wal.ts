@@ -5,7 +5,7 @@
  * place: an entry at an index that the log already has replaces the older entry and discards all after it. The oldest
  * segments are deleted once a snapshot covers them.
  *
- * `wal-recovery.ts` says what happens to a torn write, and `wal-format.ts` what the files look like.
+ * See `wal-format.ts` for the file format, and `wal-recovery.ts` for the handling of torn writes.
  */
 
 import { Histogram } from "../platform/codec/prometheus.ts";
@@ -38,7 +38,7 @@ import { readEntries } from "./wal-read.ts";
 import { detachNewestSegment, type RecoveredLog, recoverLog } from "./wal-recovery.ts";
 
 export interface WalOptions {
-  /** A segment that has reached this size is followed by a new one. */
+  /** The log starts a new segment when the current segment reaches this size. */
   readonly maxSegmentBytes: number;
   /**
    * How much space is reserved at a time for small frames. A flush is faster if the file does not grow, since only the
@@ -48,7 +48,7 @@ export interface WalOptions {
   /** The salt of the checksums: differs between nodes, and is the same at every start of a node. */
   readonly salt: number;
   readonly clock: Pick<Clock, "nowMs" | "setTimer">;
-  /** Without a record, the loss of the newest segment is not noticed. */
+  /** Records which segment is the newest. Without it, the loss of that segment goes unnoticed. */
   readonly record?: SegmentRecord;
   /** Whether an earlier process might still have the log open. Default: false. */
   readonly mayHaveOtherWriter?: boolean;
@@ -56,9 +56,7 @@ export interface WalOptions {
   readonly onFull?: (isFull: boolean) => void;
 }
 
-/**
- * The maximum size up to which appends are combined in one frame. A larger frame would delay the first appends in it.
- */
+/** Appends are combined into one frame up to this size. A larger frame would delay the first appends in it. */
 const MAX_FRAME_BYTES = 4 * 1024 * 1024;
 /** A good value for `reserveBytes`. Writing it takes less than a millisecond, and it can hold hundreds of frames. */
 export const RESERVE_BYTES = 256 * 1024;
@@ -371,7 +369,7 @@ export class Wal {
     await previous?.close();
   }
 
-  /** Writes all of the bytes, or truncates what a full disk has accepted of them. @throws ConclaveError `DISK_FULL` */
+  /** Writes all of the bytes, or truncates the partial write if the disk is full. @throws ConclaveError `DISK_FULL` */
   async #writeIfSpace(file: DiskFile, offset: number, bytes: Uint8Array): Promise<void> {
     try {
       await file.write(offset, [bytes]);

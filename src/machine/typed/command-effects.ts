@@ -9,7 +9,7 @@ import { MAX_RESPONSE_BYTES } from "../../platform/limits.ts";
 import type { QuotaOwner } from "../../transport/protocol/outcome.ts";
 import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, RevocationReader, TimerOptions } from "../machine.ts";
-import { type Claim, type Growth, OverQuota, type Quota, type Capacity, type WorkKind } from "../quota.ts";
+import { type Capacity, type Claim, type Growth, OverQuota, type Quota, type WorkKind } from "../quota.ts";
 import type { MachineWarning } from "../warnings.ts";
 import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
 import type { Tables } from "./tables.ts";

@@ -1,7 +1,7 @@
 /**
- * The actor of the directory, the service that tells clients who leads. It registers the names and URLs of processes,
- * and pushes leader changes to its subscribers. It keeps everything in memory: after a restart the nodes register
- * again. The cluster works without a directory, and does not depend on what it says.
+ * The actor of the directory, the service that tells clients which node is the leader. It registers the names and URLs
+ * of processes, and pushes leader changes to its subscribers. It keeps everything in memory: after a restart the nodes
+ * register again. The cluster works without a directory, and does not rely on its information.
  */
 
 import { busy, ConclaveError, messageOf } from "../../platform/errors.ts";
@@ -29,7 +29,7 @@ export type DirectoryEvent =
   | { readonly type: "leader-announced"; readonly term: number; readonly leader: string }
   | { readonly type: "leader-stepped-down"; readonly term: number; readonly leader: string };
 
-/** A message of the directory to itself: continue to push a leader change to the remaining subscribers. */
+/** A message from the directory to itself: continue pushing a leader change to the remaining subscribers. */
 export type DirectoryInput = "continue";
 
 type DirectoryDelivery = Delivery<DirectoryMessage, DirectoryResponse, DirectoryInput>;
@@ -75,7 +75,7 @@ export function directoryActor(
   };
 
   /**
-   * Rejects a node of another cluster, because a directory serves one cluster at a time. The directory changes to the
+   * Rejects a node of another cluster, because a directory serves one cluster at a time. The directory switches to the
    * other cluster if no node of the current cluster is connected, or if the other cluster was restored or forced from
    * it.
    */

@@ -14,7 +14,7 @@ import type { Admission } from "./admission.ts";
 import type { Origin } from "./pending-requests.ts";
 import type { Proposals } from "./proposals.ts";
 
-/** The interval in which a batch that waits for slow links checks whether it can be proposed. */
+/** The interval at which a batch that waits for slow links checks whether it can be proposed. */
 const DELAY_MS = 50;
 
 export class Batches {

@@ -1,4 +1,4 @@
-/** A limit on requests that wait: on their number, size and waiting time, in total, and for each connection. */
+/** Limits pending requests by number, size and waiting time, both in total and per connection. */
 
 import { busy, type ConclaveError } from "../../platform/errors.ts";
 import { List, type ListNode } from "../../platform/runtime/collections/short-lived.ts";
@@ -19,7 +19,7 @@ export interface PendingRequestsOptions {
   readonly maxWaitMs?: number;
 }
 
-/** The connection on which a request came; null if it is the node's own. */
+/** The connection on which a request arrived; null for the node's own requests. */
 export type Origin = Pick<Peer, "identity" | "send"> | null;
 
 interface Request {
@@ -39,7 +39,7 @@ interface Usage {
 const NONE: Readonly<Usage> = { count: 0, bytes: 0 };
 
 /**
- * While fewer requests than this wait, each connection can add its first request, whatever `maxWaitMs` says. Such a
+ * While fewer requests than this wait, each connection can add its first request, regardless of `maxWaitMs`. Such a
  * small number of requests is not delayed by load, but by a slow disk or a blocked program, and rejecting them could
  * keep a client from ever being served.
  */

@@ -1,6 +1,7 @@
 /**
- * Handles the time in which a leader's entries cross slow links. Renewals of leases are then confirmed before their
- * entry is committed. Clients whose requests wait are notified, so that their default timeouts start again.
+ * Handles periods in which slow links delay the replication of a leader's entries. Renewals of leases are then
+ * confirmed before their entry is committed. Clients whose requests wait are notified, so that their default timeouts
+ * are reset.
  */
 
 import { encodeTell } from "../../transport/mailbox/index.ts";
@@ -9,7 +10,7 @@ import type { NodeContext } from "../context.ts";
 import type { Admission } from "./admission.ts";
 import type { Renewals } from "./renewals.ts";
 
-/** The interval of the checks, and the time for which a request has to wait before they concern it. */
+/** The interval of the checks, and the time for which a request has to wait before it counts as delayed. */
 const CHECK_MS = 500;
 
 export class SlowReplication {

@@ -1,6 +1,6 @@
 /**
- * The types with which actors are written and reached. These are the internal actors of a process, such as `node` and
- * `directory`, and not the virtual actors of `features/actors`.
+ * The types for implementing actors and sending messages to them. These are the internal actors of a process, such as
+ * `node` and `directory`, and not the virtual actors of `features/actors`.
  */
 
 import type { Identity } from "../../platform/security/rights.ts";
@@ -27,8 +27,8 @@ export interface ActorRef<M, A> {
 
 export interface AskOptions {
   /**
-   * The time for which the other process may be silent. It does not include a round trip of the link, and starts again
-   * while the link transfers data, because the request or its response might be among that data.
+   * How long the other process may be silent. It does not include a round trip of the link, and resets while the link
+   * transfers data, because the request or its response might be among that data.
    */
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;

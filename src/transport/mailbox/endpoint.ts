@@ -68,7 +68,7 @@ export class Endpoint {
     return this.#link === null && this.#dialer.isDialing ? this.#dialer.attemptAgeMs : null;
   }
 
-  /** Keeps a link open until each call of `keep` has had its call of `release`. */
+  /** Keeps a link open until each `keep` has a matching `release`. */
   keep(): void {
     this.#keepers++;
     if (this.#link === null) this.#dialer.dial();

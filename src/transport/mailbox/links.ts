@@ -260,7 +260,7 @@ export class Links {
     return { code: CloseCode.secretExpired, reason: isRelay ? describeRevocation(index) : REVOKED };
   }
 
-  /** Closes links, also those in their handshake. Links that are still needed are opened again. */
+  /** Closes links, including those in their handshake. Links that are still needed are opened again. */
   replace(isAffected: (link: Link) => boolean): void {
     const dialed = [...this.#endpoints.values()].flatMap(({ dialedLink }) => dialedLink ?? []);
     for (const link of [...this.#links.keys(), ...dialed]) {

@@ -80,7 +80,7 @@ export interface SystemOptions {
   readonly findRelay?: FindRelay;
   /**
    * The maximum number of deliveries that wait in one mailbox. The deliveries from one link can take up to an eighth of
-   * the free places.
+   * the free capacity.
    */
   readonly maxMailboxSize?: number;
   /** Decides whether to talk to a process. `dialedUrl` is null if the process has connected to this one. */
@@ -241,7 +241,9 @@ export class ActorSystem {
     this.replaceLinks(() => true);
   }
 
-  /** Closes links, so that they are made and verified again. @param isAffected gets null if there is no hello yet */
+  /**
+   * Closes links, so that they are reopened and verified again. @param isAffected gets null if there is no hello yet
+   */
   replaceLinks(isAffected: (remote: Hello | null) => boolean): void {
     this.#links.replace((link) => isAffected(link.handshake.claimed));
   }

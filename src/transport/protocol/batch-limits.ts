@@ -1,5 +1,5 @@
 /**
- * Limits the commands in one batch. A batch is one entry of the log, which each node applies without a break, so
+ * Limits the commands in one batch. A batch is one entry of the log, which each node applies without yielding, so
  * heartbeats and renewals wait for it. Clients fill their batches by this rule.
  */
 

@@ -1,4 +1,4 @@
-/** The messages and responses of the directory, the service that tells clients who leads. */
+/** The messages and responses of the directory, the service that tells clients which node is the leader. */
 
 import * as v from "valibot";
 import type { Rights } from "../../platform/security/rights.ts";

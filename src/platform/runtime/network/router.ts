@@ -49,7 +49,7 @@ const WEB_SOCKETS_ONLY: PageContent = { status: 426, body: "This path accepts We
 
 /** Closes the connection after the response, because a connection can send only one request. */
 function send({ httpVersionMajor }: IncomingMessage, response: ServerResponse, content: PageContent): void {
-  if (response.headersSent) return; // The program has answered first, for example at its own timeout.
+  if (response.headersSent) return; // The program has responded first, for example at its own timeout.
   const { status = 200, headers, body } = ownFields(content);
   // HTTP/2 forbids the headers of a connection (RFC 9113, section 8.2.2).
   const ofConnection =
