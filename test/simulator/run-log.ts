@@ -2,6 +2,7 @@
 
 import { type Count, NO_COVERAGE } from "./coverage.ts";
 import type { Scheduler } from "./engine/scheduler.ts";
+import { formatWithStack } from "./engine/stacks.ts";
 import type { FaultKind } from "./faults/profiles.ts";
 import type { ReportViolation } from "./invariants.ts";
 import type { SimulationOptions, SimulationResult, TraceLine, Violation } from "./types.ts";
@@ -63,7 +64,7 @@ export class RunLog {
     try {
       await this.#scheduler.run(untilMs, isDone);
     } catch (error) {
-      const text = error instanceof Error ? (error.stack ?? error.message) : String(error);
+      const text = formatWithStack(error);
       this.report("no-unexpected-error", `${this.#scheduler.owner?.name ?? "the simulation"}: ${text}`);
     }
   }

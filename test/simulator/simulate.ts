@@ -14,6 +14,7 @@ import { SimulatedNetwork } from "./engine/network.ts";
 import { Prng } from "./engine/prng.ts";
 import { Process } from "./engine/process.ts";
 import { type EventKind, Scheduler } from "./engine/scheduler.ts";
+import { withoutStacks } from "./engine/stacks.ts";
 import { FaultSchedule } from "./faults/fault-schedule.ts";
 import { IdlePeriods } from "./faults/idle-periods.ts";
 import {
@@ -59,6 +60,10 @@ export async function simulate(options: SimulationOptions): Promise<SimulationRe
     throw invalidArgument(`Unknown kind of fault "${unknown}". Use some of ${kinds}.`);
   }
   await loadCroner();
+  return withoutStacks(() => simulateProfile(options));
+}
+
+function simulateProfile(options: SimulationOptions): Promise<SimulationResult> {
   const { profile = "adversarial" } = options;
   if (profile !== "replicas" && profile !== "slow-links") return new Simulation(options, profile).run();
   if (options.workload !== undefined) throw invalidArgument(`The profile "${profile}" has a workload of its own.`);

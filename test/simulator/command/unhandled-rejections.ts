@@ -1,7 +1,7 @@
 /** Detects unhandled promise rejections in a simulated run. They would end a real process. */
 
 import { setImmediate } from "node:timers/promises";
-import { messageOf } from "../../../src/platform/errors.ts";
+import { formatWithStack } from "../engine/stacks.ts";
 import { simulate } from "../simulate.ts";
 import type { SimulationOptions, SimulationResult } from "../types.ts";
 
@@ -17,10 +17,8 @@ export async function simulateWithRejections(options: SimulationOptions): Promis
     const result = await simulate({ onProgress, ...options });
     await setImmediate();
     if (reasons.length === 0 || result.violation !== null) return result;
-    const [reason] = reasons;
-    const text = reason instanceof Error ? (reason.stack ?? reason.message) : messageOf(reason);
     const { virtualMs: atMs, events: event } = result;
-    const detail = `unhandled promise rejection: ${text}`;
+    const detail = `unhandled promise rejection: ${formatWithStack(reasons[0])}`;
     return { ...result, violation: { invariant: "no-unexpected-error", detail, atMs, event } };
   } finally {
     process.off("unhandledRejection", listener);

@@ -5,7 +5,7 @@
 import { createHash } from "node:crypto";
 import { setTimeout } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import { suite } from "../../support/suite.ts";
+import { afterTest, suite } from "../../support/suite.ts";
 import { simulate } from "../simulate.ts";
 import type { SimulationOptions, SimulationResult } from "../types.ts";
 import { keyValueWorkload } from "../workloads/key-value/workload.ts";
@@ -39,6 +39,26 @@ for (const run of RUNS) {
     assert.is((await trace({ ...run, features, faultKinds, faults })).hash, hash);
   });
 }
+
+test("a run does not depend on the stacks of errors, which differ between checkouts", async () => {
+  const run: SimulationOptions = { seed: 1, profile: "calm", events: 2_000, features: ["queue-workers"] };
+  const { hash } = await trace(run);
+  const { stackTraceLimit } = Error;
+  afterTest(() => Object.assign(Error, { stackTraceLimit }));
+  Error.stackTraceLimit = 1;
+  assert.is((await trace(run)).hash, hash);
+});
+
+test("the violation for an unexpected error has the stack of that error", async () => {
+  const workload: SimulationOptions["workload"] = (context) => {
+    context.schedule(1, function failOnPurpose() {
+      throw new Error("unexpected");
+    });
+    return keyValueWorkload(context);
+  };
+  const { violation } = await simulate({ seed: 1, workload });
+  assert.match(violation?.detail ?? "", /Error: unexpected\n +at .*failOnPurpose/);
+});
 
 test("another seed gives another run", async () => {
   const [first, second] = [await trace({ seed: 1, events: 300 }), await trace({ seed: 2, events: 300 })];

@@ -32,9 +32,6 @@ export interface RunListener {
 /** Makes some values large enough to be stored on disk. `trimEnd` undoes that. */
 export const pad = ({ prng }: Worker, text: string): string => text.padEnd(prng.chance(0.2) ? MIN_PAYLOAD_BYTES : 0);
 
-/** The cluster stores the stack of an error. With its paths, a run would depend on the folder of the repository. */
-const withoutFrames = (error: Error): Error => Object.assign(error, { stack: String(error) });
-
 export class Run {
   readonly token: number;
   /** By their keys. */
@@ -73,7 +70,7 @@ export class Run {
     } else if (part.type === "bug") {
       const name = `${CHANGING_NAME} ${this.token}`;
       if (part.hasChangingName) await this.#follow({ type: "step", name, failures: 0, isUnrecoverable: false });
-      throw withoutFrames(new Error("failed outside of a step"));
+      throw new Error("failed outside of a step");
     } else await Promise.all(this.#startAll(part.parts, false));
   }
 
@@ -146,8 +143,7 @@ export class Run {
     const earlierRuns = this.#listener.onStepStart(this, key, idempotencyKey);
     if (prng.chance(0.7)) await sleep(prng.skewed(0, MAX_STEP_MS));
     const outcome = outcomeOfStep(key, this.token);
-    if (earlierRuns < failures)
-      throw withoutFrames(isUnrecoverable ? new UnrecoverableError(outcome) : new Error(outcome));
+    if (earlierRuns < failures) throw isUnrecoverable ? new UnrecoverableError(outcome) : new Error(outcome);
     return pad(this.#worker, outcome);
   }
 }
