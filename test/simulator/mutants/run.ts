@@ -4,8 +4,8 @@
  *
  *     node scripts/simulate.ts --mutants --help
  *
- * `seeds.json` has a seed for each mutant that has detected it. `--known` starts there, which takes seconds instead of minutes
- * until a change of the code changes the runs. `--save` updates the file.
+ * `seeds.json` only saves time. With `--known`, a search starts at a seed that once detected the mutant. If a change of
+ * the code has changed that run, the search continues with the next seeds, so no change has to update the file.
  */
 
 import { spawn } from "node:child_process";
@@ -36,7 +36,6 @@ interface Settings {
   /** The real code has to pass this multiple of the most difficult mutant's seeds; 0 to omit it. */
   readonly survive: number;
   readonly maxSurvive: number;
-  readonly markdown: boolean;
   readonly known: boolean;
   readonly save: boolean;
 }
@@ -47,6 +46,11 @@ const readSeeds = (): Record<string, number> => JSON.parse(readFileSync(SEEDS_FI
 /** Saves each process most of the time for loading the sources. */
 const COMPILE_CACHE = path.join(import.meta.dirname, "..", "..", "..", "node_modules", ".cache", "conclave");
 
+/**
+ * The default length of a search. It must be far above the average that the hardest mutants need, or searches fail by
+ * chance. If one of 300 seeds detects a mutant, 37 % of searches of 300 seeds miss it, and 0.005 % of searches of 3,000.
+ */
+const MAX_SEEDS = 3_000;
 /** The distance between the first seeds of two searches. */
 const START_STEP = 1_000_000;
 /** The first seed for the real code, which no mutant uses. */
@@ -62,7 +66,6 @@ export async function runMutants(args: readonly string[]): Promise<number> {
     console.log(formatResult(result));
     if (settings.save) saveSeed(result);
   }
-  if (settings.markdown) console.log(`\n${formatTable(results)}`);
   const missed = results.filter((result) => !isDetected(result));
   for (const { mutant } of missed) console.log(`NOT CAUGHT: ${mutant.name}`);
   console.log(`${results.length - missed.length} of ${results.length} mutants caught`);
@@ -74,23 +77,24 @@ function readSettings(args: readonly string[]): Settings {
   const count = integer(1, Number.MAX_SAFE_INTEGER);
   const values = createCommand("node scripts/simulate.ts --mutants")
     .description("Breaks one rule of the code after the other, and counts the seeds until the simulator detects it.")
-    .option("--only <name>", "only this mutant; can be repeated", repeated)
+    .option("--only <name>", "only this mutant, even if it is rare or redundant; can be repeated", repeated)
     .option("--part <i/n>", "only one of N parts of the mutants", "1/1")
     .addOption(new Option("--profile <name>", "replaces the profiles of the mutants").choices(PROFILES))
     .option("--starts <n>", "the number of searches for each mutant", count, 5)
-    .option("--seeds <n>", "the most seeds of a search", count, 500)
+    .option("--seeds <n>", "the most seeds of a search", count, MAX_SEEDS)
     .option("--events <n>", "the number of events of a seed", count, 10_000)
     .option("--survive <n>", "the real code has to pass N times the seeds of the hardest mutant", integer(0, 1e6), 200)
     .option("--max-survive <n>", "the most seeds for the real code", count)
-    .option("--markdown", "also print the results as a table", false)
     .option("--known", "start with the seeds in seeds.json", false)
     .option("--save", "write the detecting seeds to seeds.json", false)
     .parse(args, { from: "user" })
     .opts();
-  const { only, profile, starts, events, survive, maxSurvive = Infinity, markdown, known, save } = values;
+  const { only, profile, starts, events, survive, maxSurvive = Infinity, known, save } = values;
   const unknown = only?.find((name) => !MUTANTS.some((mutant) => mutant.name === name));
   if (unknown !== undefined) throw new RangeError(`there is no mutant ${unknown}`);
   const selected = only === undefined ? DETECTED_MUTANTS : MUTANTS.filter(({ name }) => only.includes(name));
+  const omitted = MUTANTS.length - selected.length;
+  if (only === undefined) console.log(`Omitting ${omitted} mutants that are marked as rare or redundant.`);
   // `--part 1/2` and `--part 2/2` can run at the same time, one on each core.
   const [part = 1, parts = 1] = values.part.split("/").map(Number);
   return {
@@ -101,7 +105,6 @@ function readSettings(args: readonly string[]): Settings {
     events,
     survive,
     maxSurvive,
-    markdown,
     known,
     save,
   };
@@ -183,16 +186,6 @@ function formatResult(result: MutantResult): string {
   const seeds = detections.map((detection) => detection.seeds).join(" ");
   const columns = `${mutant.name.padEnd(34)} ${mutant.profile.padEnd(11)} median ${getMedian(result)} (${seeds})`;
   return `${columns} ${formatSeconds(ms)}: ${getInvariants(result).join(", ")}`;
-}
-
-/** Formats the table of the documentation. */
-function formatTable(results: readonly MutantResult[]): string {
-  const rows = results.map((result) => {
-    const { rule, profile } = result.mutant;
-    const invariants = getInvariants(result).map((invariant) => `\`${invariant}\``);
-    return `| ${rule} | ${profile} | ${getMedian(result)} | ${invariants.join(", ")} |`;
-  });
-  return ["| broken rule | profile | seeds | violated invariant |", "| --- | --- | --- | --- |", ...rows].join("\n");
 }
 
 if (import.meta.main) process.exitCode = await runMutants(process.argv.slice(2));
