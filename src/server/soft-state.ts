@@ -8,11 +8,12 @@
 
 import type { ReplicatedState } from "../machine/index.ts";
 import type { Metric } from "../platform/codec/prometheus.ts";
-import { ConclaveError } from "../platform/errors.ts";
+import type { ConclaveError } from "../platform/errors.ts";
 import type { Revocation } from "../platform/security/rights.ts";
 import type { ActorContext, Behaviour, Protocol } from "../transport/mailbox/index.ts";
-import type { NodeContext } from "./context.ts";
-import type { Admission } from "./requests/admission.ts";
+import type { PendingRequests } from "./requests/pending-requests.ts";
+import type { Limits } from "../platform/limits.ts";
+import type { Clock } from "../platform/runtime/environment.ts";
 
 /** The methods that the node calls. The machines can call further methods, see `ApplyContext.softStates`. */
 export interface SoftState {
@@ -27,10 +28,14 @@ export interface SoftState {
 }
 
 /** The node as a soft state sees it. */
-export interface SoftStateHost extends Pick<NodeContext, "clock" | "timers" | "limits"> {
+export interface SoftStateHost {
+  readonly clock: Clock;
+  /** Timers that are cancelled when the node stops. */
+  readonly timers: Pick<Clock, "nowMs" | "setTimer">;
+  readonly limits: Limits;
   readonly replicated: Pick<ReplicatedState, "appliedIndex" | "time" | "quotaBytes" | "revocations" | "getTables">;
   /** The limit on requests that stay open until something happens. Watches share it. */
-  readonly openRequests: Admission["polls"];
+  readonly openRequests: PendingRequests;
   /** Returns the term that the node leads; null if it does not lead, or has stopped. */
   getTerm(): number | null;
   /** Returns the index of the last entry in the log. */
@@ -49,33 +54,3 @@ export interface SoftStateHost extends Pick<NodeContext, "clock" | "timers" | "l
 
 /** Starts a soft state with `host.spawn`. */
 export type StartSoftState = (host: SoftStateHost) => void;
-
-/** Starts the soft states of a node, and returns them. */
-export function startSoftStates(context: NodeContext, admission: Admission): readonly SoftState[] {
-  const { clock, timers, limits, replicated, raft, state, system } = context;
-  const started = new Map<string, SoftState>();
-  const host: SoftStateHost = {
-    clock,
-    timers,
-    limits,
-    replicated,
-    openRequests: admission.polls,
-    getTerm: () => (raft.role.name === "leader" && !state.isStopped ? raft.term : null),
-    getLastIndex: () => raft.log.lastIndex,
-    checkLeadership: () => {
-      if (state.isStopped) throw new ConclaveError("UNREACHABLE", `${raft.config.id} has stopped.`);
-      admission.checkLeadership();
-      admission.checkRead();
-    },
-    requestRun: context.requestAdvance,
-    spawn: (name, protocol, create) =>
-      system.spawn(name, protocol, (actor: Parameters<typeof create>[0]) => {
-        const softState = create(actor);
-        started.set(name, softState);
-        return softState.behaviour;
-      }),
-  };
-  for (const start of context.softStates) start(host);
-  replicated.setSoftStates(started);
-  return [...started.values()];
-}

@@ -92,8 +92,10 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
       if (delivery.type !== "message") continue;
       const { message, sender, responder } = delivery;
       try {
-        if (message.type === "end-wait") this.#cancel(message.consumer, sender.peer);
-        else if (responder !== null) this.#add(message, sender.peer, responder);
+        if (message.type === "end-wait") {
+          this.#cancel(message.consumer, sender.peer);
+          responder?.ok(null);
+        } else if (responder !== null) this.#add(message, sender.peer, responder);
       } catch (error) {
         if (!(error instanceof ConclaveError)) throw error;
         responder?.fail(error);
