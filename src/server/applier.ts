@@ -58,7 +58,7 @@ export class Applier {
 
   /** Applies committed entries until `MAX_TURN_MS` has passed, and yields each entry with its result. */
   *run(): Generator<AppliedEntry> {
-    const { clock, replicated, requestAdvance } = this.#context;
+    const { clock, replicated, requestApply } = this.#context;
     const endMs = clock.nowMs() + MAX_TURN_MS;
     while (!this.#isReading && !this.isCurrent && !this.isPaused && this.#snapshotRule.canApply) {
       const entries = this.#getNext();
@@ -76,7 +76,7 @@ export class Applier {
         yield { entry, applied };
         if (!this.#snapshotRule.canApply) return; // The end of the next snapshot requests another turn.
         if (nowMs < endMs) continue;
-        if (!this.isCurrent) requestAdvance();
+        if (!this.isCurrent) requestApply();
         return;
       }
     }
@@ -91,12 +91,12 @@ export class Applier {
   }
 
   #read(): void {
-    const { readLog, requestAdvance } = this.#context;
+    const { readLog, requestApply } = this.#context;
     this.#isReading = true;
     void readLog(logIndex(this.appliedIndex + 1), this.#commitIndex, MAX_SLICE_BYTES).then((entries) => {
       this.#isReading = false;
       this.#entriesRead = entries;
-      requestAdvance();
+      requestApply();
     });
   }
 }

@@ -40,8 +40,8 @@ export class Ticker {
     this.#context = context;
     this.#proposals = proposals;
     this.#leaderClocks = leaderClocks;
-    this.#alarm = new Alarm(context.timers, context.requestAdvance);
-    context.clock.test?.onSkip(context.requestAdvance);
+    this.#alarm = new Alarm(context.timers, context.requestApply);
+    context.clock.test?.onSkip(context.requestApply);
   }
 
   /**

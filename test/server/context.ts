@@ -134,7 +134,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
     },
     readLog: options.readLog ?? (() => Promise.reject(new Error("no log is read in this test"))),
     submit: (input) => void context.inputs.push(input),
-    requestAdvance: () => void context.wakes++,
+    requestApply: () => void context.wakes++,
     requestMaintenance: () => {},
     fail: (error) => void context.failures.push(error),
     onEvent: (event) => void context.events.push(event),

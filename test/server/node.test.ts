@@ -102,7 +102,7 @@ test("a node handles the messages of a member's new process, and not those of it
   assert.is(node.reports.status().links["n2"], true, "the end of the old link does not end the new one");
   deliver(heartbeat(after, 4));
   assert.is(node.reports.status().term, 4);
-  node.stop();
+  node.controls.stop();
 });
 
 test.run();

@@ -39,14 +39,14 @@ export class ReadErrorHandler {
   }
 
   async #retryAll(): Promise<void> {
-    const { clock, state, store, requestAdvance } = this.#context;
+    const { clock, state, store, requestApply } = this.#context;
     this.#isRetrying = true;
     while (this.#files.length > 0) {
       this.#warn();
       await sleep(clock, RETRY_MS, state.stopSignal);
       if (!state.isStopped) await store.payloads.unreadable.retry();
       if (!this.#isFetching) void this.#fetchAll();
-      requestAdvance(); // A file that can be read again might call for a snapshot.
+      requestApply(); // A file that can be read again might call for a snapshot.
     }
     this.#isRetrying = false;
   }

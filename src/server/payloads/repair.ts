@@ -135,7 +135,7 @@ export class PayloadRepair {
 
   /** Returns the payloads that did not fit into the response. @throws ConclaveError */
   async #ask(from: string, payloads: readonly PayloadHandle[]): Promise<PayloadHandle[]> {
-    const { peers, raft, replicated, store, onEvent, requestAdvance } = this.#context;
+    const { peers, raft, replicated, store, onEvent, requestApply } = this.#context;
     const request = { type: "read-payloads", ids: payloads.map(({ id }) => id), index: raft.snapshot.index } as const;
     const response = await peers.ask(
       from,
@@ -153,7 +153,7 @@ export class PayloadRepair {
     const count = payloads.length - left.length;
     if (count > 0) {
       onEvent({ type: "payloads-repaired", from, count });
-      requestAdvance(); // Writes them with the next snapshot.
+      requestApply(); // Writes them with the next snapshot.
     }
     if (response.hasMore) return count > 0 ? left : [];
     const unreadable = new Set(response.unreadable);

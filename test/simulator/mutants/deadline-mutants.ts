@@ -75,7 +75,7 @@ export const DEADLINE_MUTANTS: readonly Mutant[] = [
     features: ["machines"],
     faultKinds: ["clock-jump", "leadership-transfer"],
     caughtBy: ["elapsed-time-rate"],
-    edits: [{ file: "server/node.ts", find: "    leaderClocks.handleEntries(entries);\n", replace: "" }],
+    edits: [{ file: "server/turn-hooks.ts", find: "    leaderClocks.handleEntries(entries);\n", replace: "" }],
   },
   {
     name: "elapsed-time-by-wall-clock",

@@ -98,7 +98,7 @@ export const RELAY_MUTANTS: readonly Mutant[] = [
     caughtBy: ["delegation-limited"],
     edits: [
       {
-        file: "server/node.ts",
+        file: "server/controls.ts",
         find: "peers.get(member.id)?.url) ?? null;",
         replace: "peers.get(member.id)?.url) ?? target;",
       },
