@@ -1,6 +1,7 @@
 /**
- * The entry `conclave/browser`: the client for web pages, and for other devices of end users. It needs only a WebSocket.
- * It connects to your own server, which passes itself to `join`, or its sockets to `createGateway`.
+ * The entry `conclave/browser`: the client for web pages, and for other devices of end users. It needs only a
+ * WebSocket. It connects to your own server, which you pass to `join`, or whose sockets you pass to a gateway from
+ * `createGateway`.
  *
  * @example
  * ```ts
@@ -43,7 +44,8 @@ export interface PageOptions {
   readonly nodes?: readonly string[] | undefined;
   /**
    * The timeout of requests that have no `timeoutMs` of their own. Default: 30,000 ms for the calls of actors, and
-   * 10,000 ms for other requests. These defaults start again while a large message crosses a slow link.
+   * 10,000 ms for other requests. A default timeout restarts while a large message is being transferred over a slow
+   * link.
    */
   readonly timeoutMs?: number | undefined;
   /** @internal Replaces the clock, random numbers and network, for tests and the simulator. */

@@ -12,7 +12,7 @@
  *
  * The backend is one class in layers, each in a file of the folder `bullmq`: `connection.ts`, `getters.ts`,
  * `producer.ts`, `schedulers.ts`, and `backend.ts` for workers and events. `translate.ts` converts jobs and names.
- * `deferred.ts` holds calls back until the client is there.
+ * `deferred.ts` holds calls back until the client is ready.
  */
 
 import type { BackendFactory, RedisQueueBackend } from "bullmq";

@@ -48,7 +48,7 @@ export interface CronerJob {
 const METHODS = ["currentRun", "isRunning", "nextRun", "previousRuns", "schedule", "trigger"] as const;
 
 /**
- * Schedules a function for a job of `croner`. Each run happens in only one of the processes that call this, also if
+ * Schedules a function for a job of `croner`. Each run happens in only one of the processes that call this, even if
  * their clocks differ or they restart. The job needs a name, and is created without a function. `trigger` runs the
  * function in this process.
  *

@@ -35,7 +35,7 @@ interface Store {
   incr(key: unknown, callback: Callback, timeWindow: number, max: number): void;
   /** Reads a counter without counting a request. */
   read(key: unknown, callback: Callback): void;
-  /** Takes back one request. */
+  /** Refunds one request. */
   decr(key: unknown, callback: Callback): void;
   /** Returns the store of a route with its own limit. */
   child(options: object): Store;

@@ -41,8 +41,8 @@ export type { KeyvStore };
 
 /**
  * A store for Keyv, as `keyvStore` returns it. Values are strings, because Keyv serializes them. The cluster deletes a
- * value when it expires. When the cluster's memory quota is full, it also evicts the values that were written longest
- * ago. etcd evicts nothing.
+ * value when it expires. When the cluster's memory quota is full, it also evicts the least recently written values.
+ * etcd evicts nothing.
  */
 class KeyvStore {
   readonly opts: Readonly<Record<string, unknown>>;

@@ -61,7 +61,7 @@ export interface NestRegistry {
 /** The options of `oneProcessModule`. */
 export interface OneProcessModuleOptions extends Pick<OneProcessOptions, "onError"> {
   /**
-   * The name of the application. Use the same name in all of its processes and versions, and another name for each
+   * The name of the application. Use the same name in all of its processes and versions, and a different name for each
    * other application in the cluster. The names of its jobs start with it, as in `shop/Reports.send`.
    */
   readonly application: string;

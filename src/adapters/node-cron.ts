@@ -68,7 +68,7 @@ const KEY = /^(.+):(\d{4}-\d\d-\d\dT[\d:.]+Z)$/s;
 
 /**
  * Returns a coordinator for `node-cron`, with which each run of a task happens in only one of the processes that have
- * scheduled it, also if their clocks differ or they restart. Pass it to `cron.setRunCoordinator`, or as an option of a
+ * scheduled it, even if their clocks differ or they restart. Pass it to `cron.setRunCoordinator`, or as an option of a
  * task.
  *
  * If a process can't reach the cluster, it starts the run later, unless the next run is due by then. The option

@@ -1,5 +1,5 @@
 /**
- * An adapter for OpenTelemetry: makes spans of the operations of clients, and of the commands that nodes apply.
+ * An adapter for OpenTelemetry: records spans for the operations of clients, and for the commands that nodes apply.
  *
  * @example
  * ```ts

@@ -140,7 +140,7 @@ export class Lock {
    * reject late writes of an earlier holder.
    */
   readonly fencingToken: number;
-  /** A text that no other lock has. */
+  /** A string that is unique to this lock. */
   readonly value: string;
   /** The time of day at which the lock expires, in milliseconds; 0 after its release. */
   expiration = 0;

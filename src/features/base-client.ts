@@ -202,7 +202,7 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Appends text to a text, or bytes to bytes. Returns the new size in bytes. The key keeps its expiry.
+   * Appends a string to a string, or bytes to bytes. Returns the new size in bytes. The key keeps its expiry.
    *
    * @example
    * ```ts
@@ -247,7 +247,7 @@ export abstract class BaseClient implements KeyValueStore {
    *
    * By default the watch starts with new changes, which include all writes that this client sends after the call. To
    * continue after a list or another watch, pass its revision plus 1 as `fromRevision`. The changes of one transaction
-   * are yielded in a row, and all but the last have `more: true`.
+   * are yielded consecutively, and all but the last have `more: true`.
    *
    * @example
    * ```ts
@@ -300,7 +300,7 @@ export abstract class BaseClient implements KeyValueStore {
 
   /**
    * Waits for a lock, and holds it until it is released. Clients get the lock in the order of their requests. The
-   * client renews the lock by itself. If the holder dies or is disconnected, the next client gets the lock after at
+   * client renews the lock automatically. If the holder dies or is disconnected, the next client gets the lock after at
    * most `ttlMs`.
    *
    * @example
@@ -337,7 +337,7 @@ export abstract class BaseClient implements KeyValueStore {
    * await using permit = await client.semaphore("downloads", { permits: 3 });
    * ```
    *
-   * @throws ConclaveError `TIMEOUT`, `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if other clients use another number of
+   * @throws ConclaveError `TIMEOUT`, `ABORTED`, `CLOSED`, `INVALID_ARGUMENT` if other clients use a different number of
    * permits
    */
   async semaphore(name: string, options: SemaphoreOptions): Promise<Lock> {
@@ -425,8 +425,7 @@ export abstract class BaseClient implements KeyValueStore {
    * passed.
    *
    * If the job throws, this call throws the same error, and the next caller runs the job. The job also runs again if
-   * its process dies, or is paused or disconnected for `ttlMs`, before the run is recorded. Write the job so that
-   * repeating it does no harm.
+   * its process dies, or is paused or disconnected for `ttlMs`, before the run is recorded. So make the job idempotent.
    *
    * @example
    * ```ts

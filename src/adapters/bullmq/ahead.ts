@@ -1,6 +1,6 @@
 /**
- * Takes jobs ahead for the free slots of a worker. BullMQ fills its slots one after the other, and starts no job before
- * it is done with that, so 64 slots would take 64 commits.
+ * Takes jobs ahead for the free slots of a worker. BullMQ fills its slots one at a time, and starts no job before it is
+ * done with that, so 64 slots would take 64 commits.
  *
  * A job needs BullMQ's token when it is taken. A worker numbers its tokens, so those of its next calls are known. If a
  * call has another token, or does not come, the jobs go back to their places, and only time is lost.

@@ -3,7 +3,7 @@
 import type { QueueClientOptions } from "../../features/queue/context.ts";
 import { isObject } from "../../platform/codec/plain-value.ts";
 
-/** The text names no connection, because a URL can contain a password. */
+/** The message names no connection, because a URL can contain a password. */
 export const SHARES_JOBS =
   "This name is used with different connections to Redis. Conclave ignores `connection`, so these queues now share " +
   "their jobs. To keep them apart, give each its own `prefix` once no job waits, because jobs keep their prefix. " +
@@ -23,7 +23,7 @@ function parseUrl(url: unknown): Record<string, unknown> {
   return { host: hostname, ...(port !== "" && { port }), ...(pathname.length > 1 && { db: pathname.slice(1) }) };
 }
 
-/** Returns a text that is equal for connections to one database: options, or clients of ioredis or node-redis. */
+/** Returns a string that is equal for connections to one database: options, or clients of ioredis or node-redis. */
 function identify(connection: unknown): string {
   const { options = connection, startupNodes } = Object(connection);
   const given = fieldsOf(options);

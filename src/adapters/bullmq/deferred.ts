@@ -54,7 +54,7 @@ export class DeferredBackend extends BackendBase {
     );
   }
 
-  /** Does not wait for the client, because an error here would end `QueueEvents` for good. */
+  /** Does not wait for the client, because an error here would end `QueueEvents` permanently. */
   async setName(name: string): Promise<void> {
     this.#listenerName = name;
     await this.#backend?.setName(name);

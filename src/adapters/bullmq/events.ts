@@ -97,7 +97,7 @@ function toNoticeEvents(notice: Notice): Fields[] {
   }
 }
 
-/** Any client can announce any text, so this drops what `publishEvent` has not sent. */
+/** Any client can announce any string, so this drops what `publishEvent` has not sent. */
 function parseAnnouncement(text: string): Fields[] {
   try {
     const fields: unknown = JSON.parse(text);

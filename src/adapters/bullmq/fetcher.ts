@@ -230,7 +230,7 @@ export class Fetcher implements Supply {
     return { consumer: wait.consumer, share: wait.share };
   }
 
-  /** Takes a job for each label, as far as there are jobs. Waits while the cluster is unavailable. */
+  /** Takes a job for each label, while jobs are available. Waits while the cluster is unavailable. */
   async #take(consumer: TakeRequests, labels: readonly string[], signal: AbortSignal): Promise<TakeResponse> {
     const { lockDuration, limiter, name } = this.#options;
     const terms = {

@@ -53,7 +53,7 @@ export abstract class Schedulers extends Producer {
     jobOptions: JobsOptions,
   ): Promise<[string, number]> {
     const id = String(givenId);
-    // An interval from an environment variable is text, which `+` would join instead of add.
+    // An interval from an environment variable is a string, which `+` would concatenate instead of add.
     const repetition = given.every
       ? { ...given, every: Number(given.every), offset: Number(given.offset ?? 0) }
       : given;

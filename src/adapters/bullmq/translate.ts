@@ -34,7 +34,7 @@ const toQualifiedName = (queue: string): string => (queue.includes(":") ? queue 
 
 export const toJobKey = ({ queue, id }: OfJob): string => `${toQualifiedName(queue)}:${id}`;
 
-/** An id as a program passes it. Redis turns a number into text, and programs without types rely on that. */
+/** An id as a program passes it. Redis turns a number into a string, and programs without types rely on that. */
 export type GivenId = string | number;
 
 export type Retention = boolean | number | BullKeepJobs | undefined;
@@ -182,7 +182,8 @@ export const toReturnValue = (id: string, result: JobRecordView["result"]): stri
   decodeJson(`result of job "${id}"`, result) ?? "null";
 
 /**
- * Returns the error of an attempt within the cluster's limits. The oldest stacks go first, and a cut text ends in "…".
+ * Returns the error of an attempt within the cluster's limits. The oldest stacks go first, and a truncated string ends
+ * in "…".
  */
 export function toFailure(fields: { readonly failedReason?: unknown; readonly stacktrace?: string } = {}) {
   const { failedReason, stacktrace = "[]" } = fields;

@@ -32,7 +32,7 @@ export interface Messenger {
 /** A batch of the users whose pages one gateway serves: the id of an actor, and a user who is subscribed to it. */
 export type UserReport = readonly (readonly [id: string, user: string])[];
 
-/** A message that is on its way. */
+/** A message that is in flight. */
 export interface Sending {
   readonly mayHaveEffect: boolean;
   cancel(reason: ConclaveError): void;
@@ -223,7 +223,7 @@ export interface ResponseMessage {
 
 /**
  * Tells an executor that the caller still waits for an attempt. If the executor does not have that attempt, it responds
- * with `MOVED`. That response follows a response that is still on its way, so it matters only after a loss.
+ * with `MOVED`. That response follows a response that is still in flight, so it matters only after a loss.
  */
 export type KeepAlive = Omit<ResponseMessage, "response">;
 

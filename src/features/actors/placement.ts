@@ -21,7 +21,7 @@ export interface PlacementOptions {
   readonly environment: ClientEnvironment;
   readonly machine: () => ClientOf<typeof actors>;
   readonly signal: AbortSignal;
-  /** Called each time the client's secret is rejected for good. */
+  /** Called each time the client's secret is rejected permanently. */
   onForbidden(type: string, error: ConclaveError): void;
 }
 

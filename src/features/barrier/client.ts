@@ -16,8 +16,8 @@ export interface BarrierOptions {
   /** The number of clients that wait for each other, up to 10,000. All must pass the same number. */
   readonly parties: number;
   /**
-   * A client that fails while it waits no longer counts after this time. From 10 ms to 24 hours. Default: the `ttlMs`
-   * of the client, normally 10,000 ms.
+   * If a waiting client fails, it stops counting as a party after this time. From 10 ms to 24 hours. Default: the
+   * `ttlMs` of the client, normally 10,000 ms.
    */
   readonly ttlMs?: number;
   /** Stops waiting after this time, with `TIMEOUT`. Default: no limit. */

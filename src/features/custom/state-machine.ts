@@ -42,8 +42,8 @@ export interface StateMachine {
    * only on the old state and the command, and not on a clock, random numbers or I/O.
    *
    * If it throws, or returns something other than bytes, the call fails with `MACHINE_FAILED`, and the nodes continue
-   * with the next command. A `Rejection` reaches the caller as it is. Changes that it has already made stay, so check
-   * a command before you change the state.
+   * with the next command. A `Rejection` reaches the caller unchanged. Earlier changes by `apply` are not rolled back,
+   * so check a command before you change the state.
    */
   apply(command: Uint8Array): Uint8Array;
   /** Returns the result of `client.query`. Only one node runs a query, so it must not change the state. */

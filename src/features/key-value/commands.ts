@@ -3,7 +3,7 @@
 import { asNodeBuffer, ByteReader, ByteWriter, isNodeBuffer, textBytes } from "../../platform/codec/bytes.ts";
 import { readTarget, type Target, writeTarget } from "../../transport/protocol/target.ts";
 
-/** The value of a key: text or bytes. */
+/** The value of a key: a string or bytes. */
 export type Value = string | Uint8Array;
 
 /**
@@ -91,7 +91,7 @@ export const MAX_KEY_TTL_MS = 36_525 * 24 * 60 * 60 * 1_000;
 /** The byte that says what follows in an encoding: a value, a revision, nothing, or an expiry before a value. */
 export const Tag = { text: 0, bytes: 1, revision: 2, nothing: 3, ttl: 4, lease: 5, nodeBuffer: 6 } as const;
 
-/** Returns the size of a value, for text in UTF-8. */
+/** Returns the size of a value, measuring a string in UTF-8. */
 export const valueBytes = (value: Value): number => (typeof value === "string" ? textBytes(value) : value.byteLength);
 
 /** @param flags bits that share the byte of the tag */

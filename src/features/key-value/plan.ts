@@ -200,13 +200,13 @@ const tooLarge = (code: "TOO_LARGE" | "RESPONSE_TOO_LARGE", verb: "read" | "writ
   message: `The transaction would ${verb} more than ${maxBytes} bytes. Split it into smaller transactions.`,
 });
 
-/** The size of a text with at least this length is cached, because measuring it is slow. */
+/** The size of a string with at least this length is cached, because measuring it is slow. */
 const MIN_MEASURED_LENGTH = 1_024;
 const textSizes = new WeakMap<StoredEntry, number>();
 const twoByteStrings = new WeakMap<StoredEntry, boolean>();
 
 /**
- * Returns the size of an entry's value in bytes. Caches the size of a long text, which takes milliseconds to measure.
+ * Returns the size of an entry's value in bytes. Caches the size of a long string, which takes milliseconds to measure.
  */
 export function entryValueBytes(entry: StoredEntry): number {
   const { value } = entry;
@@ -226,7 +226,7 @@ export function hasTwoByteText(entry: StoredEntry): boolean {
   return known ?? (typeof value === "string" && isTwoByteText(value));
 }
 
-/** Caches the size of a long value, and whether it is two-byte text. */
+/** Caches the size of a long value, and whether it is a two-byte string. */
 export function rememberValueBytes(entry: StoredEntry, bytes: number, isTwoByte?: boolean): void {
   if (entry.value.length < MIN_MEASURED_LENGTH) return;
   textSizes.set(entry, bytes);
@@ -265,7 +265,7 @@ function addToValue(key: string, value: Value | undefined, by: number): number |
   return { code: "NOT_A_NUMBER", message: `${quoteKey(key)} plus ${by} is not a safe integer.` };
 }
 
-/** Parses an integer, or returns NaN. The pattern has a length limit, so that it does not scan a long text. */
+/** Parses an integer, or returns NaN. The pattern has a length limit, so that it does not scan a long string. */
 const parseValue = (value: Value): number =>
   typeof value === "string" && /^-?\d{1,100}$/.test(value) ? Number(value) : Number.NaN;
 
@@ -325,7 +325,7 @@ function appendToValue(
 
 /**
  * Concatenates two strings. Engines represent `a + b` as a link to both parts, which costs 60 bytes for each append. To
- * bound that waste, `join` makes a flat copy whenever the text has grown by about a 64th.
+ * bound that waste, `join` makes a flat copy whenever the string has grown by about a 64th.
  */
 function concatenateText(a: string, b: string): string {
   const shift = Math.max(0, 25 - Math.clz32(a.length));

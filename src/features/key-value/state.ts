@@ -23,7 +23,7 @@ export const emptyState = (bounds: FeedBounds, space: SpaceKind, lastRevision = 
   usage: new SpaceUsage(space),
 });
 
-/** Estimates the size of a change. Counts text in UTF-16 units, to avoid encoding it. */
+/** Estimates the size of a change. Counts strings in UTF-16 units, to avoid encoding them. */
 const bytesOf = (change: Change): number => 32 + change.key.length + (change.type === "put" ? change.value.length : 0);
 
 /** @param lastRevision the revision before that of the first change */

@@ -24,12 +24,12 @@ import type { ElectedLeader, GrantedLock, LockBackend } from "./backend.ts";
 /** Options of `lock` and `tryLock`. */
 export interface LockOptions {
   /**
-   * If this client dies or is disconnected, the next client gets the lock after this time. A running client renews the
+   * If this client dies or is disconnected, the next client gets the lock after this time. A live client renews the
    * lock, so this does not limit how long you hold it. From 10 ms to 24 hours. Default: the `ttlMs` of the client,
    * normally 10,000 ms.
    */
   readonly ttlMs?: number;
-  /** Stops waiting after this time, with `TIMEOUT`, and leaves the queue. By default, `lock` waits without a limit. */
+  /** Stops waiting after this time, with `TIMEOUT`, and leaves the queue. By default, `lock` waits indefinitely. */
   readonly timeoutMs?: number;
   /** Stops waiting, with `ABORTED`. */
   readonly signal?: AbortSignal;
@@ -90,8 +90,8 @@ export interface ElectOptions {
    */
   readonly ttlMs?: number;
   /**
-   * Stops waiting to be elected, with `ABORTED`. It also ends a `runSingleton` whose function runs. It does not release
-   * a leadership that `elect` has already returned.
+   * Stops waiting to be elected, with `ABORTED`. It also ends a `runSingleton` whose function is running. It does not
+   * release a leadership that `elect` has already returned.
    */
   readonly signal?: AbortSignal;
 }

@@ -18,7 +18,7 @@ export const MAX_METADATA_LENGTH = 16 * 1024;
 /** A worker can report the stacks of several attempts. They are joined by `STACK_SEPARATOR`, up to this length. */
 export const MAX_STACKS_LENGTH = 32 * 1024;
 export const STACK_SEPARATOR = "\n\f\n";
-/** A job that fails for good keeps this much of its error message even if a quota is used up. */
+/** A job that fails permanently keeps this much of its error message even if a quota is used up. */
 export const BRIEF_REASON_LENGTH = 80;
 /** JSON up to this length is stored as a string, and longer JSON as bytes, which become a payload. See `JobData`. */
 export const MAX_TEXT_LENGTH = MIN_PAYLOAD_BYTES - 1;

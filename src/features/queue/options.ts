@@ -23,7 +23,7 @@ export interface JobOptions {
   readonly name?: string;
   /**
    * The group of the job, such as its tenant. Workers serve the groups of a queue in turn. All jobs without a group
-   * take their turns like one more group. A number is converted to text, and null means no group.
+   * take their turns like one more group. A number is converted to a string, and null means no group.
    */
   readonly group?: string | number | null;
   /**
@@ -56,9 +56,9 @@ export interface JobOptions {
    */
   readonly mayOverlap?: boolean;
   /**
-   * Says how long the job is kept after it has completed. `true` removes it at once, and `false` keeps it until you
-   * remove it. A number, or `{ count, ageMs }`, keeps the newest jobs that have this same option. A job that is kept
-   * because of this option counts toward the quotas, and is never deleted early.
+   * How long the job is kept after it has completed. `true` removes it at once, and `false` keeps it until you remove
+   * it. A number, or `{ count, ageMs }`, keeps the newest jobs that have this same option. A job that is kept because
+   * of this option counts toward the quotas, and is never deleted early.
    *
    * Default: the newest 10,000 jobs are kept for 24 hours, as long as the cluster has spare capacity.
    */
@@ -90,11 +90,11 @@ const JOB_OPTIONS = {
 export interface QueueOptions {
   /**
    * If this client takes a job, and neither acknowledges nor extends it within this time, another client gets the job.
-   * A worker of `work` extends its jobs by itself. From 10 ms to 24 hours; default 30,000 ms.
+   * A worker of `work` extends its jobs automatically. From 10 ms to 24 hours; default 30,000 ms.
    */
   readonly visibilityTimeoutMs?: number;
   /**
-   * The most attempts that this client allows a job that it takes, whatever the job's option `attempts` asks for. Jobs
+   * The maximum number of attempts for the jobs that this client takes. It caps each job's option `attempts`. Jobs
    * without `attempts` get this many. With 1, a job never runs again after a crash. Default: no maximum.
    */
   readonly maxAttempts?: number;
@@ -119,11 +119,11 @@ export const QUEUE_OPTIONS: OptionTypes<QueueOptions> = {
   defaultJobOptions: JOB_OPTIONS,
 };
 
-/** The options of one job of `push` or `pushBulk`. With `at` or `delayMs`, the job starts then at the earliest. */
+/** The options of one job of `push` or `pushBulk`. With `at` or `delayMs`, the job starts no earlier than that time. */
 export interface NewJobOptions extends JobOptions, When {
   /**
-   * The id of the job. A number is converted to text. If an unfinished job has the same id, the new job is not added.
-   * Default: a random id.
+   * The id of the job. A number is converted to a string. If an unfinished job has the same id, the new job is not
+   * added. Default: a random id.
    */
   readonly id?: string | number;
   readonly deduplication?: DeduplicationOptions;
@@ -239,12 +239,12 @@ export interface ScheduleOptions extends JobOptions, CallOptions {
   readonly timeZone?: string;
   /**
    * Adds a job at each multiple of this interval since `startAt`, or else since 1970. For example, 3,600,000 without
-   * `startAt` means at each full hour.
+   * `startAt` means every hour on the hour.
    */
   readonly everyMs?: number;
   /** The schedule adds no job before this time. */
   readonly startAt?: Time;
-  /** The schedule adds no job for a later time than this. */
+  /** The schedule adds no job after this time. */
   readonly endAt?: Time;
   /**
    * The schedule adds at most this many jobs. Calling `schedule` again does not restart the count, unless the call
@@ -306,7 +306,7 @@ export const GET_JOBS_OPTIONS: OptionTypes<GetJobsOptions> = {
 
 /** Options of `getGroups`. */
 export interface GetGroupsOptions extends ReadOptions {
-  /** Only groups whose ids start with this text. The group with exactly this id comes first. */
+  /** Only groups whose ids start with this string. The group with exactly this id comes first. */
   readonly prefix?: string;
   /** The maximum number of groups to return. Default 100; `Infinity` returns all. */
   readonly limit?: number;
@@ -361,7 +361,7 @@ export const RETRY_ALL_OPTIONS: OptionTypes<RetryAllOptions> = { ...GROUP_OPTION
 
 /** Options of `pause`. */
 export interface PauseOptions extends GroupOptions {
-  /** The pause ends by itself after this time. Default: it lasts until `resume`. */
+  /** The pause ends automatically after this time. Default: it lasts until `resume`. */
   readonly durationMs?: number;
 }
 
@@ -371,7 +371,7 @@ export const JOB_LIMITS: OptionTypes<JobLimits> = { concurrency: "number or null
 export const QUEUE_LIMITS: OptionTypes<QueueLimits> = { ...JOB_LIMITS, group: JOB_LIMITS };
 
 /**
- * Converts an id to well-formed text, so that 7 and "7" are the same id, as they are in BullMQ.
+ * Converts an id to a well-formed string, so that 7 and "7" are the same id, as they are in BullMQ.
  *
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
@@ -449,7 +449,7 @@ function toKeepJobs(owner: string, remove: JobOptions["removeOnFail"]): KeepJobs
 
 /** Options of `send`. */
 export interface SendOptions extends CallOptions {
-  /** The message is not added if the job already has a message with this id. Use it to repeat a call safely. */
+  /** The message is not added if the job already has a message with this id. Use it to make the call idempotent. */
   readonly id?: string | number;
 }
 

@@ -106,19 +106,21 @@ export interface Queue<T> {
   send(id: string | number, name: string, value: unknown, options?: SendOptions): Promise<boolean>;
   /** Returns a job in any state. Returns null if the queue has no job with this id, or this client may not read it. */
   getJob(id: string | number, options?: ReadOptions): Promise<JobInfo<T> | null>;
-  /** Returns the lines that `job.log` has stored for a job, the oldest first. Returns null as `getJob` does. */
+  /**
+   * Returns the lines that `job.log` has stored for a job, oldest first. Returns null in the same cases as `getJob`.
+   */
   getJobLogs(id: string | number, options?: ReadOptions): Promise<string[] | null>;
   /**
-   * Returns the steps of a job and the messages to it, in the order in which they have started. Returns null as `getJob`
-   * does.
+   * Returns the steps of a job and the messages to it, in the order in which they started. Returns null in the same
+   * cases as `getJob`.
    *
    * @experimental
    */
   getJobSteps(id: string | number, options?: ReadOptions): Promise<StepInfo[] | null>;
   /**
    * Lists the jobs in one state. Waiting jobs are sorted by group, and then in the order in which they will be taken.
-   * Delayed jobs are sorted by the end of their delay. Active jobs come in the order in which they have started, and
-   * jobs in other states newest first.
+   * Delayed jobs are sorted by the end of their delay. Active jobs come in the order in which they started, and jobs in
+   * other states newest first.
    */
   getJobs(options: GetJobsOptions): Promise<ListedJob<T>[]>;
   /**
@@ -138,18 +140,18 @@ export interface Queue<T> {
    */
   watchJob(id: string | number, options?: { readonly signal?: AbortSignal }): AsyncIterableIterator<JobInfo<T>>;
   /**
-   * Waits until a job has finished, and returns the value that the worker's function has returned. If the job is
-   * removed at once, as with `removeOnComplete: true`, its result is still available for a minute.
+   * Waits until a job has finished, and returns the return value of the worker's function. If the job is removed at
+   * once, as with `removeOnComplete: true`, its result is still available for a minute.
    *
-   * A call that waits costs the cluster nothing, so a program can await the results of all its jobs at once.
+   * A waiting call costs the cluster nothing, so a program can await the results of all its jobs at once.
    *
    * @param options `timeoutMs` limits only the wait, and does not cancel the job. Default: no limit
    * @throws ConclaveError `JOB_FAILED`, `JOB_NOT_FOUND`, `RESULT_NOT_STORED`, `TIMEOUT`, `ABORTED`, `CLOSED`
    */
   result<R = unknown>(id: string | number, options?: CallOptions): Promise<R>;
   /**
-   * Calls a function for each event in the life of each job of the queue, from now on. Events come once each and in the
-   * order of the cluster's log, also when the leader changes.
+   * Calls a function for each event in the lifecycle of each job of the queue, from now on. Each event is delivered
+   * once, in the order of the cluster's log, even when the leader changes.
    *
    * The cluster keeps only its most recent events. If this client is disconnected or blocked for so long that it may
    * have missed some, `onGap` is called before the next event. Without `onGap`, the process gets a warning.
@@ -157,8 +159,8 @@ export interface Queue<T> {
   subscribe(onEvent: (event: QueueEvent) => void, options?: SubscribeOptions): Promise<Subscription>;
   /**
    * Adds a job at each time of a cron expression, or at intervals. Each scheduled time gets one job in the whole
-   * cluster. A job is added only when the schedule's previous job has finished, unless `mayOverlap` is set. Let every
-   * process call this when it starts: the call creates the schedule, or changes the existing schedule with this id.
+   * cluster. A job is added only when the schedule's previous job has finished, unless `mayOverlap` is set. Call this
+   * in every process at startup: the call creates the schedule, or changes the existing schedule with this id.
    *
    * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` if the data has more than 64 KiB, `BUSY` if the queue has
    * 1,000 schedules
@@ -182,9 +184,9 @@ export interface Queue<T> {
    */
   retry(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
-   * Calls `retry` for all jobs that have failed so far, in the order in which they have failed. Returns the number of
-   * jobs that were added again. Skips the jobs that were cancelled, and the jobs that `retry` would refuse. Of the jobs
-   * of one schedule or deduplication id, retries only the newest, and none while another of them is unfinished.
+   * Calls `retry` for all jobs that have failed so far, in the order in which they failed. Returns the number of jobs
+   * that were added again. Skips the jobs that were cancelled, and the jobs that `retry` would reject. Of the jobs of
+   * one schedule or deduplication id, retries only the newest, and none while another of them is unfinished.
    */
   retryAll(options?: RetryAllOptions): Promise<number>;
   /**
@@ -197,13 +199,13 @@ export interface Queue<T> {
    */
   cancel(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
-   * Replaces the data of a job in any state, for example to correct a failed job before `retry`. An attempt that runs
-   * keeps the data with which it has started. Returns false if no job has this id.
+   * Replaces the data of a job in any state, for example to correct a failed job before `retry`. A running attempt
+   * keeps the data that it started with. Returns false if no job has this id.
    *
    * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`, `QUOTA_EXCEEDED`
    */
   updateData(id: string | number, data: T, options?: CallOptions): Promise<boolean>;
-  /** Lets a waiting or delayed job wait until `at`, or for `delayMs`. Returns false if no such job has this id. */
+  /** Delays a waiting or delayed job until `at`, or for `delayMs`. Returns false if no such job has this id. */
   changeDelay(id: string | number, when: DelayOptions | DateObject): Promise<boolean>;
   /**
    * Sets the `priority` of a job in any state. A waiting job goes behind the other jobs of its group with that
@@ -256,9 +258,9 @@ export interface Queue<T> {
   /** Returns the limits that `setLimits` has set. For the limits of single groups, use `getGroups`. */
   getLimits(options?: ReadOptions): Promise<QueueLimits>;
   /**
-   * Stops giving the jobs of the queue, or of one `group`, to any client. The pause lasts for `durationMs`, or else until
-   * `resume`. A call never shortens a pause, so a worker's short pause does not end that of an operator. Active jobs
-   * continue.
+   * Stops giving the jobs of the queue, or of one `group`, to any client. The pause lasts for `durationMs`, or else
+   * until `resume`. A call never shortens a pause, so a worker's short pause does not end an operator's pause. Active
+   * jobs continue.
    */
   pause(options?: PauseOptions): Promise<void>;
   /** Ends the pause of the queue, or of one `group`. Resuming the queue does not resume a paused group. */

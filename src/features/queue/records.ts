@@ -66,7 +66,7 @@ export interface StoredOptions extends SentOptions {
   readonly schedule?: string | undefined;
   /** The time from which the job's `createdMs` counts, in milliseconds since 1970. */
   readonly epochMs: number;
-  /** All other fields as JSON. The text is the key by which jobs find and share equal options. */
+  /** All other fields as JSON. This string is the key by which jobs find and share equal options. */
   readonly text: string;
 }
 
@@ -152,8 +152,8 @@ export function getAllowedAttempts(attempts: number | undefined, consumer: Attem
 }
 
 /**
- * The `maxAttempts` of a consumer that counts the attempts itself, as a worker of BullMQ does. The job then fails for
- * good only when a consumer says so.
+ * The `maxAttempts` of a consumer that counts the attempts itself, as a worker of BullMQ does. The job then fails
+ * permanently only when a consumer says so.
  */
 export const COUNTED_BY_CONSUMER = null;
 
@@ -189,19 +189,19 @@ interface Attempt extends AttemptOptions {
  *
  * When a consumer goes silent, the cluster can't know whether the job had started. Normally it assumes so and counts
  * the attempt, which saves a commit for each job. That guess is too risky if the job has stalled before, or would fail
- * for good because of the guess.
+ * permanently because of the guess.
  */
 export const needsConfirmation = ({ hasStalled, isLast }: StallRisk): boolean => hasStalled || isLast;
 
 export interface StallRisk {
   /** True if an earlier attempt has stalled, which means that its consumer was silent for the visibility timeout. */
   readonly hasStalled: boolean;
-  /** True if the job fails for good if this attempt stalls. */
+  /** True if the job fails permanently if this attempt stalls. */
   readonly isLast: boolean;
 }
 
 /**
- * The rule for a parent whose child fails for good. The children of `client.queue` have one of these two:
+ * The rule for a parent whose child fails permanently. The children of `client.queue` have one of these two:
  *
  * - `fail`: the parent fails too. It also fails if the child is removed.
  * - `optional`: the child counts as finished, even if it is retried.
@@ -457,7 +457,7 @@ export interface OfJob {
   readonly id: string;
 }
 
-/** Identifies a job even if several jobs have used its id, one after the other. */
+/** Identifies a job even if several jobs have used its id in turn. */
 export interface OfSerial extends OfJob {
   /** Default: the latest job. */
   readonly serial?: number | undefined;
@@ -502,7 +502,7 @@ export interface Failure {
   readonly stack?: string | undefined;
   /** If true, the job gets no further attempt. */
   readonly isUnrecoverable?: boolean | undefined;
-  /** The number of attempts to show if the job fails for good. Default: the number that the cluster has counted. */
+  /** The number of attempts to show if the job fails permanently. Default: the number that the cluster has counted. */
   readonly attempts?: number | undefined;
   /** Default: "error". A stalled job might not even have started. */
   readonly cause?: "timeout" | "stalled" | undefined;

@@ -76,7 +76,7 @@ export type Notice =
   | { readonly type: "duplicate"; readonly id: string }
   /** Of two jobs with the deduplication id `key`, the queue has kept `id`, and dropped or held back `otherId`. */
   | { readonly type: "deduplicated"; readonly key: string; readonly id: string; readonly otherId: string }
-  /** A text that a client has sent to the subscribers. */
+  /** A string that a client has sent to the subscribers. */
   | { readonly type: "announcement"; readonly text: string };
 
 /**

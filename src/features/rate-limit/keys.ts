@@ -34,8 +34,8 @@ const entriesOf = (value: object): (readonly [unknown, unknown])[] =>
     : Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1));
 
 /**
- * Returns the text form of an object. Dates, database ids and similar objects have no enumerable fields, so only this
- * text tells them apart.
+ * Returns the string form of an object. Dates, database ids and similar objects have no enumerable fields, so only this
+ * string tells them apart.
  */
 function labelOf(value: object): string {
   if (Array.isArray(value)) return "array";

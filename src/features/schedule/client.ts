@@ -1,6 +1,6 @@
 /**
- * Cron jobs that every process schedules, while only one process makes each run. The adapters for cron packages call
- * `runDue` whenever their package would run the job, and `runMissed` when the process starts.
+ * Cron jobs that every process schedules, but that run in only one process each time. The adapters for cron packages
+ * call `runDue` whenever their package would run the job, and `runMissed` when the process starts.
  */
 
 import { type ConclaveError, hasCode } from "../../platform/errors.ts";
@@ -21,8 +21,8 @@ import { type Problem, Reporter } from "./reporter.ts";
 /** Options of a job that several processes have scheduled, and that only one of them runs. */
 export interface OneProcessOptions {
   /**
-   * Chooses which runs are made later if all processes were down at their time: none (`skip`), only the most recent
-   * missed run (`last`), or every missed run, in order (`all`). Default: `skip`.
+   * Chooses which runs to catch up on if all processes were down when they were due: none (`skip`), only the most
+   * recent missed run (`last`), or every missed run, in order (`all`). Default: `skip`.
    */
   readonly missed?: MissedRuns;
   /**
@@ -78,7 +78,7 @@ export interface ScheduledJobOptions extends OneProcessOptions {
   /** False if `next` might leave out times. Gaps between runs are then not reported as missed. Default: true. */
   readonly knowsTimes?: boolean;
   run(run: ScheduledRun): unknown;
-  /** If false, a run is skipped while an earlier run still lasts in any process. Default: true. */
+  /** If false, a run is skipped while an earlier run is still in progress in any process. Default: true. */
   readonly mayOverlap?: boolean;
   readonly clock?: Clock;
   readonly random?: Random;
@@ -304,9 +304,7 @@ export class ScheduledJob {
     }
   }
 
-  /**
-   * Makes all due runs one after the other, under a lock. Other processes wait until this process has finished or died.
-   */
+  /** Makes all due runs one at a time, under a lock. Other processes wait until this process has finished or died. */
   #runInTurn(): Promise<void> {
     // A running `#takeTurns` also makes the runs that become due during it. Only its first caller gets their errors.
     if (this.#turn !== null) return this.#turn.catch(() => {});

@@ -29,7 +29,7 @@ export async function loadCroner(): Promise<typeof import("croner")> {
  */
 export async function parseCron(expression: string, timeZone: string): Promise<(afterMs: number) => number> {
   const { CronDate, CronPattern } = await loadCroner();
-  // The cluster has the same limit, but parsing comes first, and takes long for a long text.
+  // The cluster has the same limit, but parsing comes first, and is slow for a long expression.
   if (!isName(expression) || !isName(timeZone))
     throw invalidArgument(`\`cron\` and \`timeZone\` must be ${NAME_RULE}.`);
   const invalid = `The cron expression "${expression}" in the time zone "${timeZone}" is invalid: `;

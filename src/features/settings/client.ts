@@ -27,7 +27,7 @@ export type SettingsChange<T> =
 
 /**
  * Typed values by name. A setting is a plain value, see the guide "Values", and is stored as JSON if that loses
- * nothing. If another program has written a value that is not JSON, reading it returns the raw text or bytes.
+ * nothing. If another program has written a value that is not JSON, reading it returns the raw string or bytes.
  */
 export interface Settings<T> {
   /** Returns null if the setting does not exist. */

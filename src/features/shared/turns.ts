@@ -1,7 +1,7 @@
 /**
  * Paces the start of user code: the methods of actors, and the jobs of workers. Many calls that compute would otherwise
- * block the event loop one after the other, and the process would lose its leases. User code therefore starts only in
- * the first milliseconds of a turn of the loop.
+ * block the event loop back to back, and the process would lose its leases. User code therefore starts only in the
+ * first milliseconds of a turn of the loop.
  *
  * Code that computes after an `await` can't be paced here. Only a limit on the calls that run at a time helps with it:
  * the option `concurrency` of a worker, and the limit that `DueCalls` chooses for scheduled calls.

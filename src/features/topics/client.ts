@@ -189,7 +189,7 @@ export class Topics {
     this.#memberLists.close();
   }
 
-  /** Subscribes again at the present leader, or at the next one. */
+  /** Subscribes again at the current leader, or at the next one. */
   #restore(): void {
     this.#restoreTimer?.cancel();
     this.#restoreTimer = null;

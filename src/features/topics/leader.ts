@@ -1,7 +1,7 @@
 /**
  * The leader's actor for messages that are not stored in the log: publish/subscribe, presence, and the calls of virtual
- * actors. It sends each message to the present subscribers of its topic. It sends each call to the executor, which is
- * the process that runs the virtual actor, and each answer back to the caller.
+ * actors. It sends each message to the current subscribers of its topic. It sends each call to the executor, which is
+ * the process that runs the virtual actor, and each response back to the caller.
  *
  * All of this is only in memory, and ends with the node's leadership. Clients then subscribe again at the next leader.
  */
@@ -74,7 +74,7 @@ const WITHOUT_RESPONSE: readonly TopicRequest["type"][] = ["unsubscribe", "unwat
 interface Subscriber {
   readonly peer: Peer;
   /**
-   * The address to which the processes that run virtual actors send the answers to this client's calls. No other link
+   * The address to which the processes that run virtual actors send the responses to this client's calls. No other link
    * ever gets the same address, even from a later leader.
    */
   readonly address: string;
@@ -87,7 +87,7 @@ interface Subscriber {
 /** Each kind has its own topics. Two topics with the same name and different kinds are unrelated. */
 type Kind = MessageKind | "members";
 
-/** A topic with its subscribers. A topic of the kind `members` also has the present members. */
+/** A topic with its subscribers. A topic of the kind `members` also has the current members. */
 interface Topic {
   readonly kind: Kind;
   readonly key: string;
@@ -206,7 +206,7 @@ export class Topics implements SoftState {
         yield* this.#publish("broadcast", REVOCATIONS, encodeValue(delivery.event.revocation));
       }
       if (delivery.type !== "message" || delivery.sender.peer === null) continue;
-      // Ignores most requests whose sender expects no answer, because only the answer can slow a sender down.
+      // Ignores most requests whose sender expects no response, because only the response can slow a sender down.
       if (delivery.responder === null && !WITHOUT_RESPONSE.includes(delivery.message.type)) continue;
       // A revocation closes the link, but requests of that link may still be waiting here from earlier turns.
       const { clock, replicated } = this.#host;
@@ -228,7 +228,7 @@ export class Topics implements SoftState {
   }
 
   /**
-   * Carries out a request, and returns the number that answers it.
+   * Carries out a request, and returns the number that responses it.
    * @throws ConclaveError `BUSY`, `TOO_LARGE`, `INVALID_ARGUMENT`, `FORBIDDEN`
    */
   *#carryOut({ type, topic: name, id, value }: TopicRequest, peer: Peer): Work<number> {
@@ -290,7 +290,7 @@ export class Topics implements SoftState {
 
   /**
    * Sends a call to an executor, the process that runs the virtual actor. The leader adds the caller's identity and the
-   * address for the answer, because the executor can't trust the caller to state them.
+   * address for the response, because the executor can't trust the caller to state them.
    */
   *#forward(
     type: "call" | "signal",

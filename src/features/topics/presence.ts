@@ -255,7 +255,7 @@ export class MemberLists {
       serial = next;
       next = await ask({ type: "list-members", topic, id: `${serial}` });
     }
-    // Waits for the end of the tick. The members arrive before the answer, but are handled only then.
+    // Waits for the end of the tick. The members arrive before the response, but are handled only then.
     await new Promise<void>((resolve) => this.#environment.clock.defer(resolve));
   }
 

@@ -47,8 +47,8 @@ export const TOPIC_RIGHTS = {
   /** Requests all further changes of a topic's members. */
   "watch-members": "read",
   /**
-   * Requests a page of a topic's members, which arrive as `joined`. The `id` is the answer to the previous page, or "0"
-   * for the first page. The answer to the last page is 0.
+   * Requests a page of a topic's members, which arrive as `joined`. The `id` is the response to the previous page, or
+   * "0" for the first page. The response to the last page is 0.
    */
   "list-members": "read",
   "unwatch-members": "read",
@@ -61,13 +61,13 @@ export const TOPIC_RIGHTS = {
   signal: "write",
   /** Asks the executor in `id` for the status of its actors. */
   "ask-executor": "read",
-  /** Sends the answer of an executor to `Forwarded.replyTo`. */
+  /** Sends the response of an executor to `Forwarded.replyTo`. */
   response: "write",
   broadcast: "write",
   "subscribe-calls": "write",
   /**
-   * A caller gets its answers even without this subscription. The subscription only notifies the caller when the leader
-   * steps down.
+   * A caller gets its responses even without this subscription. The subscription only notifies the caller when the
+   * leader steps down.
    */
   "subscribe-responses": "read",
   "subscribe-broadcasts": "read",
@@ -91,7 +91,7 @@ export type MessageKind = keyof typeof SUBSCRIPTIONS;
 /** The topic on which the leader broadcasts each `Revocation`, before any message that is published after it. */
 export const REVOCATIONS = "revocations";
 
-/** The topic of the answers that a client gets. */
+/** The topic of the responses that a client gets. */
 export const RESPONSES = "responses";
 
 const SENDING_TYPES: readonly string[] = ["publish", "call", "signal", "ask-executor", "response", "broadcast"];
@@ -106,7 +106,7 @@ export const isSending = (type: TopicRequestType): boolean => SENDING_TYPES.incl
 export interface Forwarded extends Principal {
   /** The name of the actor. Null for `ask-executor`. */
   readonly name: string | null;
-  /** The address of the sender's link, for the answer. */
+  /** The address of the sender's link, for the response. */
   readonly replyTo: string;
   /** The quota of the cluster, by which the executor limits the saved results of users' calls. */
   readonly quotaBytes: number;
@@ -150,7 +150,7 @@ function codecOf<Type extends string>(types: readonly Type[]): Codec<TopicMessag
 }
 
 /**
- * The answer to a request. For a message, it is the number of clients to which the message was sent. For a
+ * The response to a request. For a message, it is the number of clients to which the message was sent. For a
  * subscription, it is the number of clients that have subscriptions. Otherwise it is 0, except for `list-members`.
  */
 const response: Codec<number> = {

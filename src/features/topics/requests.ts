@@ -56,7 +56,7 @@ export class TopicRequests {
     return this.#clients * CONNECT_MS;
   }
 
-  /** Returns the answer of the leader, see `topicsProtocol`. */
+  /** Returns the response of the leader, see `topicsProtocol`. */
   ask(request: RequestFields, options: OpenOptions<Request>): Promise<number> {
     const message = { id: "", value: NO_VALUE, ...request };
     const queue = request.type === "signal" ? this.#signals : this.#queue;

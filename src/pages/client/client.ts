@@ -39,7 +39,7 @@ type LoadOptions<Methods> = {
 interface Load<Name, Data> {
   /**
    * The name of a method that returns the current data. It is called without arguments when the subscription is active,
-   * and again after each gap. `subscribe` resolves after the first result, and by default waits for it without a limit.
+   * and again after each gap. `subscribe` resolves after the first result, and by default waits for it indefinitely.
    */
   readonly load: Name;
   /** Gets each result of `load`. `onMessage` then gets exactly the broadcasts that came after that result. */
@@ -150,7 +150,7 @@ export class PageClient {
 
   /**
    * Returns an object whose methods call the actor with this type and id. Each call takes effect once, and in the order
-   * of this page's calls to the actor, also if the page connects to another server in between.
+   * of this page's calls to the actor, even if the page connects to another server in between.
    *
    * In TypeScript, write `client.actor<typeof room>("room", id)`, and import `room` with `import type`, so that the
    * page does not load the server's code. Without the type argument, any method is allowed.

@@ -3,7 +3,7 @@
  * back-off for all causes.
  *
  * A hidden tab runs its timers only once a minute, but gets its messages at once. So everything that the server waits
- * for, which is a sign of life and a new token, is also sent in response to a message.
+ * for, which is a heartbeat and a new token, is also sent in response to a message.
  */
 
 import { ConclaveError, type ErrorCode } from "../../platform/errors.ts";
@@ -63,7 +63,7 @@ interface Token {
   readonly text: string;
   /** The value of `Connection.fetchCount` at its fetch. */
   readonly serial: number;
-  /** Times of day, because the monotonic clock stands still while a phone sleeps. Null until the token is accepted. */
+  /** Times of day, because the monotonic clock stops while a phone sleeps. Null until the token is accepted. */
   times: { renewAt: number; readonly expiresAt: number } | null;
 }
 

@@ -5,7 +5,7 @@ const DONE: IteratorResult<never> = { done: true, value: undefined };
 export interface ItemsOptions<T> {
   /** Called when the program gets an item. */
   onConsumed(item: T): void;
-  /** Called when the program starts or stops to wait for an item. */
+  /** Called when the program starts or stops waiting for an item. */
   onWaiting(isWaiting: boolean): void;
   /** Called when the program leaves its loop. */
   onReturn(): void;

@@ -36,7 +36,7 @@ export interface RequestHandler {
 
 export interface RequestOptions {
   readonly timeoutMs: number;
-  /** A default timeout starts again while a large message crosses the connection. */
+  /** A default timeout restarts while a large message is being transferred. */
   readonly hasDefaultTimeout: boolean;
   readonly signal: AbortSignal | undefined;
 }

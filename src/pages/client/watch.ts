@@ -19,7 +19,7 @@ export function watch(
   signal: AbortSignal | undefined,
   check: () => void,
 ): AsyncIterableIterator<Change> {
-  /** The revision of each key, as far as the program has read. */
+  /** The most recent revision of each key that the program has read. */
   const revisions = new Map<string, number>();
   let request: Request | null = null;
   const pause = (): void => {

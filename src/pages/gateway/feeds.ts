@@ -63,7 +63,7 @@ export class Feeds {
     this.#cluster = cluster;
   }
 
-  /** Returns the function that ends the following. @throws ConclaveError `BUSY` */
+  /** Returns a function that stops following the feed. @throws ConclaveError `BUSY` */
   follow(kind: FeedKind, given: string, follower: Follower): () => void {
     const name = kind === "prefix" ? given.slice(0, given.lastIndexOf("/") + 1) : given;
     const group = kind === "prefix" ? "watches" : "subscriptions";

@@ -1,6 +1,6 @@
 /**
  * The gateway of pages: it verifies their tokens, checks each request against the token's rights and limits, and
- * carries the request out with the client of this process. Behind the gateway there are only trusted programs.
+ * executes the request with the client of this process. Behind the gateway there are only trusted programs.
  */
 
 import type { Client, GatewayContext } from "../../features/client.ts";

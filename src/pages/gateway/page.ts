@@ -301,7 +301,7 @@ export class Page implements Requester {
     else if (request !== undefined) this.#heldBytes -= sizeOf(this.#waiting.splice(index, 1)[0] ?? request);
   }
 
-  /** A heartbeat is needless while other messages wait, because each message is a sign of life. */
+  /** No heartbeat is needed while other messages wait, because any message shows that the gateway is alive. */
   #sendHeartbeat(isReceiving: boolean): void {
     if (this.#user === null || !this.output.isEmpty) return;
     this.send({ type: "heartbeat", sinceMs: this.shared.cluster.sinceMs, isReceiving });
@@ -468,8 +468,8 @@ function sizeOf(request: Waiting): number {
 }
 
 /**
- * Returns the type of the request's actor if the token allows that actor only by the name "". The client of this process
- * watches each type for good, so such a token must not make up many types.
+ * Returns the type of the request's actor if the token allows that actor only by the name "". The client of this
+ * process watches each type indefinitely, so such a token must not make up many types.
  */
 function findUnnamedType({ names }: User, request: PageRequest): string | null {
   const [action, name] = accessOf(request);

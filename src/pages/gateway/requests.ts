@@ -20,7 +20,7 @@ import { reportBytesOf, type UserReports } from "./user-reports.ts";
 export type PageRequest = Extract<FromPage, { type: "get" | "list" | "watch" | "subscribe" | "call" }>;
 export type Resource = "requests" | "requestBytes" | "reads" | "subscriptions" | "reportBytes";
 
-/** The ways from a gateway to the cluster. */
+/** The services through which a gateway reaches the cluster. */
 export interface Services {
   readonly context: GatewayContext;
   readonly cluster: ClusterView;
@@ -336,7 +336,7 @@ export class PageCall implements OpenRequest {
   }
 }
 
-/** The errors whose messages speak only of the request. Others can name nodes, addresses or files. */
+/** The errors whose messages mention only the request. Others can name nodes, addresses or files. */
 const PUBLIC_CODES: readonly ErrorCode[] = ["INVALID_ARGUMENT", "TOO_LARGE", "ABORTED"];
 const CALL_CODES: readonly ErrorCode[] = ["TIMEOUT", "UNKNOWN_OUTCOME"];
 

@@ -32,7 +32,7 @@ const FULL_BYTES = 2 * 1024;
 /** The pause between two rounds of reports. A round costs each executor of the type about as much as a new connection. */
 const PAUSE_MS = 50;
 
-/** Returns about the size of a subscription in a report. */
+/** Returns the approximate size of a subscription in a report. */
 export const reportBytesOf = (name: string, user: string): number => textBytes(name) + textBytes(user) + 4;
 
 export class UserReports {
@@ -87,7 +87,7 @@ export class UserReports {
       const batches = [...this.#changed];
       this.#changed.clear();
       await Promise.all(batches.map((batch) => this.#send(batch, backoff)));
-      // A test cluster makes no pause, so that `advanceTime(leaveAfterMs)` is enough for a leave.
+      // A test cluster does not pause, so that `advanceTime(leaveAfterMs)` is enough for a leave.
       const pauseMs = Math.max(backoff.remainingMs, environment.clock.test === undefined ? PAUSE_MS : 0);
       if (pauseMs > 0) await sleep(environment.clock, pauseMs, signal);
     }

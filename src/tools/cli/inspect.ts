@@ -30,7 +30,7 @@ export const define = (command: Command) =>
     .option("--json", "print one JSON object per node");
 
 const { clock, disk } = realEnvironment;
-/** Of more payload files than this, the text lists only the damaged ones. */
+/** With more payload files than this, the output lists only the damaged files. */
 const MAX_LISTED_FILES = 20;
 
 /** Prints to standard error, so that standard output has only the report. */

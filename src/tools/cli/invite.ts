@@ -1,4 +1,4 @@
-/** `conclave invite`: prints one text with which a new node can join a running cluster. */
+/** `conclave invite`: prints one string with which a new node can join a running cluster. */
 
 import type { Command } from "commander";
 import { createInvitation, portOf } from "../../platform/config/index.ts";

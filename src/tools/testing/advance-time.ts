@@ -95,7 +95,7 @@ export class TimeAdvance {
   }
 
   /**
-   * Waits until no message is on its way and no handler runs. While a handler runs, the time passes at its real speed.
+   * Waits until no message is in flight and no handler runs. While a handler runs, the time passes at its real speed.
    */
   async #waitUntilIdle(): Promise<void> {
     const { clock, checkOpen } = this.#cluster;
@@ -169,7 +169,7 @@ export class TimeAdvance {
 
 /**
  * Lets a node count a skip, which it sees as a jump of the time of day between two entries. This depends only on the
- * log, so all nodes agree, also after a restart.
+ * log, so all nodes agree, even after a restart.
  *
  * @param last the time at the previous log entry
  */

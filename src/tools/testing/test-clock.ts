@@ -86,7 +86,7 @@ export class TestClock implements Clock {
     },
   };
 
-  /** Whether a message is on its way, or a node has more work to do without waiting for a timer. */
+  /** Whether a message is in flight, or a node has more work to do without waiting for a timer. */
   get isBusy(): boolean {
     return this.#deferredCount > 0;
   }
@@ -144,7 +144,7 @@ export class TestClock implements Clock {
   }
 
   #addTimer(delayMs: number, fire: () => void, countsSkips: boolean): Timer {
-    // As in Node, a timer takes at least a millisecond, also with a delay of NaN.
+    // As in Node, a timer takes at least a millisecond, even with a delay of NaN.
     const dueMs = this.nowMs() + (delayMs > 1 ? Math.ceil(delayMs) : 1);
     const timer: PendingTimer = { dueMs, countsSkips, order: this.#timerCount++, fire, real: null };
     this.#timers.set(timer, undefined);

@@ -7,7 +7,7 @@ const DELEGATION = "transport/link/delegation.ts";
 const RELAY = "transport/link/relay.ts";
 const ADVERSARY = { profile: "calm", features: ["adversary"], relays: true } as const;
 const RIGHT_TO_DELEGATE = 'if (identity.right !== "node") return NO_DELEGATION;';
-const DELEGATED = "identity: this.#client.identity,";
+const DELEGATED = "identity: this.#client.handshake.identity,";
 
 export const RELAY_MUTANTS: readonly Mutant[] = [
   {
@@ -56,14 +56,18 @@ export const RELAY_MUTANTS: readonly Mutant[] = [
     rule: "An actor gets the subject of a relayed client as `caller`.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
-    edits: [{ file: RELAY, find: DELEGATED, replace: "identity: { ...this.#client.identity, caller: null }," }],
+    edits: [
+      { file: RELAY, find: DELEGATED, replace: "identity: { ...this.#client.handshake.identity, caller: null }," },
+    ],
   },
   {
     name: "delegation-drops-secret-ids",
     rule: "A revocation also releases the locks of a relayed client.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
-    edits: [{ file: RELAY, find: DELEGATED, replace: "identity: { ...this.#client.identity, secretIds: [] }," }],
+    edits: [
+      { file: RELAY, find: DELEGATED, replace: "identity: { ...this.#client.handshake.identity, secretIds: [] }," },
+    ],
   },
   {
     name: "delegation-never-expires",

@@ -283,8 +283,8 @@ export class ActorCalls implements CallOwner {
   }
 
   /**
-   * Runs a request that has to finish before calls can be sent, and then sends these calls. If the request fails for
-   * good, only the call that has started it fails.
+   * Runs a request that has to finish before calls can be sent, and then sends these calls. If the request fails
+   * permanently, only the call that has started it fails.
    */
   async #prepare(purpose: string, call: Call, request: (signal: AbortSignal) => Promise<void>): Promise<void> {
     if (this.#preparations.has(purpose)) return;

@@ -57,7 +57,7 @@ export class StreamReceiver {
   receive({ name, round, start, items, end }: StreamItems): void {
     const position = this.#position;
     if (this.#phase !== "open" || name !== this.#source.name) return;
-    // A gap in an earlier round needs no new request, because the missing items are on their way again.
+    // A gap in an earlier round needs no new request, because the missing items are already being resent.
     if (start > position.received && round === position.round) this.repeat();
     if (start > position.received || start + items.length < position.received) return;
     for (const item of items.slice(position.received - start)) {

@@ -1,6 +1,6 @@
 /**
- * An awake actor, which is an actor that is loaded into the process that runs it. It handles its calls one after the
- * other. Its `ActorStore` saves their changes.
+ * An awake actor, which is an actor that is loaded into the process that runs it. It handles its calls one at a time.
+ * Its `ActorStore` saves their changes.
  */
 
 import { waitAtMost } from "../../../client/lease.ts";

@@ -33,8 +33,8 @@ export interface LoadedActor {
 }
 
 /**
- * Starts again if the actor is saved during the load. That is rare, because only an earlier `AwakeActor` of this process
- * can still have a valid save on its way.
+ * Starts again if the actor is saved during the load. That is rare, because only an earlier `AwakeActor` of this
+ * process can still have a valid save in flight.
  */
 export async function loadActor(options: LoadOptions): Promise<LoadedActor> {
   const { environment, name, machine, lease: signal } = options;

@@ -23,7 +23,7 @@ export interface UserWakerOptions {
 
 /** The number of actors that load at a time. */
 const MAX_LOADING = 64;
-/** The pause between two searches. The slots of a process that closes move one after the other. */
+/** The pause between two searches. The slots of a process that closes move one at a time. */
 const PAUSE_MS = 250;
 
 export class UserWaker {

@@ -271,7 +271,7 @@ export class State extends Tables {
   }
 }
 
-/** A number from `slotOf`, or a text from `keptSlotOf`. */
+/** A number from `slotOf`, or a string from `keptSlotOf`. */
 export type SlotId = number | string;
 
 export interface SlotOwner {

@@ -30,7 +30,7 @@ export class JobBatch<Job extends Entry> {
   }
 }
 
-/** Yields the jobs of each command. It reads the jobs only as far as that takes. */
+/** Yields the jobs of each command. It reads the jobs lazily. */
 export function* toBatches<Job extends Entry>(jobs: Iterable<Job>): Generator<Job[]> {
   let batch = new JobBatch<Job>();
   for (const job of jobs) {

@@ -213,7 +213,7 @@ export class JobReader<T> {
     }
   }
 
-  /** Reads the newest job with an id, also if this client is still adding that job. */
+  /** Reads the newest job with an id, even if this client is still adding that job. */
   async #readFirst(id: string, isBrief: boolean, signal: AbortSignal | undefined): Promise<ExistingJob> {
     if (!isJobId(id)) throw notFound(id);
     const pushes = this.#client.callOrder.pushesOf(this.#queue, id);

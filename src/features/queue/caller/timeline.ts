@@ -18,7 +18,7 @@ export interface StepInfo {
   readonly finishedAt: number | null;
   /** The number of attempts of a step, including one that runs. 0 for the other types. */
   readonly attempts: number;
-  /** The first 200 characters of the most recent failed attempt's error, also if a later attempt has succeeded. */
+  /** The first 200 characters of the most recent failed attempt's error, even if a later attempt has succeeded. */
   readonly error: string | null;
   /** The end of a `sleep`, or the timeout of a `receive`. Null if there is none. */
   readonly dueAt: number | null;

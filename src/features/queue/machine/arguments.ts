@@ -64,7 +64,7 @@ export const MAX_TAKE_COUNT = 100;
 export const MAX_RECEIPTS = 5_000;
 /** The maximum number of lines in the log of a job. */
 export const MAX_LOG_LINES = 10_000;
-/** The maximum length of a text for the subscribers of a queue. All queues share one history of changes. */
+/** The maximum length of a string for the subscribers of a queue. All queues share one history of changes. */
 const MAX_ANNOUNCEMENT_LENGTH = 16 * 1024;
 /** The period of a rate limit is at most a year. */
 const MAX_RATE_DURATION_MS = 366 * 24 * 3_600_000;

@@ -191,7 +191,7 @@ function storeProgress(queue: QueueState, job: ActiveJob, progress: Report["prog
   return queue.job(job.id) as ActiveJob;
 }
 
-/** Returns true if a job fails for good when the attempt with this number fails. */
+/** Returns true if a job fails permanently when the attempt with this number fails. */
 function isLastAttempt(job: OpenJob, attempt: number, consumer: AttemptOptions, isStalled: boolean): boolean {
   if (consumer.maxAttempts === COUNTED_BY_CONSUMER) return false;
   const own = job.options.attempts;
@@ -288,7 +288,7 @@ export function pendingSchedule({ state, name }: QueueState, job: OpenJob, conte
 
 /**
  * Returns true while the job's schedule waits for its next time, which a consumer sends before it starts the job.
- * Attempts do not count during that wait: if the job failed for good, no client would ever continue the schedule.
+ * Attempts do not count during that wait: if the job failed permanently, no client would ever continue the schedule.
  */
 const isScheduleWaiting = (queue: QueueState, job: OpenJob, context: Context): boolean =>
   pendingSchedule(queue, job, context) !== null;

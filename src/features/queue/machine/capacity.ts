@@ -100,7 +100,7 @@ function canStoreError(kind: WorkKind, queue: string, { reason, stack }: OpenJob
   return context.findShortage(kind, queue, growth) === null;
 }
 
-/** Returns a job that fails for good with as much of its error as fits. A brief message was charged with the job. */
+/** Returns a job that fails permanently with as much of its error as fits. A brief message was charged with the job. */
 export function withFittingError({ name }: QueueState, job: OpenJob, context: Context): OpenJob {
   const isInDefaultHistory = job.parent === undefined && !isKeptAsData(job, "failed");
   if (isInDefaultHistory || canStoreError("accepted", job.parent?.queue ?? name, job, context)) return job;

@@ -71,7 +71,7 @@ export class Garbage {
     if (rowsLeft === 0 && this.rows.countOf(NO_NAME) > 0) context.setTimer("garbage", 0, "deleteGarbage");
   }
 
-  /** Counts one unfinished walk more or less among the children with this key. */
+  /** Increments or decrements the count of unfinished walks among the children with this key. */
   countWalk(key: number, sign: 1 | -1): void {
     const count = (this.#walks.get(key) ?? 0) + sign;
     if (count === 0) this.#walks.delete(key);

@@ -98,7 +98,7 @@ export function countStart(queue: QueueState, group: GroupRow, context: Context)
   return { ...group, starts: addStart(group.starts, limitsOf(queue, group), context.elapsedMs), turn: null };
 }
 
-/** Applies changed default limits to the groups, as far as one command can. */
+/** Applies changed default limits to as many groups as one command can handle. */
 export function updateStaleGroups(queue: QueueState, context: Context): void {
   let { staleAfter } = queue.row;
   while (staleAfter !== null && !queue.state.batch.isFull) {

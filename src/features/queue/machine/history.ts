@@ -6,7 +6,7 @@
  *   the limits of their own list remove them.
  * - `unlimited completed` and `unlimited failed` have BullMQ's jobs without such an option. They count as data too. As in
  *   Redis, the limit of any later job or worker removes them.
- * - `completed` and `failed` have the jobs with a default `retention`. That of the newest job applies.
+ * - `completed` and `failed` have the jobs with a default `retention`. The newest job's `retention` applies.
  * - `removed` keeps, for a minute, the results of jobs that were removed soon after they finished. A client might still
  *   ask for such a result, or repeat its acknowledgement.
  *

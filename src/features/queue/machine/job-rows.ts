@@ -95,7 +95,7 @@ export class SharedOptions {
     return this.#byText.get(text)?.options;
   }
 
-  /** Counts one job more or less. Returns the bytes by which the shared options have grown or shrunk. */
+  /** Increments or decrements the count of jobs. Returns the bytes by which the shared options have grown or shrunk. */
   count(options: StoredOptions, sign: 1 | -1): number {
     const shared = this.#byText.get(options.text) ?? { options, jobs: 0 };
     shared.jobs += sign;
@@ -170,7 +170,7 @@ const OPTIONAL_FIELDS = Object.keys({
 const FIELD_NUMBERS = new Map<string, number>(OPTIONAL_FIELDS.map((field, i) => [field, i]));
 
 /**
- * Returns the snapshot format of jobs. Each distinct text of options is written once, and later jobs refer to it by
+ * Returns the snapshot format of jobs. Each distinct set of options is written once, and later jobs refer to it by
  * number. A bit mask says which optional fields a job has.
  */
 export function newJobFormat<Job extends OpenJob | FinishedJob>(payloads: PayloadHandle[]): RowFormat<Job> {

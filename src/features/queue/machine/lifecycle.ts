@@ -124,7 +124,7 @@ export function released(parent: OpenJob, delayMs: number, context: Context): Op
 export const newPosition = (isFirst: boolean | undefined, context: Context): number =>
   isFirst ? -context.fencingToken() : context.fencingToken();
 
-/** Completes a job, or lets it fail for good. Moves it to the history, and tells its parent. */
+/** Completes a job, or fails it permanently. Moves it to the history, and notifies its parent. */
 export function finish(
   queue: QueueState,
   job: OpenJob,
@@ -154,7 +154,7 @@ export function finish(
   reportToParent(queue, job, { state: outcome.state, ...ofChild }, context);
 }
 
-/** Lets a job fail for good, because it was cancelled. */
+/** Fails a job permanently, because it was cancelled. */
 export function finishCancelled(queue: QueueState, job: OpenJob, context: Context): void {
   const cancelled = { ...job, reason: "it was cancelled", stack: undefined, cause: "cancelled" } as const;
   finish(queue, cancelled, { state: "failed", token: job.taken?.token ?? 0 }, context);

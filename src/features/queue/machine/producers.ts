@@ -166,7 +166,10 @@ class Adder {
     }
   }
 
-  /** Handles an entry whose id a job has. That job becomes a child of the entry's parent, unless it has another. */
+  /**
+   * Handles an entry with the id of an existing job. That job becomes a child of the entry's parent, unless it already
+   * has a different parent.
+   */
   #addExisting(queue: QueueState, job: StoredJob, parent: NewParent | undefined): Pushed {
     const old = job.parent && findParent(queue.state, job.parent) && job.parent;
     if (parent !== undefined && old === undefined) adopt(queue, job, parent, this.#context);

@@ -73,8 +73,8 @@ function refuseRemoval(state: State, { queue, job }: Visit, context: Context): R
 }
 
 /**
- * Lets a job fail. An active job stays active until its consumer has stopped it, or its visibility timeout has passed,
- * so that no later job of its group or identity runs beside it.
+ * Fails a job. An active job stays active until its consumer has stopped it, or its visibility timeout has passed, so
+ * that no later job of its group or identity runs beside it.
  */
 function cancelJob(queue: QueueState, job: OpenJob, context: Context): void {
   const { taken } = job;

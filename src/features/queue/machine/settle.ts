@@ -121,7 +121,7 @@ function reportEvictions({ history, statistics, queues }: State, context: Contex
   }
 }
 
-/** Warns of the jobs that have failed for good without a worker. A worker reports the other failures itself. */
+/** Warns of the jobs that have failed permanently without a worker. A worker reports the other failures itself. */
 function warnOfFailures({ name, transitions }: QueueState, context: Context): void {
   for (const transition of transitions) {
     if (transition[0] !== "failed") continue;

@@ -125,7 +125,7 @@ export interface JobSchedulerRow extends Row {
   readonly timeMs: number;
   /** The number of jobs so far. A job that was replaced does not count. */
   readonly count: number;
-  /** The text from which the clients compute the next job. The cluster does not read it. */
+  /** The string from which the clients compute the next job. The cluster does not read it. */
   readonly template: string;
 }
 
@@ -329,7 +329,7 @@ export class QueueState {
     return this.counts.get(group) ?? NO_JOBS;
   }
 
-  /** Returns the oldest unfinished job of a job's ordered group, and of its identity, as far as it has them. */
+  /** Returns the oldest unfinished job of a job's ordered group, and of its identity, if it has them. */
   firstJobsOf(job: OpenJob): readonly OpenJob[] {
     const ofGroup = job.options.ordered === true ? this.ordered.firstOf(groupOf(job)) : undefined;
     const ofIdentity = hasIdentity(job) ? this.identified.ofIdentity(job, "oldest") : undefined;

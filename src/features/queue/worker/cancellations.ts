@@ -61,7 +61,7 @@ export class Cancellations {
     return this.#recent.has(token);
   }
 
-  /** Cancels the attempt with this fencing token, also if its job is delivered later. */
+  /** Cancels the attempt with this fencing token, even if its job is delivered later. */
   cancel(token: number, revision: number): void {
     this.#recent.set(token, revision);
     for (const [oldToken, oldRevision] of this.#recent) {

@@ -42,13 +42,13 @@ export interface StepContext {
    * Pass the key to the service that the step calls, so that the service can ignore a repeated call.
    */
   readonly idempotencyKey: string;
-  /** 1 for the first attempt of this step. An attempt whose process has died within 200 ms is not counted. */
+  /** 1 for the first attempt of this step. An attempt whose process died within 200 ms is not counted. */
   readonly attempt: number;
 }
 
 /** Options of `receive`. */
 export interface ReceiveOptions {
-  /** The longest wait, from the first time that the job has made this call. Default: no limit. */
+  /** The maximum wait, counted from the first time that the job made this call. Default: no limit. */
   readonly timeoutMs?: number;
 }
 
@@ -65,9 +65,11 @@ export interface Job<T> {
   /** The option `group` with which the job was added, or null. */
   readonly group: string | null;
   readonly data: T;
-  /** 1 for the first attempt. It returns to 1 whenever a step has finished. */
+  /** 1 for the first attempt. It is reset to 1 whenever a step finishes. */
   readonly attempt: number;
-  /** The lower of the job's option `attempts` and the option `maxAttempts` of this client's queue; 5 without both. */
+  /**
+   * The lower of the job's option `attempts` and the option `maxAttempts` of this client's queue; 5 if neither is set.
+   */
   readonly maxAttempts: number;
   /** The time at which the job was added, in milliseconds since 1970, by the clock of the cluster's leader. */
   readonly createdAt: number;
@@ -104,8 +106,8 @@ export interface Job<T> {
    */
   progress(value: unknown): Promise<void>;
   /**
-   * Adds a line to the job's log, which `queue.getJobLogs` returns. The log stays through all attempts, and is deleted
-   * with the job. A line is cut at 16,384 characters. The log keeps its newest lines, up to 256 KiB.
+   * Adds a line to the job's log, which `queue.getJobLogs` returns. The log is kept across attempts, and is deleted
+   * with the job. A line is truncated at 16,384 characters. The log keeps its newest lines, up to 256 KiB.
    *
    * The call resolves when the line is stored, or after half a second. It never fails: if the cluster can't store the
    * line, the process gets a warning. A call after the end of the attempt does nothing.

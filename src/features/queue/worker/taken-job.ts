@@ -415,7 +415,7 @@ export class TakenJob<T> implements Job<T>, Origin {
       reopen();
       throw error;
     }
-    // The acknowledgement has come first, even if the job was given back while it was on its way.
+    // The acknowledgement has come first, even if the job was given back while it was in flight.
     this.#attempt = { state: "completed", result: this.completion ?? outcome };
     this.#span?.end("completed");
   }
@@ -627,7 +627,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     if (end === null) return;
     if (this.#run.watcher === undefined) this.#timer?.cancel();
     else if (interruption === null && this.#run.state === "overdue") this.#setTimer(MAX_STOP_MS, () => this.#abandon());
-    // While a command is on its way, it might still end the attempt.
+    // While a command is in flight, it might still end the attempt.
     if (end === "lost" && this.#attempt.state === "open") this.#span?.end("lost", interruption ?? this.#error("LOST"));
   }
 
@@ -656,7 +656,8 @@ export class TakenJob<T> implements Job<T>, Origin {
 
   /** Returns the new state of the job, or null if this client had already lost the job. */
   async #sendFailure(thrown: Thrown, options: CallOptions, givenMs: number | undefined): Promise<JobState | null> {
-    // A step that fails for good resets the attempts for its compensation. If the job fails instead, they count again.
+    // A step that fails permanently resets the attempts for its compensation. If the job fails instead, they count
+    // again.
     const attempts = thrown.isUnrecoverable ? this.#journal?.failedAttempts : undefined;
     this.attempt = Math.max(this.attempt, attempts ?? 0);
     const delayMs = givenMs ?? this.#getFailures().delayMs(this, this.#assigned.backoff, thrown);

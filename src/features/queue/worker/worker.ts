@@ -25,7 +25,7 @@ export interface QueueWorker {
   readonly concurrency: number;
   /** True between `pause` and `resume`. */
   readonly isPaused: boolean;
-  /** Changes `concurrency`. Jobs that already run are not interrupted. @throws ConclaveError `INVALID_ARGUMENT` */
+  /** Changes `concurrency`. Running jobs are not interrupted. @throws ConclaveError `INVALID_ARGUMENT` */
   setConcurrency(concurrency: number): void;
   /**
    * Stops taking jobs until `resume`. Running jobs and other workers continue. Resolves when the running jobs have ended,
@@ -35,12 +35,12 @@ export interface QueueWorker {
   /** Takes jobs again after `pause`. */
   resume(): void;
   /**
-   * Stops taking jobs, and waits until the running jobs have ended. Jobs that still run after `timeoutMs` go to other
-   * workers: their signals are aborted, and their attempts do not count. By default there is no time limit.
+   * Stops taking jobs, and waits until the running jobs have ended. Jobs that are still running after `timeoutMs` go to
+   * other workers: their signals are aborted, and their attempts do not count. By default there is no time limit.
    *
    * A job with steps is given back when its running steps are stored, and another worker runs its next step.
    *
-   * No job waits for capacity any longer: a `push` with `from` fails, and a job whose result does not fit is given back.
+   * Jobs also stop waiting for capacity: a `push` with `from` fails, and a job whose result does not fit is given back.
    */
   close(options?: { readonly timeoutMs?: number }): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;

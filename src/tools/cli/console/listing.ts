@@ -91,7 +91,7 @@ export function withoutEmpty(optional: readonly string[], described: Table): Tab
   return { ...described, columns: shown(columns), rows: rows.map((one) => ({ ...one, cells: shown(one.cells) })) };
 }
 
-/** Returns a value as a short text: bytes as hexadecimal digits, objects as JavaScript shows them. */
+/** Returns a value as a short string: bytes as hexadecimal digits, objects as JavaScript shows them. */
 export function textOf(value: unknown, maxLength = MAX_CELL_LENGTH): string {
   const oneLine = { breakLength: Number.POSITIVE_INFINITY, compact: true, depth: 8, maxStringLength: maxLength };
   const text =

@@ -33,7 +33,7 @@ export interface Repl {
   close(): void;
 }
 
-/** Reads commands and runs them one after the other. */
+/** Reads commands and runs them one at a time. */
 export function startRepl(options: ReplOptions): Repl {
   const { context, extraCommands = [], processes = [], input: keys = process.stdin, output = process.stdout } = options;
   const clear: ConsoleCommand = {

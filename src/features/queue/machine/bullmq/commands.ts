@@ -48,7 +48,7 @@ export const bullmqCommands = {
     amend(openQueue(state, request.queue), { ...job, log: trimmed(job.log, request.keep) }, context);
   },
 
-  /** Sends a text to the subscribers of a queue. Returns the revision of that change. */
+  /** Sends a string to the subscribers of a queue. Returns the revision of that change. */
   announce(state: State, { queue, text }: { readonly queue: string; readonly text: string }, context: Context): number {
     notify(openQueue(state, queue), { type: "announcement", text }, context);
     return context.revision + 1;

@@ -1,4 +1,4 @@
-/** Reads and writes the journal of a taken job. It runs in the main thread, also if the job runs in another thread. */
+/** Reads and writes the journal of a taken job. It runs in the main thread, even if the job runs in another thread. */
 
 import { OWN_REQUEST } from "../../../../client/call.ts";
 import { ConclaveError, hasCode } from "../../../../platform/errors.ts";
@@ -63,7 +63,7 @@ interface RunningStep {
 }
 
 export class JournalClient implements JournalAccess {
-  /** The attempts of the step that has most recently failed for good in this run. */
+  /** The attempts of the step that has most recently failed permanently in this run. */
   failedAttempts: number | undefined;
   readonly #client: QueueAccess;
   readonly #job: OfTakenJob;

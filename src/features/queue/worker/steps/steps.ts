@@ -5,8 +5,8 @@
  * one thing at a time. Above all, it hands over one outcome at a time, in the order of the journal. So every run sees
  * the same outcomes in the same order, and takes the same path.
  *
- * A run ends early when nothing runs and the function can't go on: it waits, a step needs another attempt, or the job is
- * interrupted. The function's promises then never settle, so that no `catch` can swallow that end.
+ * A run ends early when nothing runs and the function can't continue: it waits, a step needs another attempt, or the
+ * job is interrupted. The function's promises then never settle, so that no `catch` can swallow that end.
  */
 
 import { encodeText } from "../../../../platform/codec/bytes.ts";
