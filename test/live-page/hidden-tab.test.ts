@@ -12,7 +12,7 @@ import { event, healthyCluster, recording, START_MS } from "./recordings.ts";
 
 const test = suite("live page: hidden tab");
 
-test("after a pause, the page is connecting until each node has answered, or has refused after another's answer", async () => {
+test("after a pause, the page is connecting until each node has responded, or has refused after another's response", async () => {
   const originals = { fetch, setInterval, now: Date.now };
   let nowMs = START_MS;
   let down: readonly string[] = [];

@@ -157,7 +157,7 @@ test("a node that starts again was down until then", () => {
   assert.is(momentAt(history, START_MS + 5_100).nodes[0]?.contact, "up");
 });
 
-test("a node that recorded states while it did not answer was running", () => {
+test("a node that recorded states while it did not respond was running", () => {
   const history = healthyCluster();
   history.addSilence("n3", false);
   assert.is(momentAt(history, START_MS + 3_000).nodes[2]?.contact, "silent");

@@ -107,7 +107,7 @@ inBrowser("only the Cluster tab shows the past, says so, and does not replay wha
       }
       const nowMs = START_MS + elapsedMs + (isLater ? 20_000 : 0);
       const json = recording(id, all.slice(Number(searchParams.get("after"))), { nowMs, next: all.length });
-      // The last answer of n1 is on its way while the tab is away.
+      // The last response from n1 is on its way while the tab is away.
       if (isLeaving && id === "n1") await page.evaluate("comeBack()");
       return route.fulfill({ headers: { "access-control-allow-origin": "*" }, json });
     });
@@ -149,7 +149,7 @@ const FORGED: readonly unknown[] = [
   { toString: 1 },
 ];
 
-/** Returns the answers of a server in which every name is markup, and every value is `value`. */
+/** Returns the responses of a server in which every name is markup, and every value is `value`. */
 function adversarialResponses(value: unknown): Readonly<Record<string, object>> {
   const part = (item: object) => ({ items: [item], more: false });
   const members = membersWith([])

@@ -1,4 +1,4 @@
-/** Recordings of a small cluster, as its nodes would answer them. */
+/** Recordings of a small cluster, as its nodes would serve them. */
 
 import { History } from "../../src/live-page/browser/history.ts";
 import type { Recorded, RecordedState, Recording, TimedRecord } from "../../src/transport/protocol/recording.ts";

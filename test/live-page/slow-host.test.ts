@@ -16,7 +16,7 @@ const FAILURES = {
 };
 
 for (const [how, fail] of Object.entries(FAILURES)) {
-  test(`if ${how}, a node counts as silent only when another node keeps answering`, async () => {
+  test(`if ${how}, a node counts as silent only when another node keeps responding`, async () => {
     const originals = { fetch, setInterval };
     let slow: readonly string[] = [];
     let onTick = (): void => {};
@@ -52,7 +52,7 @@ for (const [how, fail] of Object.entries(FAILURES)) {
       await poll(20);
       slow = ["n1", "n3"];
       await poll(2);
-      assert.equal(lost(), [], "all nodes were slow, and n2 is the first to answer again");
+      assert.equal(lost(), [], "all nodes were slow, and n2 is the first to respond again");
 
       slow = ["n1"];
       await poll(6);

@@ -82,7 +82,7 @@ test("What happened names damaged payloads, their repair, and the queue that a q
     [
       "The disk of n1 has damaged the data of jobs.",
       "n1 replaced damaged data by the copy of n2.",
-      "The disk quota has no room on n1. It rejects more data of mails.",
+      "The disk quota is full on n1. It rejects more data of mails.",
     ],
   );
 });
@@ -113,7 +113,7 @@ test("a node that the browser cannot read is not down if other nodes have a link
   assert.match(details, "no records of n3");
 });
 
-test("nodes that have never answered the page are down if no other node has a link to them", () => {
+test("nodes that have never responded to the page are down if no other node has a link to them", () => {
   const history = new History();
   // It followed n3 before, and has recorded nothing about links in the last minutes.
   const records = [state(0, { leader: "n3" }), state(10, { leader: null, role: "pre-candidate" })];
@@ -121,7 +121,7 @@ test("nodes that have never answered the page are down if no other node has a li
   assert.is(titleAt(history, 500), "No majority. Nothing can be written.");
 });
 
-test("a node without contact with the leader does not count, although it answers the page", () => {
+test("a node without contact with the leader does not count, although it responds to the page", () => {
   const history = healthyCluster();
   history.add(recording("n3", [state(1_100, { leader: null, role: "pre-candidate" })]), 0, START_MS + 3_000);
   const { title, details } = verdictOf(momentAt(history, START_MS + 2_900));
@@ -154,10 +154,10 @@ test("a node that runs without its data does not count until it has a copy", () 
   history.add(recording("n3", [state(2_000, { leader: null })]), 0, START_MS + 9_000);
   const { title, details } = verdictOf(momentAt(history, START_MS + 9_000));
   assert.is(title, "No majority. Nothing can be written.");
-  assert.match(details, "n1 does not answer. n2 runs without the data it had. 2 of 3 nodes are needed, 1 is left.");
+  assert.match(details, "n1 does not respond. n2 runs without the data it had. 2 of 3 nodes are needed, 1 is left.");
 });
 
-test("a full disk is a problem, although the node answers", () => {
+test("a full disk is a problem, although the node responds", () => {
   const history = healthyCluster();
   history.add(recording("n3", [state(600, { isDiskFull: true })]), 0, START_MS + 1_100);
   assert.is(titleAt(history, 700), "It works, but the disk of n3 is full.");
@@ -165,7 +165,7 @@ test("a full disk is a problem, although the node answers", () => {
   assert.is(titleAt(history, 700), "Writes wait: the disks of n2 and n3 are full.");
 });
 
-test("states that differ without a majority are a problem, although all nodes answer", () => {
+test("states that differ without a majority are a problem, although all nodes respond", () => {
   const history = healthyCluster();
   history.add(recording("n3", [state(600, { isDisputed: true })]), 0, START_MS + 1_100);
   assert.is(titleAt(history, 700), "The states of the nodes differ.");
@@ -262,7 +262,7 @@ test("the list of events says what happened, oldest first", () => {
   assert.equal(texts, ["n1 went down.", "n2 leads term 2. Elected by n2 and n3, 90 ms after n1 was lost."]);
 });
 
-test("the other nodes know when a node went down that never answered the page", () => {
+test("the other nodes know when a node went down that never responded to the page", () => {
   const history = new History();
   const lost = { peer: "n1", code: 1006, reason: "" };
   history.add(recording("n2", [state(0, { leader: "n3" }), event(300, "link-lost", lost)]), 0, START_MS + 1_000);
@@ -313,10 +313,10 @@ test("the headline is healthy only if the jobs are known to run well, and a prob
   const trouble = { title: "Jobs fail.", details: "Many.", link: { text: "Show", command: ["queues"] } };
   const textOf = ({ level, title, details }: Verdict): string => `${level}: ${title} ${details}`;
   assert.equal(
-    [null, "No answer.", calm, { ...calm, trouble }].map((state) => textOf(withApplication(healthy, state))),
+    [null, "No response.", calm, { ...calm, trouble }].map((state) => textOf(withApplication(healthy, state))),
     [
       "warn: Connecting … ",
-      "warn: The queues can't be read. No answer.",
+      "warn: The queues can't be read. No response.",
       "ok: Healthy. It leads. 2 jobs that have failed earlier are kept.",
       "warn: Jobs fail. Many.",
     ],

@@ -1,5 +1,5 @@
 /**
- * The actions on nodes, such as "Kill": whether the page is allowed to run them, and the texts that describe their
+ * The actions on nodes, such as "Kill": whether the page is allowed to run them, and the messages that describe their
  * consequences.
  */
 
@@ -53,7 +53,7 @@ export function describeConsequence({ type, id }: NodeAction, moment: Moment): s
     case "kill":
       return `${id} ends as in a crash. ${lossText(others, moment)}${election} "Restart" starts it again with its data.`;
     case "pause":
-      return `${id} stops answering, as an overloaded host would. ${lossText(others, moment)}${election}`;
+      return `${id} stops responding, as an overloaded host would. ${lossText(others, moment)}${election}`;
     case "isolate":
       return `${id} loses its links to the other nodes, but clients still reach it. ${lossText(others, moment)}${election}`;
     default:

@@ -8,7 +8,7 @@ const HEIGHT = 48;
 /** One failure among thousands of jobs still has a visible bar. */
 const MIN_BAR = 2;
 const BAR_WIDTH = 0.76;
-/** The room on each side of the axis. */
+/** The margin on each side of the axis. */
 const GAP = 1;
 
 export function drawChart(chart: Chart, period: string): TemplateResult {

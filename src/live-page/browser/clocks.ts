@@ -1,6 +1,6 @@
 /**
  * Estimates how much the clocks of the nodes differ, so that all records fit on one time axis. The time axis is the
- * clock of the first node that has answered.
+ * clock of the first node that has responded.
  */
 
 /** The bounds that one request gives for the difference between a node's clock and the browser's clock. */

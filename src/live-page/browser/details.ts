@@ -25,7 +25,11 @@ export function drawDetails(history: History, moment: Moment, selected: string |
 
 function drawNode({ atMs }: Moment, node: NodeView): TemplateResult {
   const since = duration(atMs - node.sinceMs);
-  const state = isUp(node) ? `${roleOf(node)} for ${since}` : node.sinceMs > 0 ? `no answer for ${since}` : "no answer";
+  const state = isUp(node)
+    ? `${roleOf(node)} for ${since}`
+    : node.sinceMs > 0
+      ? `no response for ${since}`
+      : "no response";
   const unwritten = (node.state?.lastIndex ?? 0) - (node.state?.durableIndex ?? 0);
   const disk = unwritten > 0 ? `${unwritten} entries are not on its disk yet.` : "";
   return html`<p><b>${node.id}</b>, ${state}. ${disk}</p>
@@ -65,7 +69,7 @@ function drawEntry(history: History, moment: Moment, isMoving: boolean): Templat
     const name = svg`<text x="0" y="${y + 4}" class="${look}">${node.id.slice(0, 14)}</text>`;
     if (ms === undefined) {
       const text =
-        node.state?.isDiskFull === true ? "disk full" : isUp(node) ? "not on its disk yet" : "does not answer";
+        node.state?.isDiskFull === true ? "disk full" : isUp(node) ? "not on its disk yet" : "does not respond";
       return svg`${name}<text x="${left}" y="${y + 4}">${text}</text>`;
     }
     return svg`${name}

@@ -9,7 +9,7 @@ import type { Server } from "./server.ts";
 
 interface Question {
   readonly action: PageAction;
-  /** Called with the answer of the server. */
+  /** Called with the response from the server. */
   onDone(response: string): void;
 }
 

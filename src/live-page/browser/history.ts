@@ -49,14 +49,16 @@ export interface DurationsAt extends Timed {
 }
 
 /**
- * A period in which a node did not answer. `toMs` is null while the period lasts. `isDown` is true if the node's
+ * A period in which a node did not respond. `toMs` is null while the period lasts. `isDown` is true if the node's
  * process has ended.
  */
 export interface Outage {
   readonly fromMs: number;
   readonly toMs: number | null;
   readonly isDown: boolean;
-  /** The time at which the page noticed the outage. In a hidden tab, that can be long after the node's final answer. */
+  /**
+   * The time at which the page noticed the outage. In a hidden tab, that can be long after the node's final response.
+   */
   readonly noticedMs: number;
 }
 
@@ -71,7 +73,7 @@ export interface MembersAt extends Timed {
 }
 
 export class NodeHistory {
-  /** The use of the quotas, according to the newest answer. */
+  /** The use of the quotas, according to the newest response. */
   quotas: Quotas | null = null;
   readonly id: string;
   /** The start of the node's process, by the node's own clock. */
@@ -80,7 +82,7 @@ export class NodeHistory {
   states: StateAt[] = [];
   durations: DurationsAt[] = [];
   outages: Outage[] = [];
-  /** The members to which the node had a link when it last answered. */
+  /** The members to which the node had a link when it last responded. */
   linked: ReadonlySet<string> = new Set();
 
   constructor(id: string) {
@@ -128,7 +130,7 @@ export class History {
   readonly leaders = new Map<number, { readonly node: string; readonly fromMs: number }>();
   cluster = "";
   /**
-   * The process that runs the only node, according to the newest answer. That process started the node at `sinceMs`.
+   * The process that runs the only node, according to the newest response. That process started the node at `sinceMs`.
    */
   sharedNode: (SharedNodeStatus & { readonly sinceMs: number }) | null = null;
   oldestMs = Number.POSITIVE_INFINITY;
@@ -144,7 +146,7 @@ export class History {
   }
 
   /**
-   * Adds the answer of a node.
+   * Adds the response from a node.
    *
    * @param aheadMs how far the node's clock is ahead of the time axis
    */
@@ -167,7 +169,7 @@ export class History {
   }
 
   /**
-   * Notes that a node does not answer.
+   * Notes that a node does not respond.
    *
    * @param isDown true if its host refuses the connection
    */
@@ -202,7 +204,7 @@ export class History {
   }
 
   /**
-   * Ends the open outage of a node that answers again. If the node has records from that time, it was running and only
+   * Ends the open outage of a node that responds again. If the node has records from that time, it was running and only
    * the page could not reach it, so the outage is deleted.
    */
   #endOutage(node: NodeHistory, { records }: Recording, aheadMs: number, respondedMs: number): void {

@@ -35,15 +35,15 @@ export class KeyChanges {
     // A key beyond the end of the page is neither new nor deleted: it might have moved from or to the next page.
     const isCovered = (key: string, { items, more }: Part<KeyView>): boolean =>
       more !== true || key <= (items?.at(-1)?.key ?? "");
-    const present = new Set(now.items.map(({ key }) => key));
+    const existing = new Set(now.items.map(({ key }) => key));
     const changed = now.items.filter(({ key, revision }) => old.get(key) !== revision && isCovered(key, before));
-    const deleted = before.items.filter(({ key }) => !present.has(key) && isCovered(key, now));
+    const deleted = before.items.filter(({ key }) => !existing.has(key) && isCovered(key, now));
     changed.sort((a, b) => a.revision - b.revision);
     for (const { key, value } of [...deleted.map(({ key }) => ({ key, value: null })), ...changed]) {
       this.#changedMs.set(key, atMs);
       this.changes.unshift({ atMs, key, value });
     }
     this.changes.length = Math.min(this.changes.length, MAX_CHANGES);
-    for (const key of this.#changedMs.keys()) if (!present.has(key)) this.#changedMs.delete(key);
+    for (const key of this.#changedMs.keys()) if (!existing.has(key)) this.#changedMs.delete(key);
   }
 }

@@ -1,4 +1,4 @@
-/** Finds when nodes did not answer, and when each leader led. */
+/** Finds when nodes did not respond, and when each leader led. */
 
 import { type History, lastBefore, type NodeHistory, type Outage } from "./history.ts";
 

@@ -21,7 +21,7 @@ export const pauseAfter = (startMs: number): number =>
 /**
  * Shows the listing that the address names, and polls it while `isActive` returns true.
  *
- * @param ask opens the dialog for a button, and resolves with the answer of the button's command
+ * @param ask opens the dialog for a button, and resolves with the result of the button's command
  */
 export function connectListing(
   server: Server,

@@ -71,7 +71,7 @@ let frameMs = 0;
 let textMs = 0;
 let chartMs = 0;
 
-/** Returns the newest moment that can be shown. That moment does not advance while no node answers. */
+/** Returns the newest moment that can be shown. That moment does not advance while no node responds. */
 const newest = (): number =>
   recordings.endMs ?? Math.min(recordings.clocks.toAxis(Date.now()), recordings.respondedMs + 500) - DELAY_MS;
 

@@ -85,7 +85,7 @@ export const HEADLINE = part("Headline", {
       stroke-linejoin="round"/>`,
   ),
   bad: shape(
-    "Nothing can be written, or no node answers",
+    "Nothing can be written, or no node responds",
     34,
     () => svg`<path d="M-6-15h12l9 9v12l-9 9h-12l-9-9v-12z" fill="var(--bad)"/>
       <path d="M-5.5-5.5l11 11m0-11l-11 11" stroke="${EMPTY}" stroke-width="3"/>`,
@@ -101,7 +101,7 @@ part("Colours", {
       <circle cx="10" r="4" fill="var(--term3)"/>`,
   ),
   warn: styled("A warning, such as a full disk", html`<span class="numbers warn">text</span>`),
-  bad: styled("Has failed, is paused, or does not answer", html`<span class="bad">text</span>`),
+  bad: styled("Has failed, is paused, or does not respond", html`<span class="bad">text</span>`),
   stale: styled("Faded: could not be read again", html`<span class="stale lost">text</span>`),
   changed: styled("A key that has just changed, or the selected node", html`<span class="new selected">text</span>`),
 });
@@ -168,7 +168,7 @@ export const NODES = part("Nodes", {
   candidate: node("Asks for votes or pre-votes", RADII.voter, (colour, radius) =>
     circle(radius, EMPTY, colour, 3, "7 4"),
   ),
-  lost: node("Is down, does not answer, or was not recorded", RADII.voter, (_, radius) => {
+  lost: node("Is down, does not respond, or was not recorded", RADII.voter, (_, radius) => {
     const end = 0.7 * radius;
     return svg`${circle(radius, EMPTY, "var(--minor)", 1.4, "2 4")}
       <path d="M${-end} ${end}L${end} ${-end}" stroke="var(--minor)" stroke-width="1.4"/>`;
@@ -298,14 +298,14 @@ export const TIMELINE = part("Timeline", {
     28,
   ),
   failure: stroke(
-    "The node went down, or stopped answering",
+    "The node went down, or stopped responding",
     (pen, x: number, y: number) =>
       pen.line("var(--bad)", 2, [[x - 3, y - 3], [x + 3, y + 3], null, [x + 3, y - 3], [x - 3, y + 3]]),
     0,
     0,
   ),
   outage: stroke(
-    "The node is down, or does not answer",
+    "The node is down, or does not respond",
     (pen, from: number, y: number, width: number) => {
       for (let x = from + 2; x < from + width - 2; x += 6) pen.fill("var(--minor)", x, y - 0.5, 2, 1);
     },

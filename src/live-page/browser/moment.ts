@@ -14,7 +14,7 @@ import { list } from "./text.ts";
 
 /**
  * The page's contact with a node. `up`: the node takes part. `down`: its process has ended. `silent`: its host does not
- * answer. `unknown`: the page has no records of the node at this moment.
+ * respond. `unknown`: the page has no records of the node at this moment.
  */
 type Contact = "up" | "down" | "silent" | "unknown";
 
@@ -27,7 +27,9 @@ export interface NodeView {
   readonly contact: Contact;
   /** The last known state. */
   readonly state: StateAt | null;
-  /** The time at which the node got its role in this term. For a node that does not answer, the start of its outage. */
+  /**
+   * The time at which the node got its role in this term. For a node that does not respond, the start of its outage.
+   */
   readonly sinceMs: number;
 }
 
@@ -55,10 +57,10 @@ export const isLost = ({ contact }: NodeView): boolean => contact === "down" || 
 export const roleOf = ({ contact, state }: NodeView): string | null =>
   contact === "up" ? (state?.role ?? null) : null;
 
-const CONTACT_TEXTS = { up: "", down: "down", silent: "no answer", unknown: "not recorded" } as const;
+const CONTACT_LABELS = { up: "", down: "down", silent: "no response", unknown: "not recorded" } as const;
 
 /** Returns the role of a node, or why it is not known. */
-export const roleText = (node: NodeView): string => roleOf(node) ?? CONTACT_TEXTS[node.contact];
+export const roleText = (node: NodeView): string => roleOf(node) ?? CONTACT_LABELS[node.contact];
 
 export const namesOf = (nodes: readonly NodeView[]): string => list(nodes.map(({ id }) => id));
 
@@ -117,7 +119,7 @@ function contactOf(
   outage: Outage | undefined,
   state: StateAt | null,
 ): Contact {
-  // A node that has never answered might still work, for example behind a firewall. The links of other nodes show
+  // A node that has never responded might still work, for example behind a firewall. The links of other nodes show
   // whether it does.
   if ((history.nodes.get(id)?.respondedMs ?? 0) === 0) return hasLinks(history, id, atMs) ? "unknown" : "down";
   if (outage !== undefined) return outage.isDown ? "down" : "silent";
@@ -132,7 +134,7 @@ function hasLinks({ events, nodes }: History, id: string, atMs: number): boolean
   if (before !== undefined) return before.event.type === "link-up";
   const after = events.find(isAboutLink);
   if (after !== undefined) return after.event.type === "link-lost";
-  // No link has changed, so the current links count. Only nodes that still answer report current links.
+  // No link has changed, so the current links count. Only nodes that still respond report current links.
   return [...nodes.values()].some(({ linked, outages }) => linked.has(id) && outages.at(-1)?.toMs !== null);
 }
 

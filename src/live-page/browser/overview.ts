@@ -13,12 +13,14 @@ const MAX_ROWS = 5;
 
 /** Polls the overview in every view, because the headline needs it. */
 export class Application {
-  /** The most recent overview. Until there is one: the reason why it can't be read, or null before the first answer. */
+  /**
+   * The most recent overview. Until there is one: the reason why it can't be read, or null before the first response.
+   */
   state: Overview | string | null = null;
   readonly #server: Server;
   readonly #ask: (button: Button) => Promise<string>;
 
-  /** @param ask opens the dialog for a button, and resolves with the answer of the button's command */
+  /** @param ask opens the dialog for a button, and resolves with the result of the button's command */
   constructor(server: Server, ask: (button: Button) => Promise<string>) {
     this.#server = server;
     this.#ask = ask;

@@ -9,8 +9,8 @@ import { History } from "./history.ts";
 const POLL_MS = 250;
 const TIMEOUT_MS = 2_000;
 /**
- * A node counts as silent when another node has answered more polls than this since the node's most recent answer. A
- * timer can't decide that, because on a busy host the browser and the server of the page are slow, too.
+ * A node counts as silent when another node has responded to more polls than this since the node's most recent
+ * response. A timer can't decide that, because on a busy host the browser and the server of the page are slow, too.
  */
 const SILENT_POLLS = 5;
 /** A running node records something every second, so records that are older than this are not the present. */
@@ -26,9 +26,9 @@ interface Source {
   after: number;
   startedMs: number;
   isBusy: boolean;
-  /** True once the page knows the state of the node: it has answered, has refused the connection, or is silent. */
+  /** True once the page knows the state of the node: it has responded, has refused the connection, or is silent. */
   isTried: boolean;
-  /** For each other source, the number of its answers since the most recent answer of this source. */
+  /** For each other source, the number of its responses since the most recent response from this source. */
   readonly responsesOfOthers: Map<Source, number>;
   /** Whether everything of a replay was received. */
   hasEnded: boolean;
@@ -77,8 +77,8 @@ export class Recordings {
   }
 
   /**
-   * Call this when `isActive` has become true again. The page then waits for new answers, so that it neither shows old
-   * records as the present nor reports their age as a failure.
+   * Call this when `isActive` has become true again. The page then waits for new responses, so that it neither shows
+   * old records as the present nor reports their age as a failure.
    */
   resume(): void {
     if (this.endMs !== null || Date.now() - this.#respondedMs < RECORD_AGE_MS) return;
@@ -89,7 +89,7 @@ export class Recordings {
     }
   }
 
-  /** True once the page knows for each member whether it answers. */
+  /** True once the page knows for each member whether it responds. */
   get isReady(): boolean {
     return this.#sources.size > 0 && [...this.#sources.values()].every(({ isTried }) => isTried);
   }
@@ -113,7 +113,7 @@ export class Recordings {
     return isOther ? `${own.origin}${page.pathname.replace(/\/$/, "")}` : null;
   }
 
-  /** The time of the most recent answer of any node, on the time axis. */
+  /** The time of the most recent response from any node, on the time axis. */
   get respondedMs(): number {
     return this.clocks.toAxis(this.#respondedMs);
   }
@@ -128,7 +128,7 @@ export class Recordings {
     } catch (error) {
       const isTimeout = error instanceof DOMException;
       if (!isTimeout) this.#noteSilence(id, true);
-      // A refused connection counts only once another node has answered. A timeout counts only if no node answers,
+      // A refused connection counts only once another node has responded. A timeout counts only if no node responds,
       // because otherwise `#countResponse` decides.
       const connection = this.connection(Date.now());
       source.isTried ||= isTimeout ? connection === "lost" : connection !== "connecting";
@@ -137,7 +137,7 @@ export class Recordings {
     }
   }
 
-  /** Counts an answer against all other nodes, and notes the nodes that have become silent. */
+  /** Counts a response against all other nodes, and notes the nodes that have become silent. */
   #countResponse(responding: Source): void {
     responding.responsesOfOthers.clear();
     if (this.endMs !== null) return;
@@ -159,8 +159,8 @@ export class Recordings {
     const receivedMs = Date.now();
     this.#isSecretRequired = response.status === 401 || response.status === 426;
     if (this.#isSecretRequired) return null;
-    // A proxy, such as `conclave ui`, answers in place of a node that is slow (504) or down.
-    if (response.status === 504) throw new DOMException("The node has not answered the proxy.", "TimeoutError");
+    // A proxy, such as `conclave ui`, responds in place of a node that is slow (504) or down.
+    if (response.status === 504) throw new DOMException("The node has not responded to the proxy.", "TimeoutError");
     if (!response.ok) throw new Error(`status ${response.status}`);
     const recording = (await response.json()) as Recording;
     const isRestarted = source.startedMs !== 0 && source.startedMs !== recording.startedMs;
@@ -181,8 +181,8 @@ export class Recordings {
     if (endMs === null) {
       this.clocks.add(id, sentMs, receivedMs, recording.nowMs);
       const aheadMs = this.clocks.aheadMs(id);
-      // Uses the node's time of the answer, not `receivedMs`. A frozen tab receives an answer late, and the node might
-      // have stopped in the meantime.
+      // Uses the node's time of the response, not `receivedMs`. A frozen tab receives a response late, and the node
+      // might have stopped in the meantime.
       this.history.add(recording, aheadMs, recording.nowMs - aheadMs);
     } else {
       const lastMs = records.at(-1)?.atMs ?? recording.startedMs;
@@ -211,7 +211,7 @@ export class Recordings {
   }
 
   /**
-   * Notes that a node does not answer. Does nothing while no node answers, because the fault is then probably between
+   * Notes that a node does not respond. Does nothing while no node responds, because the fault is then probably between
    * the nodes and this page.
    */
   #noteSilence(id: string | null, isDown: boolean): void {

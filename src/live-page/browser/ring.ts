@@ -135,7 +135,7 @@ function drawMessages(
 function drawMessage({ message }: MessageAt, from: Point, to: Point, progress: number): TemplateResult {
   const [dx, dy] = [to.x - from.x, to.y - from.y];
   const length = Math.hypot(dx, dy) || 1;
-  // An answer returns on the same side of the link on which its request came.
+  // A response returns on the same side of the link on which its request came.
   const direction = message.type === "request-vote-response" ? -1 : 1;
   // Between opposite nodes, a message curves around the text in the centre.
   const isThroughCentre = Math.hypot((from.x + to.x) / 2 - CENTRE.x, (from.y + to.y) / 2 - CENTRE.y) < 20;

@@ -80,7 +80,7 @@ function describeEvent({ atMs, node, event }: EventAt): Sentence[] {
     case "disk-quota-exceeded": {
       const quota = event.type === "quota-exceeded" ? "memory" : "disk";
       const owner = text("name") || text("machine") || "the store";
-      return [sentence(atMs, "bad", `The ${quota} quota has no room on ${node}.`, `It rejects more data of ${owner}.`)];
+      return [sentence(atMs, "bad", `The ${quota} quota is full on ${node}.`, `It rejects more data of ${owner}.`)];
     }
     case "stalled":
       if (Number(event["lagMs"]) < MIN_STALL_MS) return [];
@@ -161,9 +161,9 @@ function describeOutages(history: History): Sentence[] {
 }
 
 const WENT_DOWN = ["went down", "went down"] as const;
-const FELL_SILENT = ["stopped answering", "stopped answering"] as const;
+const FELL_SILENT = ["stopped responding", "stopped responding"] as const;
 const STARTED = ["started", "started"] as const;
-const RETURNED = ["answers again", "answer again"] as const;
+const RETURNED = ["responds again", "respond again"] as const;
 
 function contactsOf(node: string, { fromMs, toMs, isDown }: Outage): Contact[] {
   const lost: Contact = { atMs: fromMs, node, kind: "bad", verbs: isDown ? WENT_DOWN : FELL_SILENT };

@@ -10,7 +10,7 @@ const POLL_MS = 1_000;
 
 export class Server {
   readonly #pageUrl: string;
-  /** Null if a node serves the page, and until the first answer. */
+  /** Null if a node serves the page, and until the first response. */
   access: Access | null = null;
   /** True once the first request for `access` has ended. */
   isKnown = false;

@@ -59,7 +59,7 @@ export function connectionVerdict(connection: Connection, respondedMs: number): 
     case "connected":
       return null;
     case "connecting":
-      return { level: "warn", title: "Connecting …", details: "The nodes have not answered yet.", advice: null };
+      return { level: "warn", title: "Connecting …", details: "The nodes have not responded yet.", advice: null };
     case "secret-required":
       return {
         level: "warn",
@@ -70,7 +70,7 @@ export function connectionVerdict(connection: Connection, respondedMs: number): 
     case "lost":
       return {
         level: "bad",
-        title: "No node answers this page.",
+        title: "No node responds to this page.",
         details: `The picture is from ${clock(respondedMs)}. The cluster may work, or not: it cannot be seen from here.`,
         advice: { text: "See from another host whether it works", command: "npx --no-install conclave client status" },
       };

@@ -1,4 +1,4 @@
-/** Texts for names, durations and times. */
+/** Formats names, durations and times. */
 
 export { duration } from "../../platform/duration.ts";
 

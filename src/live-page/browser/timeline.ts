@@ -173,7 +173,7 @@ function drawNode(
   }
 }
 
-/** Returns the parts of a range in which the node answered. */
+/** Returns the parts of a range in which the node responded. */
 const withoutOutages = (range: Range, outages: readonly Outage[]): readonly Range[] =>
   outages.reduce<readonly Range[]>(
     (parts, { fromMs, toMs }) =>

@@ -155,7 +155,7 @@ function withoutMajority(moment: Moment): Verdict {
   const empty = voters.filter((node) => isEmpty(moment, node));
   const left = voters.length - silent.length - empty.length;
   const reasons = [
-    silent.length === 0 ? [] : `${namesOf(silent)} ${verb(silent.length, "does", "do")} not answer.`,
+    silent.length === 0 ? [] : `${namesOf(silent)} ${verb(silent.length, "does", "do")} not respond.`,
     empty.length === 0 ? [] : `${namesOf(empty)} ${verb(empty.length, "runs", "run")} without the data it had.`,
     `${majority} of ${voters.length} nodes are needed, ${left} ${verb(left, "is", "are")} left. Acknowledged writes are safe.`,
   ];
@@ -212,7 +212,7 @@ function withLeader(moment: Moment, leader: NodeView): Verdict {
   const margin = spare <= 0 ? "If one more fails, writes stop." : `${spare === 1 ? "One" : spare} more may fail.`;
 
   if (nodes.some((node) => isUp(node) && node.state?.isDisputed === true)) {
-    const details = `${leads} No majority has the same state, so the nodes can give different answers.`;
+    const details = `${leads} No majority has the same state, so the nodes can return different results.`;
     const text = "Stop the writes, back up the node with the right state, and restore that backup on all nodes";
     const advice = { text, command: "npx --no-install conclave client backup FILE --node NODE" };
     return verdict("warn", "The states of the nodes differ.", details, advice);
@@ -237,7 +237,7 @@ function withLeader(moment: Moment, leader: NodeView): Verdict {
     const isDown = lost.every(({ contact }) => contact === "down");
     const state = isDown
       ? verb(lost.length, "is down", "are down")
-      : verb(lost.length, "does not answer", "do not answer");
+      : verb(lost.length, "does not respond", "do not respond");
     return verdict(
       "warn",
       `It works, but ${namesOf(lost)} ${state}.`,

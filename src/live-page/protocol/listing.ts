@@ -3,7 +3,7 @@
 /** A command of the prompt, such as `["jobs", "mails", "failed"]`. */
 export type CommandWords = readonly string[];
 
-/** The answer of `GET /ui/listing?command=JSON`. Its texts are for display, and can contain any character. */
+/** The response of `GET /ui/listing?command=JSON`. Its strings are for display, and can contain any character. */
 export interface Listing {
   readonly tables: readonly Table[];
   /** A search field on the page. The text that the user enters replaces the null in `command`. */

@@ -1,11 +1,11 @@
 /**
- * The answers of `conclave ui` and `conclave start` to the live page (`src/live-page`), as JSON. Nodes do not serve
+ * The responses of `conclave ui` and `conclave start` to the live page (`src/live-page`), as JSON. Nodes do not serve
  * them.
  */
 
 import type { CommandWords } from "./listing.ts";
 
-/** The answer of `GET /ui/access`. */
+/** The response of `GET /ui/access`. */
 export interface Access {
   /** Whether the secret of the page allows recordings and changes. Otherwise the page shows only data. */
   readonly isAdmin: boolean;
@@ -28,7 +28,7 @@ export type Part<Item> =
   | { readonly items: readonly Item[]; readonly more: boolean }
   | { readonly items: null; readonly more?: undefined; readonly reason: string };
 
-/** The answer of `GET /ui/data?prefix=TEXT&after=KEY`. All values are texts for display, and shortened. */
+/** The response of `GET /ui/data?prefix=TEXT&after=KEY`. All values are strings for display, and shortened. */
 export interface LiveData {
   readonly keys: Part<KeyView>;
   readonly instances: Part<InstanceView>;

@@ -1,4 +1,4 @@
-/** The answer of `GET /ui/overview`: the state of the application's queues. Its texts can contain any character. */
+/** The response of `GET /ui/overview`: the state of the application's queues. Its strings can contain any character. */
 
 import type { Button, Cell, CommandWords } from "./listing.ts";
 
