@@ -5,8 +5,7 @@
 
 import type { Peer } from "../transport/mailbox/index.ts";
 import type { NodeContext } from "./context.ts";
-import { ALLOWED } from "./node-state.ts";
-import type { ServiceState } from "./service-state.ts";
+import { ALLOWED, type ServiceState } from "./node-state.ts";
 
 /** Sends the service state of this node to other nodes. A message can be lost, so maintenance repeats it. */
 export function announceState(context: NodeContext, to: readonly Peer[] = context.peers.all): void {
