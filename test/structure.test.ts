@@ -157,6 +157,36 @@ test("each folder imports only from itself and from folders above it in ORDER", 
   }
 });
 
+/** The folders above `features`, except for `platform`, which has the error codes and limits of the whole package. */
+const CORE = ["raft/", "storage/", "transport/", "machine/", "server/", "client/"];
+/** Words of features in names, and the names of the built-in machines. */
+const FEATURE_NAME = /job|worker|presence|publish|barrier|(topics|waits)_?(actor|protocol)|queue_?machine/i;
+const MACHINE_NAME = /"(actors|barriers|locks|queues|schedules)"/;
+/** The files of the core that still name jobs. None of them changes what a node or a client does with a command. */
+const NAMES_JOBS = [
+  "client/errors.ts", // The remedy for a full queue.
+  "machine/warnings.ts", // Two events of the log.
+  "server/machine-warnings.ts",
+  "server/payloads/job-delay.ts", // Only jobs have payloads.
+  "server/payloads/responses.ts",
+];
+
+test("the core names no feature", () => {
+  for (const file of files.filter((name) => isIn(name, CORE) && !NAMES_JOBS.includes(name))) {
+    const names = codeOf(file).replace(/`[^`]*`/g, "");
+    const found = FEATURE_NAME.exec(names) ?? MACHINE_NAME.exec(withoutComments(textOf(file)));
+    assert.is(found, null, `${file} names ${found?.[0]}: move that code to its feature, see server/soft-state.ts`);
+  }
+});
+
+test("a feature reaches the node only as a soft state", () => {
+  for (const file of files.filter((name) => name.startsWith("features/"))) {
+    for (const { target } of importsOf(file)) {
+      assert.ok(!target.startsWith("server/") || target === "server/soft-state.ts", `${file} imports ${target}`);
+    }
+  }
+});
+
 test("the console imports only types of nodes, directories, actors and clients", () => {
   for (const file of files.filter((name) => name.startsWith("tools/cli/console/"))) {
     for (const { target, isTypeOnly } of importsOf(file)) {

@@ -9,11 +9,11 @@
 import type { ReplicatedState } from "../machine/index.ts";
 import type { Metric } from "../platform/codec/prometheus.ts";
 import type { ConclaveError } from "../platform/errors.ts";
+import type { Limits } from "../platform/limits.ts";
+import type { Clock } from "../platform/runtime/environment.ts";
 import type { Revocation } from "../platform/security/rights.ts";
 import type { ActorContext, Behaviour, Protocol } from "../transport/mailbox/index.ts";
 import type { PendingRequests } from "./requests/pending-requests.ts";
-import type { Limits } from "../platform/limits.ts";
-import type { Clock } from "../platform/runtime/environment.ts";
 
 /** The methods that the node calls. The machines can call further methods, see `ApplyContext.softStates`. */
 export interface SoftState {
@@ -33,6 +33,8 @@ export interface SoftStateHost {
   /** Timers that are cancelled when the node stops. */
   readonly timers: Pick<Clock, "nowMs" | "setTimer">;
   readonly limits: Limits;
+  /** The time after which long work has to yield, so that it does not delay heartbeats. */
+  readonly maxTurnMs: number;
   readonly replicated: Pick<ReplicatedState, "appliedIndex" | "time" | "quotaBytes" | "revocations" | "getTables">;
   /** The limit on requests that stay open until something happens. Watches share it. */
   readonly openRequests: PendingRequests;

@@ -7,15 +7,13 @@
  */
 
 import type { RevocationReader } from "../../machine/machine.ts";
-import type { Metric } from "../../platform/codec/prometheus.ts";
+import { counter, gauge, type Metric } from "../../platform/codec/prometheus.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
 import { Alarm } from "../../platform/runtime/async/alarm.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
 import type { Revocation } from "../../platform/security/rights.ts";
-import { MAX_TURN_MS } from "../../server/applier.ts";
-import { counter, gauge } from "../../server/monitoring/metrics.ts";
 import type { SoftState, SoftStateHost, StartSoftState } from "../../server/soft-state.ts";
 import {
   type ActorContext,
@@ -105,7 +103,7 @@ interface Member {
   readonly joined: Uint8Array;
 }
 
-interface Host extends Pick<SoftStateHost, "clock" | "timers" | "limits" | "getTerm"> {
+interface Host extends Pick<SoftStateHost, "clock" | "timers" | "limits" | "maxTurnMs" | "getTerm"> {
   readonly replicated: { readonly quotaBytes: number; readonly revocations: Pick<RevocationReader, "has"> };
 }
 
@@ -499,6 +497,6 @@ export class Topics implements SoftState {
   }
 
   #startTurn(): void {
-    this.#turn = { number: this.#turn.number + 1, links: 0, endMs: this.#host.clock.nowMs() + MAX_TURN_MS };
+    this.#turn = { number: this.#turn.number + 1, links: 0, endMs: this.#host.clock.nowMs() + this.#host.maxTurnMs };
   }
 }

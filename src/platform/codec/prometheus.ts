@@ -31,6 +31,20 @@ export class Histogram {
   }
 }
 
+/** Returns a function that creates a metric with one sample. That function adds the prefix `conclave_` to the name. */
+const metricOf =
+  (type: Metric["type"]) =>
+  (name: string, help: string, value: number | boolean | Histogram): Metric => ({
+    name: `conclave_${name}`,
+    type,
+    help,
+    samples: [{ value: typeof value === "boolean" ? Number(value) : value }],
+  });
+
+export const counter = metricOf("counter");
+export const gauge = metricOf("gauge");
+export const histogram = metricOf("histogram");
+
 export const METRICS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8";
 
 export function encodeMetrics(metrics: readonly Metric[]): string {

@@ -37,6 +37,7 @@ function createHub() {
   const topics = new Topics(context, {
     clock,
     timers: clock,
+    maxTurnMs: 5,
     limits: DEFAULT_LIMITS,
     getTerm: () => state.term,
     replicated: { revocations: state.revoked, quotaBytes: Number.POSITIVE_INFINITY },

@@ -13,7 +13,6 @@
 import type { RawMachine } from "../../../machine/index.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
-import type { PendingItem } from "../../../server/requests/pending-requests.ts";
 import type { SoftState, SoftStateHost, StartSoftState } from "../../../server/soft-state.ts";
 import type { ActorContext, Behaviour, Peer, Responder } from "../../../transport/mailbox/index.ts";
 import { availableJobs } from "../machine/groups.ts";
@@ -42,7 +41,7 @@ interface Wait extends Omit<WaitRequest, "queue"> {
   readonly queue: Queue;
   readonly client: Client;
   readonly responder: Responder<Share>;
-  readonly item: PendingItem;
+  readonly item: ReturnType<SoftStateHost["openRequests"]["add"]>;
 }
 
 interface Notification {
