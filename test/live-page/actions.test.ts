@@ -52,7 +52,7 @@ const consequences: readonly [string, NodeAction, typeof healthy, RegExp][] = [
   ],
 ];
 for (const [name, action, moment, text] of consequences) {
-  test(`the question before ${name} says what follows`, () => {
+  test(`the confirmation before ${name} says what follows`, () => {
     assert.match(describeConsequence(action, moment), text);
   });
 }

@@ -96,7 +96,7 @@ export const RESPONSES = "responses";
 
 const SENDING_TYPES: readonly string[] = ["publish", "call", "signal", "ask-executor", "response", "broadcast"];
 
-/** Whether a request sends a message, and so must not be repeated. All other requests are safe to repeat. */
+/** Whether a request sends a message, and so must not be repeated. All other requests are idempotent. */
 export const isSending = (type: TopicRequestType): boolean => SENDING_TYPES.includes(type);
 
 /**
@@ -159,7 +159,7 @@ const response: Codec<number> = {
 };
 
 /**
- * For the actor on nodes. Answers have the same traffic class as notifications, so that both arrive in the order in
+ * For the actor on nodes. Responses have the same traffic class as notifications, so that both arrive in the order in
  * which they were sent. The responses to calls need no such order, and the caller's keep-alives wait for them.
  */
 export const topicsProtocol: Protocol<TopicRequest, number> = {
