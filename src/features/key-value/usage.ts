@@ -18,7 +18,7 @@ const CACHE_ENTRY_BYTES = 40;
 export interface SpaceKind {
   /** "" for the program's own key-value store. */
   readonly name: string;
-  /** If true, old keys are evicted when there is no room, and new keys are never rejected. */
+  /** If true, old keys are evicted when the space is full, and new keys are never rejected. */
   readonly isCache?: boolean;
   /** Set if the space bounds each `Group` of keys by itself. Returns true for an entry that may be evicted. */
   readonly isEvictable?: (entry: StoredEntry) => boolean;
