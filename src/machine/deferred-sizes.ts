@@ -1,15 +1,14 @@
 /**
- * The memory of timers and of attachments to leases. The replicated state keeps them, but the quota counts them as
+ * The ids and the memory of timers and of attachments to leases. The replicated state keeps them, but the quota counts them as
  * memory of the machine that has set them.
  */
 
 import { BINARY_BYTES, sizeOfText } from "./size.ts";
 
-/**
- * Separates the name of a machine from the id of its timer or the topic of its change. Names of machines never contain
- * it.
- */
-export const COLON = ":";
+/** Returns the id of a machine's timer or attachment in the replicated state. Names of machines contain no colon. */
+export const deferredId = (machine: string, ownId: string): string => `${machine}:${ownId}`;
+export const machineOfDeferred = (id: string): string => id.slice(0, Math.max(0, id.indexOf(":")));
+export const ownIdOfDeferred = (id: string): string => id.slice(id.indexOf(":") + 1);
 
 /** The memory of a timer or an attachment, including its entries in the indexes. */
 const ITEM_BYTES = 192;
@@ -47,7 +46,7 @@ export class DeferredSizes {
     if (changes === undefined || changes.size === 0) return 0;
     let growth = 0;
     for (const [ownId, item] of changes) {
-      const id = machine + COLON + ownId;
+      const id = deferredId(machine, ownId);
       const current = this.#dataOf(id);
       if (item !== null) growth += sizeOfDeferred(id, item.data);
       if (current !== undefined) growth -= sizeOfDeferred(id, current);
@@ -57,7 +56,7 @@ export class DeferredSizes {
 
   /** @param bytes negative for an item that is removed */
   add(id: string, bytes: number): void {
-    const machine = id.slice(0, Math.max(0, id.indexOf(COLON)));
+    const machine = machineOfDeferred(id);
     const sum = this.bytesOf(machine) + bytes;
     this.#bytes += bytes;
     if (sum === 0) this.#byMachine.delete(machine);

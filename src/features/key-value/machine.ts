@@ -1,6 +1,7 @@
 /** The key-value store as a replicated state machine. Each key space is one instance of it, see `spaces.ts`. */
 
 import type { FeedBounds, FeedOwner, FeedQuery } from "../../machine/change-feed.ts";
+import { deferredId, ownIdOfDeferred } from "../../machine/deferred-sizes.ts";
 import type { CommandDescription } from "../../machine/failure-reports.ts";
 import type {
   ApplyContext,
@@ -122,10 +123,10 @@ export class KeyValueMachine implements NamedMachine {
     return this.#state.usage.cacheBytes;
   }
 
-  trim(capacity: Capacity, getContext: (machine: string) => ApplyContext): void {
+  trim(capacity: Capacity, getContext: () => ApplyContext): void {
     const { cacheBytes } = capacity;
     this.#state.changes.trim(historyBytesOnDisk(capacity), this.#feedOwner);
-    if (this.cacheBytes > cacheBytes) this.#evict(cacheBytes, getContext(this.#space.name));
+    if (this.cacheBytes > cacheBytes) this.#evict(cacheBytes, getContext());
     this.#cacheBytesBefore = this.cacheBytes;
   }
 
@@ -184,13 +185,13 @@ export class KeyValueMachine implements NamedMachine {
   }
 
   /** Deletes a key. The replicated state calls this when the key's timer has fired, or its lease has ended. */
-  fire(key: string, _data: unknown, context: ApplyContext): void {
-    const entry = this.#entries.get(key);
+  fire(id: string, _data: unknown, context: ApplyContext): void {
+    const entry = this.#entries.get(ownIdOfDeferred(id));
     if (entry !== undefined) this.#delete(entry, context);
   }
 
-  describeDeferred(key: string): CommandDescription {
-    return { machine: this.#space.name, command: "expire", name: key };
+  describeDeferred(id: string): CommandDescription {
+    return { machine: this.#space.name, command: "expire", name: ownIdOfDeferred(id) };
   }
 
   metrics(): readonly Metric[] {
@@ -346,13 +347,18 @@ export class KeyValueMachine implements NamedMachine {
   /** @param more true if the next change is part of the same transaction */
   #replace(replacement: Replacement, expiry: Write["expiry"], context: ApplyContext, more = false): void {
     const { key, before, after } = replacement;
-    if (before !== undefined && before.due !== after?.due) cancelExpiry(before, context);
-    if (expiry === "lease") context.attachments.attach(key);
-    else if (typeof expiry === "number" && before?.due !== after?.due) context.timers.set(key, expiry);
+    if (before?.due !== undefined && before.due !== after?.due) cancelExpiry(this.#idOf(key), before, context);
+    if (expiry === "lease") context.attachments.attach(this.#idOf(key));
+    else if (typeof expiry === "number" && before?.due !== after?.due) context.timers.set(this.#idOf(key), expiry);
     if (after === undefined) this.#entries.delete(key);
     else this.#entries.set(key, after);
     this.#state.usage.record(replacement);
     this.#record(after === undefined ? { type: "delete", key, revision: this.#revision + 1 } : toPut(after), more);
+  }
+
+  /** Returns the id of the timer or attachment that ends a key. */
+  #idOf(key: string): string {
+    return deferredId(this.#space.name, key);
   }
 
   #record(change: Change, more: boolean): void {
@@ -451,9 +457,9 @@ const isExpired = ({ due }: StoredEntry, { elapsedMs }: Pick<ApplyContext, "elap
 const toPut = (entry: StoredEntry | (StoredEntry & Change)): Change =>
   "type" in entry ? entry : { type: "put", key: entry.key, value: entry.value, revision: entry.revision };
 
-function cancelExpiry({ key, due }: StoredEntry, context: ApplyContext): void {
-  if (due === "lease") context.attachments.detach(key);
-  else if (due !== undefined) context.timers.clear(key);
+function cancelExpiry(id: string, { due }: StoredEntry, context: ApplyContext): void {
+  if (due === "lease") context.attachments.detach(id);
+  else context.timers.clear(id);
 }
 
 const usesLease = (command: Command): boolean =>

@@ -1,6 +1,6 @@
 /** The memory that the keys of a space take, for the quota, and the order in which they are evicted. */
 
-import { COLON, sizeOfDeferred } from "../../machine/deferred-sizes.ts";
+import { deferredId, sizeOfDeferred } from "../../machine/deferred-sizes.ts";
 import type { Share } from "../../machine/quota.ts";
 import { BINARY_BYTES, sizeOfText } from "../../machine/size.ts";
 import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
@@ -88,7 +88,7 @@ export class SpaceUsage {
     const expiring = Number(after?.due !== undefined) - Number(before?.due !== undefined);
     const isOrdered = this.#caches !== null || this.#space.isEvictable !== undefined;
     const keyBytes = added === 0 ? 0 : ENTRY_BYTES + (isOrdered ? CACHE_ENTRY_BYTES : 0) + sizeOfText(key);
-    const expiryGrowth = expiring === 0 ? 0 : expiring * sizeOfDeferred(this.#space.name + COLON + key);
+    const expiryGrowth = expiring === 0 ? 0 : expiring * sizeOfDeferred(deferredId(this.#space.name, key));
     const growth = added * keyBytes + sizeOfValue(after) - sizeOfValue(before) + expiryGrowth;
     return { key, before, after, growth, expiryGrowth };
   }

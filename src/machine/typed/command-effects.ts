@@ -8,8 +8,9 @@ import { decodeValue, encodeValue, TooManyBytes } from "../../platform/codec/val
 import { MAX_RESPONSE_BYTES } from "../../platform/limits.ts";
 import type { QuotaOwner } from "../../transport/protocol/outcome.ts";
 import { checkTimer } from "../deadlines.ts";
+import { deferredId } from "../deferred-sizes.ts";
 import type { ApplyContext, RevocationReader, TimerOptions } from "../machine.ts";
-import { type Capacity, type Claim, type Growth, OverQuota, type Quota, type WorkKind } from "../quota.ts";
+import { type Capacity, type Claim, type Growth, OverQuota, type WorkKind } from "../quota.ts";
 import type { MachineWarning } from "../warnings.ts";
 import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
 import type { Tables } from "./tables.ts";
@@ -36,28 +37,26 @@ export class CommandEffects implements CommandContext {
   readonly revision: number;
   /** The changes that the command has emitted. The key of each is its topic. */
   readonly emitted: { readonly key: string; readonly bytes: Uint8Array }[] = [];
-  readonly warnings: MachineWarning[] = [];
+  readonly #warnings: MachineWarning[] = [];
   /** The timers that the command has set, by id. Null clears the timer. */
-  readonly timers = new Map<string, CommandTimer | null>();
+  readonly #timers = new Map<string, CommandTimer | null>();
   /** The calls that the command has attached to its lease, by id. Null detaches the id. */
-  readonly attachments = new Map<string, { readonly data: Uint8Array } | null>();
+  readonly #attachments = new Map<string, { readonly data: Uint8Array } | null>();
   /** The size of the payloads that the command has created. */
   payloadBytes = 0;
   /** The highest number that was used for a fencing token. */
   serial: number;
   readonly #definition: AnyMachine;
   readonly #tables: Tables;
-  readonly #quota: Quota;
+  readonly #context: ApplyContext;
   #capacity: Capacity | undefined;
-  readonly #hasLease: boolean;
   /** The bytes that are left for changes, timers and attachments. */
   #bytesLeft = MAX_RESPONSE_BYTES;
 
   constructor({ definition, tables, serial, changes }: TypedMachineState, context: ApplyContext) {
     this.#tables = tables;
     this.#definition = definition;
-    this.#quota = context.quota;
-    this.#hasLease = context.attachments.hasLease();
+    this.#context = context;
     this.version = context.version;
     this.caller = context.caller;
     this.revocations = context.revocations;
@@ -94,7 +93,7 @@ export class CommandEffects implements CommandContext {
   }
 
   warn(warning: MachineWarning): void {
-    this.warnings.push(warning);
+    this.#warnings.push(warning);
   }
 
   setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void {
@@ -102,40 +101,55 @@ export class CommandEffects implements CommandContext {
     const timer = { delayMs, data: this.#encodeDeferredCall(command, args), monotonic: options?.monotonic === true };
     // Moves the id to the end, because timers with the same delay fire in the order in which they were most recently
     // set.
-    this.timers.delete(id);
-    this.timers.set(id, options?.endsWithProcess ? { ...timer, endsWithProcess: true } : timer);
+    this.#timers.delete(id);
+    this.#timers.set(id, options?.endsWithProcess ? { ...timer, endsWithProcess: true } : timer);
   }
 
   clearTimer(id: string): void {
-    this.timers.set(id, null);
+    this.#timers.set(id, null);
   }
 
   findShortage(kind: WorkKind, name: string, growth: Growth): QuotaOwner | null {
-    return this.#quota.findShortage(kind, this.#toClaim(growth, name));
+    return this.#context.quota.findShortage(kind, this.#toClaim(growth, name));
   }
 
   /** Checks that everything that the command has added fits into the quotas. @throws OverQuota */
   admit(command: string, args: unknown, growth: Growth): void {
     const declared = this.#definition.kinds?.[command] ?? "new";
     if (declared === "bookkeeping") return;
-    const claim = Object.assign(this.#toClaim(growth), { timers: this.timers, attachments: this.attachments });
-    if (this.#quota.findShortage("new", claim) === null) return;
+    const claim = Object.assign(this.#toClaim(growth), { timers: this.#timers, attachments: this.#attachments });
+    if (this.#context.quota.findShortage("new", claim) === null) return;
     const kind = typeof declared === "string" ? declared : declared(this.#tables as never, args as never);
-    const shortage = kind === "bookkeeping" ? null : this.#quota.findShortage(kind, claim);
+    const shortage = kind === "bookkeeping" ? null : this.#context.quota.findShortage(kind, claim);
     if (shortage !== null) throw new OverQuota(shortage);
   }
 
   attach(id: string, command: string, args?: unknown): void {
     checkTimer(id, 0);
     const data = this.#encodeDeferredCall(command, args);
-    if (!this.#hasLease) {
+    if (!this.#context.attachments.hasLease()) {
       throw new Rejection("INVALID_ARGUMENT", undefined, "This command needs a lease. Pass one as the option `lease`.");
     }
-    this.attachments.set(id, { data });
+    this.#attachments.set(id, { data });
   }
 
   detach(id: string): void {
-    this.attachments.set(id, null);
+    this.#attachments.set(id, null);
+  }
+
+  /** Passes the warnings, timers and attachments on to the replicated state, after the command has succeeded. */
+  commit(): void {
+    const { warn, timers, attachments } = this.#context;
+    const { name } = this.#definition;
+    for (const warning of this.#warnings) warn?.(warning);
+    for (const [id, timer] of this.#timers) {
+      if (timer === null) timers.clear(deferredId(name, id));
+      else timers.set(deferredId(name, id), timer.delayMs, timer);
+    }
+    for (const [id, call] of this.#attachments) {
+      if (call === null) attachments.detach(deferredId(name, id));
+      else attachments.attach(deferredId(name, id), call.data);
+    }
   }
 
   #toClaim({ bytes, payloadBytes }: Growth, name?: string): Claim {
@@ -146,7 +160,7 @@ export class CommandEffects implements CommandContext {
 
   /** The capacity does not change during a command, and computing it visits all machines. */
   #getCapacity(): Capacity {
-    this.#capacity ??= this.#quota.capacity;
+    this.#capacity ??= this.#context.quota.capacity;
     return this.#capacity;
   }
 

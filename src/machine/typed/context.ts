@@ -7,25 +7,8 @@ import type { Growth, WorkKind } from "../quota.ts";
 import type { MachineWarning } from "../warnings.ts";
 
 /** The third argument of every command: time, changes, timers and leases. It is the same on every node. */
-export interface CommandContext<Change = unknown> {
-  /**
-   * The active cluster version. Nodes replay old commands, so a released command must keep its result and its effect.
-   * To change a rule, raise `CLUSTER_VERSIONS.highest`, and keep the old rule for the lower versions.
-   */
-  readonly version: number;
-  /** The subject of the sender's secret. Null if the secret has none, and for the commands of timers and leases. */
-  readonly caller: string | null;
-  /**
-   * The time of day at the leader that received the command, in milliseconds since 1970, for display. It can jump
-   * forwards or backwards when the leader changes or a clock is set. To measure a duration, use the difference between
-   * two values of `elapsedMs`.
-   */
-  readonly loggedAt: number;
-  /**
-   * The age of the cluster in milliseconds, including downtime. It never decreases, and does not jump when the leader
-   * changes or a clock is set. Only the time across a restart of all nodes is taken from their wall clocks.
-   */
-  readonly elapsedMs: number;
+export interface CommandContext<Change = unknown>
+  extends Pick<ApplyContext, "version" | "caller" | "loggedAt" | "elapsedMs" | "revocations" | "traceparent"> {
   /**
    * Returns a number that is larger than every number that it has returned for this machine before, for use as a
    * fencing token. With `count`, reserves that many consecutive numbers, and returns the first.
@@ -54,9 +37,6 @@ export interface CommandContext<Change = unknown> {
    * whose share is full. A `bookkeeping` command asks before it stores anything else.
    */
   findShortage(kind: WorkKind, name: string, growth: Growth): QuotaOwner | null;
-  readonly revocations?: RevocationReader | undefined;
-  /** The W3C `traceparent` of the command, if it has one. */
-  readonly traceparent?: string | undefined;
   /** The maximum memory for a history of recent events in the state, such as finished jobs. */
   readonly historyBytes: number;
   /** The same limit for the payloads in such a history, which count toward the disk quota. */

@@ -93,7 +93,7 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
   };
   return overrideMachine(machine, {
     trim: (room, getContext) => {
-      const context = getContext("");
+      const context = getContext();
       const { index, quota } = context;
       reportAging(index);
       if (Number.isFinite(quota.bytes)) beforeCommand(index);

@@ -82,7 +82,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/key-value/machine.ts",
-        find: "else if (due !== undefined) context.timers.clear(key);",
+        find: "else context.timers.clear(id);",
         replace: "",
       },
     ],
@@ -93,7 +93,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["expiring-keys"],
     caughtBy: ["linearizable", "watch-exact"],
-    edits: [{ file: "features/key-value/machine.ts", find: "context.attachments.detach(key);", replace: "return;" }],
+    edits: [{ file: "features/key-value/machine.ts", find: "context.attachments.detach(id);", replace: "return;" }],
   },
   {
     name: "increment-restarts-time-to-live",

@@ -117,8 +117,8 @@ export class LogObserver {
       },
       // Observes timers here too, because evicting a key clears its timer.
       trim: (room, getContext) =>
-        machines.trim(room, (machine) => {
-          const context = getContext(machine);
+        machines.trim(room, () => {
+          const context = getContext();
           return this.#isNew(context) ? this.#observeEffects(machines, context) : context;
         }),
       fire: (id, data, context, kind) => {

@@ -11,6 +11,7 @@ import {
   type Value,
 } from "../../../../src/features/key-value/commands.ts";
 import { type Change, decodeResult, decodeTransactionOutcome } from "../../../../src/features/key-value/responses.ts";
+import { ownIdOfDeferred } from "../../../../src/machine/deferred-sizes.ts";
 import type { ApplyContext, RawMachine } from "../../../../src/machine/index.ts";
 import { observeCommands, overrideMachine } from "../../checkers/observed-machine.ts";
 import type { Worker } from "../../workload.ts";
@@ -60,8 +61,9 @@ export class WatchChecker {
       this.#applied(decodeCommand(command), context, result);
     });
     return overrideMachine(observed, {
-      fire: (key, data, context, kind) => {
-        machine.fire(key, data, context, kind);
+      fire: (id, data, context, kind) => {
+        machine.fire(id, data, context, kind);
+        const key = ownIdOfDeferred(id);
         // Counts the expiry only for the first node. For later nodes, the key is already gone here, or a later
         // command has written it again.
         const { index, position } = this.#expiries.get(key)?.since ?? context;
