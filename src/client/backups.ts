@@ -97,8 +97,8 @@ function takeSnapshot(
   return requests.run({ to, preferred, asksAllNodes: true, repeatable: true, timeoutMs, signal }, async (attempt) => {
     // Waits for the response even after the attempt has ended, and then releases the snapshot. Otherwise the node would
     // keep the snapshot, and reject other backups.
-    const response = await attempt.ask({ type: "take-snapshot" }, { timeoutMs: timeoutMs + PART_TIMEOUT_MS });
-    if (attempt.waiting === 0) leaderTracker.tell(attempt.url, { type: "release-snapshot", index: response.index });
+    const response = await attempt.askWithoutAbort({ type: "take-snapshot" }, timeoutMs + PART_TIMEOUT_MS);
+    if (attempt.hasEnded) leaderTracker.tell(attempt.url, { type: "release-snapshot", index: response.index });
     return { ...response, url: attempt.url };
   });
 }
@@ -113,7 +113,7 @@ async function* readParts(
   let source: string | null = null;
   for (let offset = 0; offset < total; ) {
     const chunks = await requests.run({ ...options, timeoutMs: leftMs() }, (attempt) =>
-      attempt.ask({ type: "read-snapshot", index, offset }, { ...attempt.options, timeoutMs: PART_TIMEOUT_MS }),
+      attempt.ask({ type: "read-snapshot", index, offset }, PART_TIMEOUT_MS),
     );
     source ??= chunks.source;
     if (chunks.source !== source || !isNextPart(chunks, offset, total)) throw invalidResponse();

@@ -40,7 +40,6 @@ export abstract class OpenCall<T> {
   readonly startMs: number;
   readonly deadlineMs: number;
   readonly timeoutMs: number;
-  readonly hasDefaultTimeout: boolean;
   /** This call's node in the linked list of open calls. */
   openEntry: ListNode<OpenCall<never>> | null = null;
   readonly #start: CallStart<T>;
@@ -50,7 +49,6 @@ export abstract class OpenCall<T> {
     this.startMs = start.startMs;
     this.deadlineMs = start.deadlineMs;
     this.timeoutMs = start.timeoutMs;
-    this.hasDefaultTimeout = start.hasDefaultTimeout;
     this.#start = start;
   }
 
@@ -63,9 +61,11 @@ export abstract class OpenCall<T> {
     return Number.NEGATIVE_INFINITY;
   }
 
-  /** The deadline as far as `transferMs` has moved it. */
-  get transferDeadlineMs(): number {
-    return this.#start.waitsForData ? this.transferMs + this.timeoutMs : Number.NEGATIVE_INFINITY;
+  /** Returns the time at which the call expires, as far as `Calls.postpone` and `transferMs` have moved its deadline. */
+  getExpiryMs(postponedToMs: number): number {
+    const { hasDefaultTimeout, waitsForData } = this.#start;
+    const deadlineMs = hasDefaultTimeout ? Math.max(this.deadlineMs, postponedToMs) : this.deadlineMs;
+    return waitsForData ? Math.max(deadlineMs, this.transferMs + this.timeoutMs) : deadlineMs;
   }
 
   /** Only the first `resolve` or `reject` has an effect. */
@@ -197,10 +197,9 @@ export class Calls {
     const nowMs = this.#options.environment.clock.nowMs();
     let nextMs = Number.POSITIVE_INFINITY;
     for (const call of [...this.#open]) {
-      const postponedToMs = call.hasDefaultTimeout ? this.#postponedToMs : Number.NEGATIVE_INFINITY;
-      const deadlineMs = Math.max(call.deadlineMs, postponedToMs, call.transferDeadlineMs);
-      if (deadlineMs <= nowMs) call.cancel("expired");
-      else nextMs = Math.min(nextMs, deadlineMs);
+      const expiryMs = call.getExpiryMs(this.#postponedToMs);
+      if (expiryMs <= nowMs) call.cancel("expired");
+      else nextMs = Math.min(nextMs, expiryMs);
     }
     this.#alarm.setFor(nextMs);
   }

@@ -200,7 +200,7 @@ export class Commands {
       for (const [i, outcome] of outcomes.entries()) batch[i]?.settle(outcome);
     } catch (error) {
       if (!hasCode(error, "SESSION_EXPIRED")) throw error;
-      if (attempt.waiting > 0) this.#leaveSession(attempt);
+      if (!attempt.hasEnded) this.#leaveSession(attempt);
     }
   }
 
@@ -210,7 +210,7 @@ export class Commands {
       // Keeps waiting for the response even if the attempt ends. Otherwise the nodes would keep a session open that the
       // client never learned of.
       const response: Promise<void> = attempt
-        .ask({ type: "open-session", secret: this.#secret }, { timeoutMs: attempt.options.timeoutMs })
+        .askWithoutAbort({ type: "open-session", secret: this.#secret })
         .then(({ session }) => {
           if (this.#opening?.response === response) this.#session = session;
         })
@@ -223,7 +223,7 @@ export class Commands {
       await this.#opening.response;
       this.#queue.recall(attempt, false);
     } catch (error) {
-      if (isRetryable(error) || attempt.waiting === 0) throw error;
+      if (isRetryable(error) || attempt.hasEnded) throw error;
       this.#queue.cancelAll(toConclaveError(error));
     }
   }

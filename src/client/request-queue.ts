@@ -3,7 +3,8 @@
  * with back-off, and tracks whether a request might have taken effect. The creator of a queue only supplies the
  * function that sends a batch.
  *
- * An *attempt* is one message with a batch of requests. A *round* tries each possible node once.
+ * A `Request` lives as long as the user's call, and has its deadline. An `Attempt` is one message with a batch of
+ * requests. If an attempt fails, its requests go into a new attempt. A *round* tries each possible node once.
  */
 
 import { ConclaveError, hasCode, retryAfterMs } from "../platform/errors.ts";
@@ -83,8 +84,8 @@ export class Attempt {
   readonly url: string;
   /** The connected leader if the attempt goes to it, and otherwise null. */
   readonly leader: ConnectedLeader | null;
-  /** The options for `ask`: the timeout of the attempt, and the hook through which it can be aborted. */
-  readonly options: AskOptions;
+  /** See `AskOptions.timeoutMs`. */
+  readonly timeoutMs: number;
   readonly batch: readonly Request[];
   /** The number of requests in the batch that still wait for the answer. */
   waiting: number;
@@ -95,7 +96,7 @@ export class Attempt {
   hasEffect = true;
   entry: ListNode<Attempt> | null = null;
   releaseLink: (() => void) | null = null;
-  abort: (() => void) | null = null;
+  #sent: { abort(): void } | null = null;
   readonly #node: NodeRef;
 
   constructor(tracker: LeaderTracker, url: string, timeoutMs: number, batch: readonly Request[]) {
@@ -104,18 +105,34 @@ export class Attempt {
     this.#node = tracker.node(url);
     this.batch = batch;
     this.waiting = batch.length;
-    const onOpen = (abort: () => void): void => {
-      this.abort = abort;
-    };
-    this.options = { timeoutMs, onOpen };
+    this.timeoutMs = timeoutMs;
   }
 
-  /**
-   * Sends a message to the node, and returns its answer.
-   *
-   * @param options pass options without `onOpen` to receive the answer even after the attempt has ended
-   */
-  async ask<Message extends NodeRequest>(message: Message, options = this.options): Promise<ResponseTo<Message>> {
+  /** True once no request waits for the response. */
+  get hasEnded(): boolean {
+    return this.waiting === 0;
+  }
+
+  /** Sends a message to the node, and returns its response. Rejects with `ABORTED` if the attempt ends before that. */
+  ask<Message extends NodeRequest>(message: Message, timeoutMs = this.timeoutMs): Promise<ResponseTo<Message>> {
+    return this.#ask(message, { timeoutMs, onOpen: (sent) => (this.#sent = sent) });
+  }
+
+  /** Like `ask`, but receives the response even after the attempt has ended. */
+  askWithoutAbort<Message extends NodeRequest>(
+    message: Message,
+    timeoutMs = this.timeoutMs,
+  ): Promise<ResponseTo<Message>> {
+    return this.#ask(message, { timeoutMs });
+  }
+
+  end(): void {
+    this.waiting = 0;
+    this.#sent?.abort();
+    this.releaseLink?.();
+  }
+
+  async #ask<Message extends NodeRequest>(message: Message, options: AskOptions): Promise<ResponseTo<Message>> {
     try {
       const response = await this.#node.ask(message, options);
       if (response.type === RESPONSE_TYPES[message.type]) return response as ResponseTo<Message>;
@@ -360,22 +377,20 @@ export class RequestQueue<R extends Request> {
 
   #close(attempt: Attempt): void {
     if (attempt.entry === null || !this.#attempts.remove(attempt.entry)) return;
-    attempt.waiting = 0;
     for (const { byteLength } of attempt.batch) this.#sentBytes -= byteLength;
-    attempt.abort?.();
-    attempt.releaseLink?.();
+    attempt.end();
   }
 
   #handleResponse(attempt: Attempt): void {
     this.#backoff.reset();
     this.#forgetErrors();
-    if (attempt.waiting === 0) return;
+    if (attempt.hasEnded) return;
     this.recall(attempt, false);
     this.#backoff.fail(null);
   }
 
   #handleError(attempt: Attempt, error: ConclaveError): void {
-    if (attempt.waiting === 0) return;
+    if (attempt.hasEnded) return;
     const { to, asksAllNodes = false, maxFailures = Number.POSITIVE_INFINITY } = this.#options;
     const open = this.recall(attempt, mayHaveEffect(error));
     if (!isRetryable(error) && !(asksAllNodes && isNodeFault(error))) {

@@ -64,7 +64,7 @@ export class Requests {
         ...options,
         send: async (attempt) => {
           const result = await send(attempt);
-          if (attempt.waiting > 0) request.resolve(result);
+          if (!attempt.hasEnded) request.resolve(result);
         },
       });
       return queue.add(request);

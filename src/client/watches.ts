@@ -323,7 +323,7 @@ export class Watches {
     const message = { type: "poll", id, waitMs, query: watch.source.query(from, watch.maxPageSize) } as const;
     this.#polls.set(id, pending);
     try {
-      const { result: bytes } = await attempt.ask(message, { ...attempt.options, timeoutMs: waitMs + POLL_GRACE_MS });
+      const { result: bytes } = await attempt.ask(message, waitMs + POLL_GRACE_MS);
       watch.last = { url, leader: leaderTracker.leader };
       if (bytes !== null) {
         const page = decodeResponse("BAD_MESSAGE", () => checkPage(watch.source.read(bytes), from));

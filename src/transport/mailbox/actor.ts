@@ -32,8 +32,8 @@ export interface AskOptions {
    */
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
-  /** Called with a function that aborts this `ask`. That is much cheaper than creating a signal for each request. */
-  readonly onOpen?: (abort: () => void) => void;
+  /** Receives the open request, so that the caller can abort it. That is much cheaper than a signal for each request. */
+  readonly onOpen?: (request: { abort(): void }) => void;
 }
 
 /** The process at the other end of one link. After a reconnect, the same process is a new `Peer` object. */

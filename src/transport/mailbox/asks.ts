@@ -1,4 +1,4 @@
-/** Questions that wait for an answer. A question is a message that was sent with `ask`. */
+/** The requests that were sent with `ask`, and wait for their responses. */
 
 import { ConclaveError } from "../../platform/errors.ts";
 import { onAbort } from "../../platform/runtime/async/abort.ts";
@@ -10,18 +10,7 @@ import type { AskOptions } from "./actor.ts";
 import { Endpoint } from "./endpoint.ts";
 import { type Codec, decodeError } from "./protocol.ts";
 
-/** The callbacks through which the code that sends a question settles it. */
-export interface Settle<A> {
-  ok(response: A): void;
-  fail(error: ConclaveError): void;
-  /**
-   * Records the link that carries the question, or the `Endpoint` at which it waits for a link. If that carrier is
-   * lost, the question fails.
-   */
-  sentOver(carrier: object, frame: Uint8Array): void;
-}
-
-interface QuestionOptions<A> {
+interface AskStart<A> {
   readonly correlation: number;
   readonly deadlineMs: number;
   readonly timeoutMs: number;
@@ -30,27 +19,28 @@ interface QuestionOptions<A> {
   readonly reject: (error: unknown) => void;
 }
 
-/**
- * An open question. It stays in the map of open questions until it is settled, and only the first attempt to settle it
- * has an effect.
- */
-class Question<A> implements Settle<A> {
+/** A request that waits for its response. It ends once: with the response, an error, its timeout, or an abort. */
+export class OpenAsk<A> {
+  /**
+   * The link that carries the request, or the `Endpoint` at which it waits for a link. If that carrier is lost, the
+   * request fails.
+   */
   carrier: object | null = null;
-  /** The encoded question, while it waits at an endpoint for a link. */
+  /** The encoded request, while it waits at an endpoint. */
   frame: Uint8Array | null = null;
   removeListener: (() => void) | undefined;
-  readonly #open: Questions;
-  readonly #options: QuestionOptions<A>;
+  readonly #open: OpenAsks;
+  readonly #start: AskStart<A>;
 
-  constructor(open: Questions, options: QuestionOptions<A>) {
+  constructor(open: OpenAsks, start: AskStart<A>) {
     this.#open = open;
-    this.#options = options;
+    this.#start = start;
   }
 
   /** See `AskOptions.timeoutMs`. */
   get deadlineMs(): number {
     const { carrier } = this;
-    const { deadlineMs, timeoutMs } = this.#options;
+    const { deadlineMs, timeoutMs } = this.#start;
     if (!(carrier instanceof Link) || deadlineMs === Number.POSITIVE_INFINITY) return deadlineMs;
     const { progressMs, transferMs, roundTripMs } = carrier.flow;
     const silentSinceMs = Math.max(progressMs, transferMs + TRANSFER_GAP_MS);
@@ -58,11 +48,11 @@ class Question<A> implements Settle<A> {
   }
 
   ok(response: A): void {
-    if (this.#end()) this.#options.resolve(response);
+    if (this.#end()) this.#start.resolve(response);
   }
 
   fail(error: unknown): void {
-    if (this.#end()) this.#options.reject(error);
+    if (this.#end()) this.#start.reject(error);
   }
 
   sentOver(carrier: object, frame: Uint8Array): void {
@@ -71,40 +61,40 @@ class Question<A> implements Settle<A> {
   }
 
   decode(body: Uint8Array): void {
-    const { codec } = this.#options;
+    const { codec } = this.#start;
     try {
       if (codec !== null) this.ok(codec.decode(body));
     } catch (cause) {
-      this.fail(new ConclaveError("BAD_MESSAGE", "An answer could not be decoded.", { cause }));
+      this.fail(new ConclaveError("BAD_MESSAGE", "A response could not be decoded.", { cause }));
     }
   }
 
-  abort(signal: AbortSignal | undefined): void {
+  abort(signal?: AbortSignal): void {
     if (this.#isOpen) this.fail(aborted(signal, !this.#withdraw()));
   }
 
   expire(): void {
-    this.fail(timedOut(this.#options.timeoutMs, !this.#withdraw()));
+    this.fail(timedOut(this.#start.timeoutMs, !this.#withdraw()));
   }
 
   get #isOpen(): boolean {
-    return this.#open.get(this.#options.correlation) === this;
+    return this.#open.get(this.#start.correlation) === this;
   }
 
-  /** Withdraws the question if it still waits for a link, so that it is never sent. Returns whether it has done so. */
+  /** Withdraws the request if it still waits for a link, so that it is never sent. Returns whether it has done so. */
   #withdraw(): boolean {
     return this.carrier instanceof Endpoint && this.frame !== null && this.carrier.withdraw(this.frame);
   }
 
   #end(): boolean {
     this.removeListener?.();
-    return this.#open.delete(this.#options.correlation);
+    return this.#open.delete(this.#start.correlation);
   }
 }
 
-type Questions = ShortLivedMap<number, Omit<Question<never>, "ok">>;
+type OpenAsks = ShortLivedMap<number, Omit<OpenAsk<never>, "ok">>;
 
-/** Questions whose deadlines are closer together than this expire together. */
+/** Requests whose deadlines are closer together than this expire together. */
 const EXPIRY_INTERVAL_MS = 5;
 
 /** A longer round trip is rather a sign of a blocked event loop, which says nothing about the next round trip. */
@@ -115,7 +105,7 @@ const MAX_CORRELATION = 0xffff_ffff;
 export class Asks {
   readonly #clock: Clock;
   readonly #alarm: Alarm;
-  readonly #questions: Questions = new ShortLivedMap();
+  readonly #open: OpenAsks = new ShortLivedMap();
   #lastCorrelation = 0;
   #isClosed = false;
 
@@ -124,11 +114,11 @@ export class Asks {
     this.#alarm = new Alarm(clock, () => this.#expire());
   }
 
-  /** @param codec decodes the answer; null if the actor is in this process */
+  /** @param codec decodes the response; null if the actor is in this process */
   ask<A>(
     { timeoutMs, signal, onOpen }: AskOptions,
     codec: Pick<Codec<A>, "decode"> | null,
-    send: (correlation: number, settle: Settle<A>) => void,
+    send: (correlation: number, request: OpenAsk<A>) => void,
   ): Promise<A> {
     return new Promise((resolve, reject) => {
       if (this.#isClosed) {
@@ -141,62 +131,61 @@ export class Asks {
       }
       const correlation = this.#nextCorrelation();
       const deadlineMs = this.#clock.nowMs() + timeoutMs;
-      const question = new Question(this.#questions, { correlation, deadlineMs, timeoutMs, codec, resolve, reject });
-      const abort = (): void => question.abort(signal);
-      question.removeListener = signal && onAbort(signal, abort);
-      this.#questions.set(correlation, question);
+      const request = new OpenAsk(this.#open, { correlation, deadlineMs, timeoutMs, codec, resolve, reject });
+      request.removeListener = signal && onAbort(signal, () => request.abort(signal));
+      this.#open.set(correlation, request);
       this.#alarm.setFor(deadlineMs);
-      onOpen?.(abort);
+      onOpen?.(request);
       try {
-        send(correlation, question);
+        send(correlation, request);
       } catch (error) {
-        question.fail(error);
+        request.fail(error);
       }
     });
   }
 
-  /** An answer was received. It counts only if it came over the link that carried the question. */
+  /** A response was received. It counts only if it came over the link that carried the request. */
   handleResponse(correlation: number, link: object, body: Uint8Array): void {
-    const question = this.#questions.get(correlation);
-    if (question?.carrier === link) question.decode(body);
+    const request = this.#open.get(correlation);
+    if (request?.carrier === link) request.decode(body);
   }
 
-  /** An error was received as the answer. */
+  /** An error was received as the response. */
   failed(correlation: number, link: object, body: Uint8Array): void {
-    const question = this.#questions.get(correlation);
-    if (question?.carrier === link) question.fail(decodeError(body));
+    const request = this.#open.get(correlation);
+    if (request?.carrier === link) request.fail(decodeError(body));
   }
 
-  /** The questions that waited at an endpoint have been sent over a link. */
+  /** The requests that waited at an endpoint have been sent over a link. */
   moved(from: object, to: object): void {
-    for (const question of this.#questions.values()) {
-      if (question.carrier !== from) continue;
-      question.carrier = to;
-      question.frame = null;
+    for (const request of this.#open.values()) {
+      if (request.carrier !== from) continue;
+      request.carrier = to;
+      request.frame = null;
     }
   }
 
-  /** A link or endpoint was lost: fails its questions with `UNREACHABLE`. */
+  /** A link or endpoint was lost: fails its requests with `UNREACHABLE`. */
   lost(carrier: object, reason: string, isSent = true): void {
-    for (const question of [...this.#questions.values()]) {
-      if (question.carrier === carrier) question.fail(unreachable(reason, isSent));
+    for (const request of [...this.#open.values()]) {
+      if (request.carrier === carrier) request.fail(unreachable(reason, isSent));
     }
   }
 
   closeAll(): void {
     this.#isClosed = true;
     this.#alarm.cancel();
-    for (const question of [...this.#questions.values()]) {
-      question.fail(new ConclaveError("CLOSED", "The actor system was closed."));
+    for (const request of [...this.#open.values()]) {
+      request.fail(new ConclaveError("CLOSED", "The actor system was closed."));
     }
   }
 
   #expire(): void {
     const nowMs = this.#clock.nowMs();
     let nextMs = Number.POSITIVE_INFINITY;
-    for (const question of [...this.#questions.values()]) {
-      if (question.deadlineMs > nowMs) nextMs = Math.min(nextMs, question.deadlineMs);
-      else question.expire();
+    for (const request of [...this.#open.values()]) {
+      if (request.deadlineMs > nowMs) nextMs = Math.min(nextMs, request.deadlineMs);
+      else request.expire();
     }
     if (nextMs !== Number.POSITIVE_INFINITY) this.#alarm.setFor(Math.max(nextMs, nowMs + EXPIRY_INTERVAL_MS));
   }
@@ -204,17 +193,17 @@ export class Asks {
   #nextCorrelation(): number {
     do {
       this.#lastCorrelation = this.#lastCorrelation === MAX_CORRELATION ? 1 : this.#lastCorrelation + 1;
-    } while (this.#questions.has(this.#lastCorrelation));
+    } while (this.#open.has(this.#lastCorrelation));
     return this.#lastCorrelation;
   }
 }
 
-/** @param isSent whether the question might have arrived */
+/** @param isSent whether the request might have arrived */
 export const unreachable = (reason: string, isSent: boolean): ConclaveError =>
   new ConclaveError("UNREACHABLE", reason, { details: { isSent } });
 
 const timedOut = (timeoutMs: number, isSent: boolean): ConclaveError =>
-  new ConclaveError("TIMEOUT", `No answer was received within ${timeoutMs} ms.`, { details: { isSent } });
+  new ConclaveError("TIMEOUT", `No response was received within ${timeoutMs} ms.`, { details: { isSent } });
 
 const aborted = (signal: AbortSignal | undefined, isSent: boolean): ConclaveError =>
   new ConclaveError("ABORTED", "The call was aborted.", { cause: signal?.reason, details: { isSent } });

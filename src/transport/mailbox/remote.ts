@@ -55,16 +55,16 @@ export class RemoteRef<M, A> implements ActorRef<M, A> {
   ask(message: M, options: AskOptions): Promise<A> {
     const { asks, maxMessageBytes } = this.#route;
     const { to } = this.#envelope;
-    return asks.ask<A>(options, this.#protocol.response, (correlation, settle) => {
+    return asks.ask<A>(options, this.#protocol.response, (correlation, request) => {
       const frame = encodeMessage(beginFrame(Kind.ask, correlation), this.#envelope, this.#protocol, message);
       if (frame.byteLength > maxMessageBytes) {
         const limit = `messages have at most ${maxMessageBytes} bytes`;
-        settle.fail(new ConclaveError("TOO_LARGE", `The message to "${to}" is too large: ${limit}.`));
+        request.fail(new ConclaveError("TOO_LARGE", `The message to "${to}" is too large: ${limit}.`));
         return;
       }
       const carrier = this.#route.send(frame);
-      if (carrier === null) settle.fail(unreachable(`There is no link to "${to}".`, false));
-      else settle.sentOver(carrier, frame);
+      if (carrier === null) request.fail(unreachable(`There is no link to "${to}".`, false));
+      else request.sentOver(carrier, frame);
     });
   }
 }

@@ -351,11 +351,14 @@ export class ActorSystem {
     return {
       tell: (message) => this.#actors.get(name)?.local(message, sender, null) ?? false,
       ask: (message, options) =>
-        this.#asks.ask<A>(options, null, (_correlation, settle) => {
+        this.#asks.ask<A>(options, null, (_correlation, request) => {
           const actor = this.#actors.get(name);
-          if (actor === undefined) settle.fail(unknownActor(name));
+          if (actor === undefined) request.fail(unknownActor(name));
           else
-            actor.local(message, sender, { ok: (value) => settle.ok(value as A), fail: (error) => settle.fail(error) });
+            actor.local(message, sender, {
+              ok: (value) => request.ok(value as A),
+              fail: (error) => request.fail(error),
+            });
         }),
     };
   }

@@ -1,7 +1,7 @@
 import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { ConclaveError, type ErrorCode } from "../../../src/platform/errors.ts";
-import { Asks, type Settle } from "../../../src/transport/mailbox/asks.ts";
+import { Asks, type OpenAsk } from "../../../src/transport/mailbox/asks.ts";
 import { encodeError, packed } from "../../../src/transport/mailbox/protocol.ts";
 import { codeOf, ManualClock, turns } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -19,7 +19,7 @@ const INVALID = Uint8Array.of(63);
 function setUp(options: { timeoutMs?: number; signal?: AbortSignal; carrier?: object } = {}) {
   const clock = new ManualClock();
   const asks = new Asks(clock);
-  const sent: { correlation: number; settle: Settle<number> }[] = [];
+  const sent: { correlation: number; settle: OpenAsk<number> }[] = [];
   const ask = (): Promise<number> =>
     asks.ask({ timeoutMs: options.timeoutMs ?? 1_000, signal: options.signal }, codec, (correlation, settle) => {
       sent.push({ correlation, settle });
