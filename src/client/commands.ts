@@ -12,7 +12,7 @@ import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { TraceContexts } from "../platform/runtime/process/tracing.ts";
 import { fitsInBatch } from "../transport/protocol/batch-limits.ts";
 import { type CommandBatch, encodeBatch, isTraceparent, sessionSecretOf } from "../transport/protocol/entry.ts";
-import { decodeOutcomes, type Outcome } from "../transport/protocol/outcome.ts";
+import type { Outcome } from "../transport/protocol/outcome.ts";
 import { type CallStart, Calls, type CallsOptions } from "./call.ts";
 import { invalidResponse, machineFailed, quotaExceeded, toConclaveError, unknownOutcome } from "./errors.ts";
 import type { LastSeenIndex } from "./last-seen-index.ts";
@@ -189,11 +189,10 @@ export class Commands {
       ...traceparentsOf(batch),
     });
     try {
-      const response = await attempt.ask({ type: "commands", batch: bytes, ...(isUrgent && { isUrgent }) });
-      const outcomes = decodeOutcomes(response.outcomes);
+      const { index, outcomes } = await attempt.ask({ type: "commands", batch: bytes, ...(isUrgent && { isUrgent }) });
       if (outcomes.length !== batch.length) throw invalidResponse();
-      for (const { trace } of batch) if (trace !== null) trace.index = response.index;
-      lastSeen.advanceFromLeader(response.index, seenBefore);
+      for (const { trace } of batch) if (trace !== null) trace.index = index;
+      lastSeen.advanceFromLeader(index, seenBefore);
       // Each response that shows progress resets the default timeouts. In a large burst, later commands would
       // otherwise time out with `UNKNOWN_OUTCOME` while they only wait for their turn.
       if (outcomes[0]?.type !== "gap") this.#calls.postpone();

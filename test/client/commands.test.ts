@@ -544,9 +544,9 @@ const INVALID_RESPONSES: readonly (readonly [string, (fakes: Fakes) => void])[] 
   [
     "malformed outcomes",
     ({ n1 }) => {
-      n1.commandScript = [
-        once((_batch, responder) => responder.ok({ type: "outcomes", index: 1, outcomes: Uint8Array.of(1, 2, 3) })),
-      ];
+      // An unknown type is encoded as "applied", but without the result that has to follow.
+      const outcomes = [{ type: "unknown" } as never];
+      n1.commandScript = [once((_batch, responder) => responder.ok({ type: "outcomes", index: 1, outcomes }))];
     },
   ],
   [
@@ -558,15 +558,13 @@ const INVALID_RESPONSES: readonly (readonly [string, (fakes: Fakes) => void])[] 
   [
     "too few outcomes",
     ({ n1 }) => {
-      n1.commandScript = [
-        once((_batch, responder) => responder.ok({ type: "outcomes", index: 1, outcomes: Uint8Array.of(0, 0, 0, 0) })),
-      ];
+      n1.commandScript = [once((_batch, responder) => responder.ok({ type: "outcomes", index: 1, outcomes: [] }))];
     },
   ],
   [
     "a malformed result",
     ({ n1 }) => {
-      const outcomes = Uint8Array.of(1, 0, 0, 0, 0, 1, 0, 0, 0, 0);
+      const outcomes = [{ type: "applied", result: Uint8Array.of(0) }] as const;
       n1.commandScript = [once((_batch, responder) => responder.ok({ type: "outcomes", index: 1, outcomes }))];
     },
   ],

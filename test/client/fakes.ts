@@ -34,7 +34,6 @@ import {
   type NodeResponse,
   nodeProtocol,
 } from "../../src/transport/protocol/node.ts";
-import { encodeOutcomes } from "../../src/transport/protocol/outcome.ts";
 import { Events } from "../support/network.ts";
 import { choosePorts } from "../support/virtual-time.ts";
 
@@ -97,7 +96,7 @@ export class FakeState {
     const applied = this.replicated.apply(++this.#index, encodeEntryData(batch));
     for (const listener of this.listeners) listener();
     if (applied?.type !== "outcomes") return scriptedError("SESSION_EXPIRED");
-    return { type: "outcomes", index: this.#index, outcomes: encodeOutcomes(applied.outcomes) };
+    return { type: "outcomes", index: this.#index, outcomes: applied.outcomes };
   }
 }
 

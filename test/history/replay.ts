@@ -2,7 +2,7 @@
 
 import { machineOf } from "../../src/features/machines.ts";
 import { Digest, type RawMachine, ReplicatedState } from "../../src/machine/index.ts";
-import { decodeText, encodeText } from "../../src/platform/codec/bytes.ts";
+import { ByteWriter, decodeText, encodeText } from "../../src/platform/codec/bytes.ts";
 import type { SnapshotPiece } from "../../src/platform/codec/payload.ts";
 import type { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { EntryKind } from "../../src/raft/index.ts";
@@ -10,7 +10,7 @@ import { clusterSaltOf, nodeSaltOf, readIdentity } from "../../src/storage/ident
 import { SnapshotStore, type WalEntry } from "../../src/storage/index.ts";
 import { snapshotIndexes } from "../../src/storage/snapshot-store.ts";
 import { recoverLog } from "../../src/storage/wal-recovery.ts";
-import { encodeOutcomes } from "../../src/transport/protocol/outcome.ts";
+import { writeOutcomes } from "../../src/transport/protocol/outcome.ts";
 import { PlainLog } from "../storage/plain-log.ts";
 import { DATA_DIR, DIGESTS } from "./files.ts";
 import { Journal } from "./journal.ts";
@@ -39,7 +39,11 @@ export function applyEntry(state: ReplicatedState, { index, term, kind, data }: 
   const outcomes = applied?.type === "outcomes" ? applied.outcomes : [];
   const holes = outcomes.flatMap((outcome) => (outcome.type === "applied" ? (outcome.holes ?? []) : []));
   const numbers = [state.stateBytes, state.payloadBytes, state.deadlines.firstDueInMs];
-  return digestOf([encodeOutcomes(outcomes), holes.map((hole) => hole.payload), encodeText(numbers.join())]);
+  return digestOf([
+    writeOutcomes(new ByteWriter(), outcomes).finish(),
+    holes.map((hole) => hole.payload),
+    encodeText(numbers.join()),
+  ]);
 }
 
 export async function openDataDir(disk: MemoryDisk) {

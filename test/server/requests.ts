@@ -3,7 +3,7 @@
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
 import { encodeCommand } from "../../src/features/key-value/commands.ts";
 import { encodeEntryData } from "../../src/transport/protocol/entry.ts";
-import { decodeOutcomes, type Outcome } from "../../src/transport/protocol/outcome.ts";
+import type { Outcome } from "../../src/transport/protocol/outcome.ts";
 
 /** The options of most requests. */
 export const ASK = { timeoutMs: 5_000 };
@@ -33,7 +33,7 @@ export async function sendCommands(
   const batch = encodeEntryData({ type: "commands", session, floor, first, commands });
   const response = await node.ask({ type: "commands", batch }, ASK);
   if (response.type !== "outcomes") throw new Error(`the response is ${response.type}`);
-  return decodeOutcomes(response.outcomes);
+  return [...response.outcomes];
 }
 
 export const typesOf = (outcomes: readonly Outcome[]): string[] => outcomes.map(({ type }) => type);

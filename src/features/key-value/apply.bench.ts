@@ -2,8 +2,9 @@
 
 import { bench, do_not_optimize, group } from "mitata";
 import { ReplicatedState } from "../../machine/replicated-state.ts";
+import { ByteWriter } from "../../platform/codec/bytes.ts";
 import { decodeEntryData, encodeEntryData } from "../../transport/protocol/entry.ts";
-import { encodeOutcomes } from "../../transport/protocol/outcome.ts";
+import { writeOutcomes } from "../../transport/protocol/outcome.ts";
 import { decodeCommand, encodeCommand } from "./commands.ts";
 import { KeyValueMachine } from "./machine.ts";
 
@@ -58,5 +59,5 @@ group(`encode and decode ${BATCH} commands`, () => {
   bench("decode commands", () => {
     for (const command of commands) do_not_optimize(decodeCommand(command));
   });
-  bench("encode outcomes", () => do_not_optimize(encodeOutcomes(outcomes)));
+  bench("encode outcomes", () => do_not_optimize(writeOutcomes(new ByteWriter(), outcomes)));
 });

@@ -162,7 +162,7 @@ test("a response that does not match the transaction rejects with UNKNOWN_OUTCOM
       (batch, responder) => {
         const forged = responses.shift();
         if (forged === undefined) return false;
-        const outcomes = Uint8Array.from([1, 0, 0, 0, 0, forged.byteLength, 0, 0, 0, ...forged]);
+        const outcomes = [{ type: "applied", result: forged }] as const;
         fakes.n1.apply(batch, null);
         responder.ok({ type: "outcomes", index: 1, outcomes });
         return true;

@@ -4,7 +4,6 @@ import * as assert from "uvu/assert";
 import { encodeCommand } from "../../../src/features/key-value/commands.ts";
 import { encodeBatch } from "../../../src/transport/protocol/entry.ts";
 import type { NodeMessage, NodeResponse } from "../../../src/transport/protocol/node.ts";
-import { decodeOutcomes } from "../../../src/transport/protocol/outcome.ts";
 import { codeOf } from "../../support/network.ts";
 import { secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
@@ -27,7 +26,7 @@ const batchOf = ({ value = "1", floor = 1, ...batch }: Batch): NodeMessage => ({
 });
 
 const outcomeOf = (response: NodeResponse): string | undefined =>
-  response.type === "outcomes" ? decodeOutcomes(response.outcomes)[0]?.type : response.type;
+  response.type === "outcomes" ? response.outcomes[0]?.type : response.type;
 
 test("a client can't use, skip or read anything of the session of another client", () =>
   withSecureCluster(1, async (cluster) => {

@@ -7,7 +7,7 @@ import { createParts } from "../../../src/server/parts.ts";
 import type { Responder } from "../../../src/transport/mailbox/index.ts";
 import { encodeEntryData } from "../../../src/transport/protocol/entry.ts";
 import type { NodeResponse } from "../../../src/transport/protocol/node.ts";
-import { type Applied, decodeOutcomes } from "../../../src/transport/protocol/outcome.ts";
+import type { Applied } from "../../../src/transport/protocol/outcome.ts";
 import { suite } from "../../support/suite.ts";
 import { connect, createContext, createPeer, follow } from "../context.ts";
 
@@ -78,7 +78,7 @@ test("the outcomes of an applied batch are sent to the client that proposed it",
   assert.equal(first.responses, []);
   const [response] = second.responses;
   assert.ok(response !== undefined && "type" in response && response.type === "outcomes");
-  assert.equal(decodeOutcomes(response.outcomes), [{ type: "gap" }]);
+  assert.equal(response.outcomes, [{ type: "gap" }]);
   assert.is(response.index, 6, "the index of the entry");
 });
 

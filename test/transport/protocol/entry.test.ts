@@ -13,7 +13,7 @@ import {
   stampTimes,
   timesOf,
 } from "../../../src/transport/protocol/entry.ts";
-import { decodeOutcomes, encodeOutcomes, type Outcome } from "../../../src/transport/protocol/outcome.ts";
+import { decodeOutcomes, type Outcome, writeOutcomes } from "../../../src/transport/protocol/outcome.ts";
 import {
   assertHandlesRandomBytes,
   assertInvalid,
@@ -24,6 +24,8 @@ import { cpuMs } from "../../support/cpu-time.ts";
 import { runs, suite } from "../../support/suite.ts";
 
 const test = suite("protocol: entries");
+
+const encodeOutcomes = (outcomes: readonly Outcome[]): Uint8Array => writeOutcomes(new ByteWriter(), outcomes).finish();
 
 const bytes = fc.uint8Array({ maxLength: 30 });
 const idOf = (digits: number): fc.Arbitrary<string> =>

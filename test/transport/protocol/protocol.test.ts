@@ -114,7 +114,11 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
 };
 
 const NODE_RESPONSES: { readonly [T in NodeResponse["type"]]: fc.Arbitrary<NodeResponse> } = {
-  outcomes: fc.record({ type: literal("outcomes"), index: count, outcomes: bytes }),
+  outcomes: fc.record({
+    type: literal("outcomes"),
+    index: count,
+    outcomes: fc.array(fc.record({ type: literal("applied"), result: bytes }), { maxLength: 3 }),
+  }),
   results: fc.record({ type: literal("results"), index: count, results: bytes }),
   session: fc.record({ type: literal("session"), session: count }),
   leader: fc.record({ type: literal("leader"), view }),

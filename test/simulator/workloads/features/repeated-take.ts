@@ -27,7 +27,8 @@ export async function repeatTake(context: FeatureContext, worker: Worker, queue:
       const batch = encodeBatch({ type: "commands", session, floor: 1, first: 1, commands });
       const response = await sender.ask({ type: "commands", batch }, { timeoutMs: INTERVAL_MS });
       if (response === "SESSION_EXPIRED") return;
-      const text = typeof response === "object" && response.type === "outcomes" ? textOf(response.outcomes) : "";
+      const [outcome] = typeof response === "object" && response.type === "outcomes" ? response.outcomes : [];
+      const text = outcome?.type === "applied" ? textOf(outcome.result) : "";
       if (text.includes(id)) {
         context.count("payloadsRead");
         if (text.includes("isLost")) context.checkDamaged(`the data of job ${id}`, [encodeData("data", data)], false);
