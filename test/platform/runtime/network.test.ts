@@ -12,6 +12,7 @@ import { freePorts } from "../../../scripts/bench/ports.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { standardClock, standardRandom } from "../../../src/platform/runtime/clock.ts";
 import type { ListenOptions, Network, Page } from "../../../src/platform/runtime/environment.ts";
+import { toTlsUrl } from "../../../src/platform/runtime/network/connect.ts";
 import { network as ws } from "../../../src/platform/runtime/network/network.ts";
 import { networkOn } from "../../../src/platform/runtime/network/shared-server.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
@@ -259,7 +260,14 @@ function conformance(title: string, network: Network): void {
   });
 
   test.after(closeServers);
-  test.run();
+  test("a ws:// URL keeps its port when it is dialed with TLS, also the default port 80", () => {
+  assert.is(toTlsUrl("ws://host/conclave"), "wss://host:80/conclave");
+  assert.is(toTlsUrl("ws://[::1]:80"), "wss://[::1]:80/");
+  assert.is(toTlsUrl("ws://host:7101/conclave"), "wss://host:7101/conclave");
+  assert.is(toTlsUrl("wss://host/conclave"), "wss://host/conclave");
+});
+
+test.run();
 }
 
 async function acceptSecret(key: string): Promise<string> {

@@ -53,6 +53,12 @@ function protectionsOf(url: string, security: Security | undefined): readonly Pr
 const canHelp = (protection: Protection, error: Error): boolean =>
   protection === "public" ? isUntrusted(error) : mayBePlainText(error);
 
+/** Returns the URL with wss://, and with the same port. The default port of ws:// is 80, but that of wss:// is 443. */
+export function toTlsUrl(url: string): string {
+  const { protocol, hostname, port, pathname, search } = new URL(url);
+  return protocol === "wss:" ? url : `wss://${hostname}:${port || 80}${pathname}${search}`;
+}
+
 export function connect(url: string, options: SocketOptions, handlers: SocketHandlers): Socket {
   const { security, maxMessageBytes } = ownFields(options);
   const encryption = security?.encryption;
@@ -68,7 +74,7 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
 
   const open = (protection: Protection, isFallback: boolean): void => {
     const tls = protection === "none" ? {} : tlsOptions(protection, encryption, (seen) => (certificate = seen));
-    const address = protection === "none" ? url : url.replace(/^ws:/, "wss:");
+    const address = protection === "none" ? url : toTlsUrl(url);
     const mask = needsNoMask(address) ? { generateMask: leaveMaskAtZero } : {};
     const upgrade = (_options: unknown, done: Parameters<typeof requestTls>[2]): void => {
       const request = requestTls(url, tls, done);
