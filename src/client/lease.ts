@@ -34,8 +34,19 @@ const BLOCKED =
 /** Shortens a time to live by the allowed clock drift. The client relies only on this shorter time. */
 export const safeTtlMs = (ttlMs: number): number => ttlMs * (1 - MAX_CLOCK_DRIFT);
 
-/** The leases of a cluster, or of another backend such as etcd. The client chooses their ids. */
+/** The guarantees of a lease backend. A Conclave cluster gives all of them. */
+export interface LeaseGuarantees {
+  /** `release` ends one handle and leaves the lease open, so that handles can share a lease. */
+  readonly canShare: boolean;
+  /** The backend applies a client's calls in order, so that a call need not wait until its lease is open. */
+  readonly isOrdered: boolean;
+  /** The backend retries a write whose response was lost, for example in a change of its leader. */
+  readonly retriesWrites: boolean;
+}
+
+/** The leases of a cluster, or of another backend. The client chooses their ids. */
 export interface LeaseBackend {
+  readonly guarantees: LeaseGuarantees;
   /** Returns the time to live that the backend grants for a requested one. */
   roundTtlMs(ttlMs: number): number;
   /** @throws ConclaveError `BUSY` if there are too many leases */
@@ -46,13 +57,8 @@ export interface LeaseBackend {
   token(id: string, signal: AbortSignal): Promise<number>;
   /** Ends the lease. Returns false if it had too many attachments for one call, and has to be called again. */
   end(id: string): Promise<boolean>;
-  /**
-   * Ends the attachments of one handle. Returns false if it has to be called again.
-   *
-   * Only a backend that applies a client's calls in order has this method, and only then do handles share a lease.
-   * Without it, each handle has its own lease, and its calls wait until that lease is open.
-   */
-  release?(id: string, handle: number): Promise<boolean>;
+  /** Ends the attachments of one handle. Returns false if it has to be called again. */
+  release(id: string, handle: number): Promise<boolean>;
 }
 
 /** The parts that all leases of a client share. */
@@ -139,11 +145,11 @@ export class SharedLease {
     if (this.endReason !== null) return;
     this.handles.delete(handle);
     // A shared lease that is open stays open for the next handle. If no handle comes, `#renew` ends the lease.
-    if (backend.release === undefined || (this.handles.size === 0 && this.#opened === null)) return this.end(released);
+    if (!backend.guarantees.canShare || (this.handles.size === 0 && this.#opened === null)) return this.end(released);
     if (this.handles.size === 0) this.context.onIdle(this);
     if (!hasAttachments) return;
     try {
-      await repeat(async () => this.#endReason !== null || (await backend.release?.(this.id, handle.number)) === true);
+      await repeat(async () => this.#endReason !== null || (await backend.release(this.id, handle.number)));
     } catch {
       // Ends the whole lease. Otherwise the renewals for other handles would keep these attachments alive.
       void this.end(expired);
@@ -163,7 +169,7 @@ export class SharedLease {
     this.#timer?.cancel();
     // Decides whether the lease can have attachments. With a backend that applies calls in order, calls might have been
     // sent right after `open`. With other backends, calls are sent only after `open` was confirmed.
-    const isUsed = backend.release === undefined ? this.isConfirmed : this.#opened !== null;
+    const isUsed = backend.guarantees.isOrdered ? this.#opened !== null : this.isConfirmed;
     if (isUsed) this.#ended = repeat(() => backend.end(this.id)).catch(() => {});
     onEnd(this, this.#ended);
     for (const handle of this.handles) handle.abort(reason);
@@ -314,7 +320,7 @@ export class LeaseHandle implements Lease {
   async use<T>(send: (id: string, isEmpty: () => void) => Promise<T>): Promise<T> {
     const lease = this.#lease;
     const opened = this.isHeld ? lease.open() : null;
-    if (lease.context.backend.release === undefined) await opened;
+    if (!lease.context.backend.guarantees.isOrdered) await opened;
     if (!this.isHeld) throw this.#endError();
     this.#attachingCalls++;
     let isEmpty = false;

@@ -110,7 +110,7 @@ export class Leases {
     const shared = this.#shared.get(ttlMs);
     const lease = shared?.endReason === null ? shared : new SharedLease(this.#context, ttlMs);
     this.#open.add(lease);
-    if (backend.release !== undefined) this.#shared.set(ttlMs, lease);
+    if (backend.guarantees.canShare) this.#shared.set(ttlMs, lease);
     return lease.createHandle(what);
   }
 
@@ -171,10 +171,9 @@ export class Leases {
         // end.
         if (hasEnded && hasCode(error, "LOST") && (wait || count === 1)) continue;
         const isEarly = hasCode(error, "BUSY") && error.message === TOO_EARLY;
-        // A backend such as etcd does not retry a write by itself after a change of its leader. Retrying here is safe,
-        // because the release above undoes the first attempt.
-        const isUndone =
-          count === 1 && this.#context.backend.release === undefined && hasCode(error, "UNKNOWN_OUTCOME");
+        // Retries once for a backend that does not. That is safe, because the release above undoes the first attempt.
+        const { retriesWrites } = this.#context.backend.guarantees;
+        const isUndone = count === 1 && !retriesWrites && hasCode(error, "UNKNOWN_OUTCOME");
         if (!isEarly && !isUndone && (!wait || !isRetryable(error))) throw error;
         backoff ??= new Backoff(this.#context.environment);
         const waited = new AbortController();
@@ -263,6 +262,7 @@ export function clusterLeases(commands: Pick<Commands, "submit">, requests: Pick
   const submit = (command: LeaseCommand, options = NO_DEADLINE): Promise<LeaseResult> =>
     commands.submit(encodeLeaseCommand(command), decodeResult, options);
   return {
+    guarantees: { canShare: true, isOrdered: true, retriesWrites: true },
     roundTtlMs: Math.ceil,
     open: async (id, ttlMs) => void (await submit({ type: "open", id, ttlMs })),
     renew: (id, timeoutMs) =>

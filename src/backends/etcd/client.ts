@@ -5,10 +5,9 @@
 import { checkTtl, Leases } from "../../client/leases.ts";
 import type { ConnectOptions } from "../../client/options.ts";
 import { BaseClient } from "../../features/base-client.ts";
-import type { Client } from "../../features/client.ts";
 import { schedules } from "../../features/schedule/machine.ts";
 import { nameCallers } from "../../platform/caller.ts";
-import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import { HttpClient } from "../../platform/runtime/network/http.ts";
@@ -23,6 +22,7 @@ import { OwnedRecords } from "./owned-records.ts";
 import { RECORD_MARK } from "./records.ts";
 import { etcdRuns } from "./runs.ts";
 import { EtcdSpace } from "./space.ts";
+import { notSupported, UNSUPPORTED } from "./unsupported.ts";
 
 /** Options of `connect` for etcd. */
 export interface EtcdOptions extends Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes" | "maxCalls" | "ttlMs"> {
@@ -148,32 +148,6 @@ export class EtcdClient extends BaseClient {
     this.#api.close();
   }
 }
-
-/** The members of `Client` that need state machines or nodes of Conclave. */
-const UNSUPPORTED: { readonly [_ in Exclude<keyof Client, keyof EtcdClient>]: string } = {
-  machine: "machines of features",
-  command: "replicated state machines",
-  query: "replicated state machines",
-  queue: "work queues",
-  barrier: "barriers",
-  actor: "actors",
-  actors: "actors",
-  messenger: "actors",
-  publish: "messages that are not stored",
-  subscribe: "messages that are not stored",
-  presence: "members of topics",
-  cluster: "administration by this client, only by etcdctl",
-  leader: "information about its leader for this client",
-  on: "information about its leader for this client",
-  accessToken: "secrets and access tokens of Conclave, only users of its own",
-};
-
-export const notSupported = (what: string, feature: string): ConclaveError =>
-  new ConclaveError(
-    "NOT_SUPPORTED",
-    `${what}: etcd has no ${feature}. For that, run embedded nodes with \`join\`. ` +
-      "Without disks, use `join({ storage: postgres(url) })`.",
-  );
 
 // TypeScript reports the use of these members. For programs in JavaScript, these getters throw `NOT_SUPPORTED`.
 for (const [name, feature] of Object.entries(UNSUPPORTED)) {

@@ -13,7 +13,8 @@
  */
 
 import { checkOptions } from "../../platform/options.ts";
-import { ETCD_OPTIONS, EtcdClient, type EtcdOptions, notSupported } from "./client.ts";
+import { ETCD_OPTIONS, EtcdClient, type EtcdOptions } from "./client.ts";
+import { notSupported } from "./unsupported.ts";
 
 export * from "../../features/base-exports.ts";
 export type { EtcdClient, EtcdOptions } from "./client.ts";

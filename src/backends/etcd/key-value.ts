@@ -59,6 +59,7 @@ import {
   type TransactionResponse,
   type WithHeader,
 } from "./records.ts";
+import { rejectNode } from "./unsupported.ts";
 
 export interface EtcdKeyValueOptions extends Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes"> {
   readonly environment: ClientEnvironment;
@@ -427,10 +428,4 @@ function withRevision(outcome: TransactionOutcome, before: number, revision: num
     result === null || result.revision <= before ? result : { ...result, revision },
   );
   return { ...outcome, results, revision };
-}
-
-/** @throws ConclaveError `NOT_SUPPORTED` */
-function rejectNode({ node }: Pick<ReadOptions, "node">): void {
-  if (node !== undefined)
-    throw new ConclaveError("NOT_SUPPORTED", "With etcd, a call can't choose the node that serves it.");
 }

@@ -6,6 +6,7 @@ import { ConclaveError } from "../../platform/errors.ts";
 import { type EtcdApi, isFailedPrecondition, type UrgentCallOptions } from "./api.ts";
 import { leaseIdOf, type OwnedRecords } from "./owned-records.ts";
 import { isLeaseMissing } from "./records.ts";
+import { LEASE_GUARANTEES } from "./unsupported.ts";
 
 /** The shortest time to live that etcd grants with its default settings. Every time to live is whole seconds. */
 const MIN_TTL_MS = 2_000;
@@ -29,6 +30,7 @@ export async function grantLease(api: EtcdApi, id: string, seconds: number, opti
 type RenewalCheck = (options: UrgentCallOptions) => Promise<boolean>;
 
 export class EtcdLeases implements LeaseBackend {
+  readonly guarantees = LEASE_GUARANTEES;
   readonly #api: EtcdApi;
   readonly #tokens: OwnedRecords;
   /** The leases whose end etcd has not confirmed yet. */
@@ -76,6 +78,10 @@ export class EtcdLeases implements LeaseBackend {
     }
     this.#ending.delete(id);
     return true;
+  }
+
+  release(id: string): Promise<true> {
+    return this.end(id); // The handle is the only one of its lease.
   }
 
   /**

@@ -296,6 +296,8 @@ test("tryLock does not take its own first attempt for another holder, if the end
   let holder: string | null = null;
   let attempts = 0;
   const leases = new Leases(realEnvironment, {
+    guarantees: { canShare: false, isOrdered: false, retriesWrites: false },
+    release: () => assert.unreachable("each handle has its own lease") as never,
     roundTtlMs: Math.ceil,
     open: async () => {},
     renew: () => new Promise(() => {}),
