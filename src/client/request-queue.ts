@@ -79,13 +79,18 @@ export class Request<T = never> extends OpenCall<T> {
   }
 }
 
-/** One message with a batch of requests, to one node. It is aborted as soon as no request waits for its answer. */
-export class Attempt {
+/**
+ * One message with a batch of requests, to one node. It is aborted as soon as no request waits for its answer. To send
+ * the message to another actor of that node, pass the attempt as the options of `ActorRef.ask`.
+ */
+export class Attempt implements AskOptions {
   readonly url: string;
   /** The connected leader if the attempt goes to it, and otherwise null. */
   readonly leader: ConnectedLeader | null;
-  /** See `AskOptions.timeoutMs`. */
   readonly timeoutMs: number;
+  readonly onOpen = (sent: { abort(): void }): void => {
+    this.#sent = sent;
+  };
   readonly batch: readonly Request[];
   /** The number of requests in the batch that still wait for the answer. */
   waiting: number;
@@ -115,7 +120,7 @@ export class Attempt {
 
   /** Sends a message to the node, and returns its response. Rejects with `ABORTED` if the attempt ends before that. */
   ask<Message extends NodeRequest>(message: Message, timeoutMs = this.timeoutMs): Promise<ResponseTo<Message>> {
-    return this.#ask(message, { timeoutMs, onOpen: (sent) => (this.#sent = sent) });
+    return this.#ask(message, { timeoutMs, onOpen: this.onOpen });
   }
 
   /** Like `ask`, but receives the response even after the attempt has ended. */

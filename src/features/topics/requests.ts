@@ -86,10 +86,10 @@ export class TopicRequests {
     return this.#actor.ref;
   }
 
-  async #send({ url, options }: Attempt, [request]: readonly OpenRequest[]): Promise<void> {
+  async #send(attempt: Attempt, [request]: readonly OpenRequest[]): Promise<void> {
     if (request === undefined) return;
     try {
-      const count = await this.#actorAt(url).ask(request.message, options);
+      const count = await this.#actorAt(attempt.url).ask(request.message, attempt);
       const isSubscription = request.kind === SUBSCRIBE && request.message.type !== "list-members";
       if (isSubscription) this.#clients = Math.max(this.#clients, count);
       request.resolve(count);

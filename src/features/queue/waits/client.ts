@@ -30,10 +30,11 @@ export function createWaits({ context, requests, leaderTracker }: LeaderAccess):
   };
   return {
     wait: (request, signal) =>
-      requests.run({ ...WAIT, signal }, async ({ url, options }) => {
+      requests.run({ ...WAIT, signal }, async (attempt) => {
+        const { url } = attempt;
         const waits = context.ref(`${url}/${WAITS_ACTOR}`, waitsProtocol);
         try {
-          return (await waits.ask({ type: "wait", ...request }, options)) ?? Number.POSITIVE_INFINITY;
+          return (await waits.ask({ type: "wait", ...request }, attempt)) ?? Number.POSITIVE_INFINITY;
         } catch (error) {
           // If the same node leads again, the wait might have been repeated already, and must not be ended.
           const isOver = hasCode(error, "ABORTED") && (signal.aborted || leaderTracker.leader?.url !== url);
