@@ -154,7 +154,7 @@ test("age ends no watch that waits, is not read, or has not been started, also a
   await client.put("busy/0", "");
   assert.is(await nextKey(paused), "busy/0");
   for (const i of [1, 2]) {
-    await cluster.advanceTime(1_000); // The first poll at a node is short, and its answer would move the watch on.
+    await cluster.advanceTime(1_000); // The first poll at a node is short, and its response would move the watch on.
     await client.put(`busy/${i}`, "");
     await cluster.advanceTime(DAY);
     await cluster.advanceTime(1_000); // The followers apply the last entry with the next heartbeat.

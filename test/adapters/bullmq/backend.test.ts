@@ -493,7 +493,7 @@ for (const [quota, bytes] of [
   });
 }
 
-test.slow("a running job completes although its progress has no room", async () => {
+test.slow("a running job completes although its progress does not fit", async () => {
   await using system = await start({ quotaBytes: 4 * 2 ** 20 });
   const jobs = await system.queue.addBulk(Array.from({ length: 80 }, () => ({ name: "a", data: {} })));
   system.work((job) => job.updateProgress("x".repeat(60_000)));

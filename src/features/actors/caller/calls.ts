@@ -93,7 +93,7 @@ export class ActorCalls implements CallOwner {
   readonly #interleaving = new Set<string>();
   /** The open streams, by the id of their call. */
   readonly #readers = new Map<string, StreamReceiver>();
-  /** The rate of each user's further attempts. A gateway counts only the first attempt of a call. */
+  /** The rate of each user's retries. A gateway counts only the first attempt of a call. */
   readonly #repetitions: TokenRate;
   #isClosed = false;
   #isSubscribed = false;
@@ -247,7 +247,7 @@ export class ActorCalls implements CallOwner {
     call.isHeldBack = false;
     if (owner === null && !call.hasEnded) this.#missingExecutors.check(fields.name);
     if (owner === null || this.#isClosed || !call.canBeSent || this.#sequences.mustWait(call)) return;
-    // As long as no attempt can have reached an actor, the call may switch to a newer generation.
+    // As long as no attempt could have reached an actor, the call may switch to a newer generation.
     if (call.sent === 0) call.sinceMs = call.from?.sinceMs ?? this.#conversations.sinceMs;
     // The calls of users always go through the leader, which adds what the executor needs for their limits.
     const isLocal = executor?.id === owner && call.forPage === null;

@@ -240,7 +240,7 @@ export class AwakeActor {
     return response !== MOVED && !this.#isLost && identity === this.#identity;
   }
 
-  /** Called when a user has come or gone. */
+  /** Called when a user joins or leaves. */
   updateUser(user: string): void {
     if (this.#hooks !== null) this.#idleTimer.restart();
     this.#hooks?.update(user);

@@ -404,7 +404,7 @@ class ExecutorRegistration {
       onStopped: (isUncertain) => {
         this.#slots.remove(name, slot);
         if (!isUncertain || !this.#lease.isHeld) return;
-        // The actor might stay in this process, and then no move tells the subscribers of the missing broadcasts.
+        // The actor might stay in this process, and then no move notifies the subscribers about the missing broadcasts.
         void this.#broadcast(name, GAP);
         this.#userWaker.wakeAll();
       },

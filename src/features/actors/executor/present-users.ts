@@ -21,7 +21,7 @@ export interface PresentUsersOptions {
   readonly environment: ClientEnvironment;
   readonly messenger: Messenger;
   readonly definition: AnyActor;
-  /** Called when a user has come to an actor, or has left it. */
+  /** Called when a user joins or leaves an actor. */
   onChange(id: string, user: string): void;
 }
 
@@ -77,12 +77,12 @@ export class PresentUsers {
     return this.#stays.get(id)?.has(user) === true;
   }
 
-  /** Treats users as if their last pages had just gone, unless a report lists them. */
+  /** Treats users as if their last pages had just disconnected, unless a report lists them. */
   expect(id: string, users: readonly string[]): void {
     this.#release(users.map((user) => this.#hold(id, user)));
   }
 
-  /** Gives the users who have gone their whole time again, because they could not return while the leader was missing. */
+  /** Restarts the grace period of disconnected users, because they could not return while the leader was missing. */
   restartTimers(): void {
     const unlisted = [...this.#timers].flatMap(([timer, stays]) => stays.filter((stay) => stay.timer === timer));
     this.stop();

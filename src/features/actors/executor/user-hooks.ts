@@ -106,7 +106,7 @@ export class UserHooks {
     this.#options.presentUsers.expect(this.#options.id, joins);
   }
 
-  /** Called when a user has come or gone. */
+  /** Called when a user joins or leaves. */
   update(user: string): UserState {
     const state = this.#stateOf(user);
     if (state.isRunning) return state;

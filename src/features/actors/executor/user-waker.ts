@@ -1,6 +1,6 @@
 /**
  * Wakes the actors whose hooks might be due after they have moved to this process: the actors that have users, and the
- * actors that have saved joins. No call might ever come for such an actor, because its users might all have gone.
+ * actors that have saved joins. Such an actor might never get another call, because all its users might have left.
  */
 
 import { OWN_REQUEST } from "../../../client/call.ts";

@@ -9,7 +9,7 @@ import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { Ack } from "../records.ts";
 import type { Supply } from "./take-requests.ts";
 
-/** A completion whose result and progress are larger than this is sent by itself, to keep batches small. */
+/** A completion whose result and progress are larger than this is sent separately, to keep batches small. */
 const MAX_SHARED_BYTES = 2 * 1024;
 
 interface OpenAck {
@@ -58,7 +58,7 @@ export class Completions {
     const resolveAll = (responses: readonly boolean[]): void => {
       for (const [i, { resolve }] of all.entries()) resolve(responses[i] === true);
     };
-    // If a batch fails, sends each acknowledgement again by itself, so that each job gets its own result or error.
+    // If a batch fails, retries each acknowledgement separately, so that each job gets its own result or error.
     // An acknowledgement is idempotent.
     const handleError = (error: unknown): void => {
       for (const one of all) all.length === 1 ? one.reject(error) : this.#send([one]);

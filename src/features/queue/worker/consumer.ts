@@ -35,7 +35,7 @@ type Options = TakeOptions & Pick<OfConsumer, "queue">;
 /** The queue object through which a call of `take` is made. */
 export interface Caller extends Supply {
   readonly pusher: Pusher;
-  /** The most calls that have shared a consumer, which is usually the `concurrency` of a worker. */
+  /** The largest number of calls that have shared a consumer, which is usually the `concurrency` of a worker. */
   maxCalls: number;
 }
 

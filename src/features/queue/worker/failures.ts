@@ -37,7 +37,7 @@ export class Failures<T> {
   readonly #queue: string;
   readonly #defaultBackoff: Backoff;
 
-  /** @param options those of the worker. A job of `take` has no worker */
+  /** @param options the worker's options. A job of `take` has no worker */
   constructor(environment: ClientEnvironment, queue: string, options: WorkOptions<T> = { backoff: 0 }) {
     this.#environment = environment;
     this.#queue = queue;

@@ -47,7 +47,10 @@ export class TakeRequests {
     return this.#supply.drained !== null && this.#unanswered === 0;
   }
 
-  /** Waits for a notification, and returns the most jobs to ask for. Another consumer might still get them first. */
+  /**
+   * Waits for a notification, and returns the maximum number of jobs to request. Another consumer might still get them
+   * first.
+   */
   wait(count: number, signal: AbortSignal): Promise<number> {
     return this.#client.waits.wait({ queue: this.#queue, consumer: this.id, count }, signal);
   }

@@ -415,7 +415,7 @@ export class TakenJob<T> implements Job<T>, Origin {
       reopen();
       throw error;
     }
-    // The acknowledgement has come first, even if the job was given back while it was in flight.
+    // The acknowledgement arrived first, even if the job was given back while it was in flight.
     this.#attempt = { state: "completed", result: this.completion ?? outcome };
     this.#span?.end("completed");
   }

@@ -19,7 +19,7 @@ export class UnrecoverableError extends Error {
 
 const MARK = Symbol("unrecoverable");
 
-/** Lets an error of any class end the attempts, because a further attempt would get the same error. */
+/** Marks an error of any class as unrecoverable, because another attempt would get the same error. */
 export const markUnrecoverable = <E extends object>(error: E): E => Object.defineProperty(error, MARK, { value: true });
 
 /**

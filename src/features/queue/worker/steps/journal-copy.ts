@@ -4,7 +4,7 @@ import { isMissingPayload } from "../../../../platform/codec/payload.ts";
 import { keyOfStep, type Message, type Step, type StoredStep } from "../../journal.ts";
 import { byteLengthOf, type JournalStatus } from "../../records.ts";
 
-/** The end of a wait: the cluster's `elapsedMs` at which it has come, and the index of the message, if any. */
+/** The end of a wait: the cluster's `elapsedMs` at which the wait ended, and the index of the message, if any. */
 export interface WaitEnd {
   readonly atMs: number;
   readonly message: number | undefined;

@@ -2,9 +2,9 @@
  * The promise of a step, which knows whether the job's function still waits for it. A `receive` that has lost a race must
  * not take a message, and a `sleep` that has lost a race must not suspend the job.
  *
- * JavaScript tells no promise that it has lost, but its specification makes that visible. `await` and `Promise.race` both
- * read the promise's `constructor`. `Promise.race` then calls `then` of all its promises with the same callbacks. So
- * once one promise has called such a callback, the other promises have lost.
+ * JavaScript does not notify a promise that has lost a race, but the specification makes the loss observable. `await`
+ * and `Promise.race` both read the promise's `constructor`. `Promise.race` then calls `then` of all its promises with
+ * the same callbacks. So once one promise has called such a callback, the other promises have lost.
  */
 
 type Callback = ((value: never) => unknown) | null | undefined;

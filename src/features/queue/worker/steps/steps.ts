@@ -404,7 +404,7 @@ export class Steps {
     );
   }
 
-  /** Lets the attempt fail with an error that the function can't catch. */
+  /** Fails the attempt with an error that the function can't catch. */
   #fail(error: unknown): void {
     if (!this.#isOver) this.#ending = { error };
     this.#requestAdvance();

@@ -81,13 +81,13 @@ export type ThreadFunctions = {
   run(job: SentJob): Promise<EncodedResult | SentThrown>;
   /** Makes the thread read `expiry`, and abort the job's signal if necessary. */
   check(): void;
-  /** Tells the thread that its worker closes, so that no job waits for capacity any longer. */
+  /** Tells the thread that its worker is closing, so that jobs stop waiting for capacity. */
   close(): void;
 };
 
 /**
- * The functions that a thread calls in the main thread. `fencingToken` tells the current job from leftover work of an
- * earlier job.
+ * The functions that a thread calls in the main thread. `fencingToken` distinguishes the current job from leftover work
+ * of an earlier job.
  */
 export type WorkerFunctions = {
   progress(fencingToken: number, value: Uint8Array): void;
