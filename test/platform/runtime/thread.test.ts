@@ -1,5 +1,7 @@
 /** Calls, connections and shared values between threads. Both sides run on one thread here. */
 
+import { once } from "node:events";
+import { getHeapStatistics } from "node:v8";
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { Bridge } from "../../../src/platform/runtime/thread/bridge.ts";
@@ -7,7 +9,7 @@ import { SharedJson } from "../../../src/platform/runtime/thread/shared-json.ts"
 import { type SocketFunctions, ThreadSockets } from "../../../src/platform/runtime/thread/sockets.ts";
 import { startThread } from "../../../src/platform/runtime/thread/start.ts";
 import { codeOf, turns } from "../../support/network.ts";
-import { suite } from "../../support/suite.ts";
+import { afterTest, suite } from "../../support/suite.ts";
 
 const test = suite("runtime: thread");
 
@@ -82,5 +84,15 @@ test("a reader of shared JSON gets the newest value", () => {
 test("a thread whose file is missing is not started", async () => {
   assert.match(await startThread(`${import.meta.dirname}/missing.js`, null).then(String, String), "is missing");
 });
+
+if ("Deno" in globalThis) {
+  test("on Deno, a node's thread has 24 MiB for new objects, and keeps the program's limit for old objects", async () => {
+    const worker = await startThread(`${import.meta.dirname}/heap-limit-program.ts`, null);
+    afterTest(() => worker.terminate());
+    const [limit] = await once(worker, "message");
+    const oldBytes = getHeapStatistics().heap_size_limit - 96 * 2 ** 20;
+    assert.is((limit - oldBytes) / 2 ** 20, 24);
+  });
+}
 
 test.run();

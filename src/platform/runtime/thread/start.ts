@@ -18,6 +18,8 @@ export const threads = { isDefault: true };
 const PASSED_FLAG = /^--(tls-m(in|ax)-|dns-result-order=)/;
 
 const IS_DENO = "Deno" in globalThis;
+/** Deno gives each thread up to 96 MiB for new objects, even if the heap limit is low. A node needs far less. */
+const DENO_OPTIONS = { resourceLimits: { maxYoungGenerationSizeMb: 24 } };
 
 /**
  * @throws Error if the file is missing, as in a bundle, or if the process is not permitted to read it or to start a
@@ -39,7 +41,7 @@ export async function checkThread(file: string): Promise<void> {
 export async function startThread(file: string, workerData: unknown): Promise<Worker> {
   await checkThread(file);
   // Avoid `new Worker`, because bundlers would try to bundle its file.
-  return Reflect.construct(Worker, [file, { workerData, ...(IS_DENO ? {} : getFlags()) }]);
+  return Reflect.construct(Worker, [file, { workerData, ...(IS_DENO ? DENO_OPTIONS : getFlags()) }]);
 }
 
 function getFlags(): { readonly execArgv: string[]; readonly env: object } {
