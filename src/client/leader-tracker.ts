@@ -32,7 +32,7 @@ import {
   type Source,
   stepSearch,
 } from "./leader-search.ts";
-import { isRejectedForGood, noLeaderError } from "./no-leader.ts";
+import { isRejectedForGood, noLeaderError, warnOfRejection } from "./no-leader.ts";
 import { ClientRoutes } from "./routes.ts";
 
 export type { LeaderInfo, LinkFailure };
@@ -304,10 +304,9 @@ export class LeaderTracker {
   /** A client of a shared node is exempt, because it learns the secret only from the process that runs the node. */
   #reportRejection(): void {
     if (this.#leader !== null || this.#options.explainTimeout !== undefined) return;
-    const isFinal = isRejectedForGood([...this.#dialedSources.values()], this.#hadLink);
-    // Creating the error also warns of a rejection that is not final, which a request without a deadline never reports.
-    if (isFinal) this.#options.onRejected(this.timeoutError(0));
-    else if (this.#search.rounds >= ROUNDS_BEFORE_WARNING) this.timeoutError(0);
+    const sources = this.#dialedSources;
+    if (isRejectedForGood([...sources.values()], this.#hadLink)) this.#options.onRejected(this.timeoutError(0));
+    else if (this.#search.rounds >= ROUNDS_BEFORE_WARNING) warnOfRejection(sources, this.#hadLink);
   }
 
   #carryOut(effect: SearchEffect): void {

@@ -23,23 +23,13 @@ export function noLeaderError(
   explanation?: string,
 ): ConclaveError {
   const all = [...sources.values()];
-  const attempts = [...sources].map(([url, source]) => ({ url, reason: reasonOf(source) }));
-  const listed = attempts.slice(0, MAX_LISTED).map(({ url, reason }) => `${url}: ${reason.replace(/\.$/, "")}`);
-  if (attempts.length > MAX_LISTED) listed.push(`and ${attempts.length - MAX_LISTED} more`);
-  const tried = `Tried ${listed.join("; ")}.`;
+  const { attempts, tried } = describeAttempts(sources);
+  warnOfRejection(sources, wasAccepted);
   const code = findRejection(all, wasAccepted);
   if (code !== undefined) {
     const isFinal = isRejectedForGood(all, wasAccepted);
-    const message = describeRejection(code, tried);
-    if (!isFinal) warn("client-rejected", `${message} The client keeps trying.`);
-    return new ConclaveError(code, message, { details: { attempts, isFinal } });
+    return new ConclaveError(code, describeRejection(code, tried), { details: { attempts, isFinal } });
   }
-  // Warns too, because workers and watches retry silently, so a caller might never see the error.
-  if (all.some((source) => CODES.some((one) => hasRejected(source, one))))
-    warn(
-      "client-rejected",
-      `No leader was reached, and some addresses reject this client. ${tried} The client keeps trying.`,
-    );
   const leader = findUnreachableLeader(all);
   if (leader !== undefined) {
     const problem = `The leader is ${leader}, but this client has not reached it within ${timeoutMs} ms.`;
@@ -48,6 +38,27 @@ export function noLeaderError(
   }
   const message = `No leader was found within ${timeoutMs} ms. ${explanation ?? `${tried} ${findRemedy(all)}`}`;
   return new ConclaveError("NO_LEADER", message, { details: { attempts } });
+}
+
+/** Warns of a rejection that is not final. Workers and watches retry silently, so no caller might ever see an error. */
+export function warnOfRejection(sources: Search["sources"], wasAccepted: boolean): void {
+  const all = [...sources.values()];
+  const isRejected = all.some((source) => CODES.some((code) => hasRejected(source, code)));
+  if (!isRejected || isRejectedForGood(all, wasAccepted)) return;
+  const { tried } = describeAttempts(sources);
+  const code = findRejection(all, wasAccepted);
+  const problem =
+    code === undefined
+      ? `No leader was reached, and some addresses reject this client. ${tried}`
+      : describeRejection(code, tried);
+  warn("client-rejected", `${problem} The client keeps trying.`);
+}
+
+function describeAttempts(sources: Search["sources"]) {
+  const attempts = [...sources].map(([url, source]) => ({ url, reason: reasonOf(source) }));
+  const listed = attempts.slice(0, MAX_LISTED).map(({ url, reason }) => `${url}: ${reason.replace(/\.$/, "")}`);
+  if (attempts.length > MAX_LISTED) listed.push(`and ${attempts.length - MAX_LISTED} more`);
+  return { attempts, tried: `Tried ${listed.join("; ")}.` };
 }
 
 /** Does not advise starting nodes if all of them run. A client that knows only one source can't tell that. */
