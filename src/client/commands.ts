@@ -10,9 +10,9 @@ import { MAX_CLIENT_WINDOW } from "../platform/limits.ts";
 import { isRetryable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { TraceContexts } from "../platform/runtime/process/tracing.ts";
-import { fitsInBatch } from "../transport/protocol/batch-limits.ts";
 import { type CommandBatch, encodeBatch, isTraceparent, sessionSecretOf } from "../transport/protocol/entry.ts";
 import type { Outcome } from "../transport/protocol/outcome.ts";
+import { isForRootMachine } from "../transport/protocol/target.ts";
 import { type CallStart, Calls, type CallsOptions } from "./call.ts";
 import { invalidResponse, machineFailed, quotaExceeded, toConclaveError, unknownOutcome } from "./errors.ts";
 import type { LastSeenIndex } from "./last-seen-index.ts";
@@ -24,6 +24,15 @@ import type { Requests } from "./requests.ts";
 type CommandTrace = TraceContexts["conclave.command"];
 
 const COMMAND: RequestKind = { isRepeatable: true, isWrite: true };
+
+/** A batch is one entry of the log, which each node applies without yielding, so heartbeats and renewals wait for it. */
+const MAX_COMMANDS = 1_024;
+/**
+ * Lower limits for named machines. Their commands take about ten times as long as the commands of the key-value store,
+ * and longer for each byte.
+ */
+const MAX_NAMED_COMMANDS = 128;
+const MAX_NAMED_BYTES = 64 * 1024;
 
 class Command extends Request {
   readonly bytes: Uint8Array;
@@ -256,4 +265,16 @@ function traceparentsOf(batch: readonly Command[]): Pick<CommandBatch, "tracepar
     .map(({ trace }) => trace?.traceparent ?? "")
     .map((text) => (isTraceparent(text) ? text : ""));
   return traceparents.some((text) => text !== "") ? { traceparents } : {};
+}
+
+/**
+ * Returns true if one more command fits into a batch. The first command always fits.
+ *
+ * @param count the number of commands that the batch has already
+ * @param bytes the size of those commands
+ */
+function fitsInBatch(command: Uint8Array, count: number, bytes: number): boolean {
+  if (count === 0) return true;
+  if (isForRootMachine(command)) return count < MAX_COMMANDS;
+  return count < MAX_NAMED_COMMANDS && bytes + command.byteLength <= MAX_NAMED_BYTES;
 }
