@@ -3,10 +3,10 @@
  * `node` and `directory`, and not the virtual actors of `features/actors`.
  */
 
+import type { ConclaveError } from "../../platform/errors.ts";
 import type { Identity } from "../../platform/security/rights.ts";
 import type { Hello } from "../link/index.ts";
 import type { Protocol } from "./protocol.ts";
-import type { Responder } from "./responder.ts";
 
 /** Sends messages to an actor, in this process or in another one. */
 export interface ActorRef<M, A> {
@@ -23,6 +23,12 @@ export interface ActorRef<M, A> {
    * certainly never arrive
    */
   ask(message: M, options: AskOptions): Promise<A>;
+}
+
+/** Responds to an `ask`. Only the first call has an effect. */
+export interface Responder<A> {
+  ok(response: A): void;
+  fail(error: ConclaveError): void;
 }
 
 export interface AskOptions {

@@ -12,10 +12,9 @@ import {
   type Link,
   TrafficClass,
 } from "../link/index.ts";
-import type { ActorRef, AskOptions, Peer } from "./actor.ts";
+import type { ActorRef, AskOptions, Peer, Responder } from "./actor.ts";
 import { type Asks, unreachable } from "./asks.ts";
 import { type Envelope, encodeError, type Protocol, writeEnvelope } from "./protocol.ts";
-import type { Responder } from "./responder.ts";
 
 export const Kind = {
   tell: FIRST_FREE_KIND,

@@ -4,8 +4,7 @@ import { ByteReader } from "../../platform/codec/bytes.ts";
 import { busy, ConclaveError, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { ownField } from "../../platform/security/own-fields.ts";
-import type { Revocation } from "../../platform/security/rights.ts";
-import { findMissingRight, nameOf } from "../../platform/security/rights.ts";
+import { findMissingRight, nameOf, type Revocation } from "../../platform/security/rights.ts";
 import {
   CLUSTER_VERSIONS,
   CloseCode,
@@ -22,14 +21,13 @@ import {
   type RedialDelays,
   type Routes,
 } from "../link/index.ts";
-import type { ActorContext, ActorRef, Behaviour, Delivery, Peer, Sender } from "./actor.ts";
+import type { ActorContext, ActorRef, Behaviour, Delivery, Peer, Responder, Sender } from "./actor.ts";
 import { Asks } from "./asks.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
 import { type FindRelay, type LinkEvent, Links, type ListenAt } from "./links.ts";
 import { Mailbox } from "./mailbox.ts";
 import { type Envelope, normalUrl, type Protocol, parseAddress, readEnvelope } from "./protocol.ts";
 import { Kind, LinkPeer, RemoteRef, type Route, responderOver, sendError } from "./remote.ts";
-import type { Responder } from "./responder.ts";
 
 export type ActorEvent =
   | LinkEvent
