@@ -5,7 +5,7 @@ import { saveBackup, testRestore } from "../../src/backup.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { defineMachine, Machines } from "../../src/machine/index.ts";
-import type { CommandContext } from "../../src/machine/typed/context.ts";
+import type { CommandContext } from "../../src/machine/typed/definition.ts";
 import { Tables } from "../../src/machine/typed/tables.ts";
 import { testClusterWithHooks } from "../../src/tools/testing/test-cluster.ts";
 import { CLUSTER_VERSIONS } from "../../src/transport/link/index.ts";
