@@ -32,7 +32,6 @@ export {
   verifyBackup,
 } from "./backup-file.ts";
 export type { BackupReader } from "./backup-reader.ts";
-export { waitForDescriptors } from "./descriptors.ts";
 export { checkLock, fenceDisk, lostLockError } from "./fenced-disk.ts";
 export { DAMAGE_ADVICE, isNotFoundError, noSpaceError, REJOIN_ADVICE, readFile, toDiskError } from "./files.ts";
 export { installNewClusterSnapshot, writeNewClusterSnapshot } from "./force-new-cluster.ts";
@@ -53,7 +52,7 @@ export type { ObservedMember } from "./observed-members.ts";
 export type { PayloadFileInfo } from "./payload-format.ts";
 export { type CopyBudget, countSizes, type SnapshotSizes } from "./payload-plan.ts";
 export type { PayloadStore } from "./payload-store.ts";
-export { retryReads } from "./read-retries.ts";
+export { retryReads, waitForDescriptors } from "./retrying-disk.ts";
 export {
   readSnapshot,
   verifySnapshot,

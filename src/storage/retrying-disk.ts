@@ -1,11 +1,10 @@
-/**
- * Lets disk operations wait while the process or the system has no free file descriptor, for example during a burst of
- * connections. An operation that fails for this reason has had no effect, so it is safe to retry.
- */
+/** Wraps a disk, so that its operations outlast a lack of file descriptors, and short faults of a volume. */
 
 import { sleep } from "../platform/runtime/async/abort.ts";
-import type { Clock, Disk } from "../platform/runtime/environment.ts";
+import { retryRead } from "../platform/runtime/disk/retry-read.ts";
+import type { Clock, Disk, DiskFile } from "../platform/runtime/environment.ts";
 import { isNoDescriptorError } from "./files.ts";
+import { isPayloadFile } from "./payload-format.ts";
 
 const RETRY_MS = 100;
 
@@ -17,7 +16,10 @@ export interface DescriptorOptions {
   onWaiting(isWaiting: boolean): void;
 }
 
-/** Returns a disk whose operations wait for a free file descriptor. */
+/**
+ * Returns a disk whose operations wait while the process or the system has no free file descriptor, for example during
+ * a burst of connections. An operation that fails for this reason has had no effect, so it is safe to retry.
+ */
 export function waitForDescriptors(disk: Disk, { clock, canWait, onWaiting }: DescriptorOptions): Disk {
   let waiting = 0;
   const shouldWait = (error: unknown): boolean => isNoDescriptorError(error) && canWait();
@@ -50,5 +52,27 @@ export function waitForDescriptors(disk: Disk, { clock, canWait, onWaiting }: De
     remove: (path) => disk.remove(path),
     syncFolder: (path) => run(() => disk.syncFolder(path)),
     lock: (path) => disk.lock(path),
+  };
+}
+
+/**
+ * Returns a disk that repeats failed reads of the log, the snapshots and the other files that a node can't do without,
+ * so that a short fault of a volume stops neither a node nor its start. Reads of payload files fail at once, because
+ * other jobs would wait for them.
+ */
+export function retryReads(disk: Disk, clock: Pick<Clock, "nowMs" | "setTimer">): Disk {
+  const retry = <T>(read: () => Promise<T>): Promise<T> => retryRead(clock, read);
+  const wrap = (file: DiskFile): DiskFile => ({
+    ...file,
+    size: () => retry(() => file.size()),
+    read: (offset, length) => retry(() => file.read(offset, length)),
+  });
+  return {
+    ...disk,
+    list: (path) => retry(() => disk.list(path)),
+    open: (path, mode) => {
+      if (mode === "create" || isPayloadFile(path.slice(path.lastIndexOf("/") + 1))) return disk.open(path, mode);
+      return retry(() => disk.open(path, mode)).then(wrap);
+    },
   };
 }
