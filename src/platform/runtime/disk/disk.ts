@@ -2,13 +2,49 @@
  * `Disk` on the file system of Node, Deno and Bun. It never blocks its thread. `direct-disk.ts` is faster, but blocks.
  */
 
+import { Buffer } from "node:buffer";
 import * as fsp from "node:fs/promises";
 import { availableParallelism } from "node:os";
 import type { Disk, DiskFile, DiskSpace, OpenMode } from "../environment.ts";
 import { isPermitted } from "../process/permissions.ts";
 import { lockFolder } from "./data-lock.ts";
-import { openDenoWriter, type Writer } from "./deno-writes.ts";
 import { makeFolder, retryWhileInUse, syncFolder } from "./folders.ts";
+
+interface DenoFile {
+  seek(offset: number, whence: number): Promise<number>;
+  write(bytes: Uint8Array): Promise<number>;
+  close(): void;
+}
+
+const { Deno } = globalThis as { readonly Deno?: { open(path: string, options: object): Promise<DenoFile> } };
+const FROM_START = 0;
+
+/** A second descriptor for an open file. A flush of the first descriptor also covers the writes of this one. */
+interface Writer {
+  /** Returns the number of bytes that it has written. */
+  write(chunks: Uint8Array[], position: number): Promise<number>;
+  close(): Promise<void>;
+}
+
+/**
+ * Writes through Deno's own API, because on Deno even the asynchronous writes of `node:fs` block the thread. Returns null
+ * on other runtimes.
+ */
+async function openDenoWriter(path: string): Promise<Writer | null> {
+  if (Deno === undefined) return null;
+  const file = await Deno.open(path, { write: true });
+  /** Writes are queued, because they share one file position. */
+  let last: Promise<unknown> = Promise.resolve();
+  let closed: Promise<void> | null = null;
+  return {
+    write: (chunks, position) => {
+      const written = last.then(() => file.seek(position, FROM_START)).then(() => file.write(Buffer.concat(chunks)));
+      last = written.catch(() => {});
+      return written;
+    },
+    close: () => (closed ??= last.then(() => file.close())),
+  };
+}
 
 /** The system accepts at most this number of buffers per write (IOV_MAX). */
 const CHUNKS_PER_WRITE = 1024;

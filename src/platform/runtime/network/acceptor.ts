@@ -12,9 +12,8 @@ import type { AcceptedSocket, ListenOptions, SocketOptions } from "../environmen
 import { warn } from "../process/warning.ts";
 import { getTlsGroups } from "./client-hello.ts";
 import { channelOf } from "./exposure.ts";
-import { findHostDenial } from "./host-header.ts";
 import { limitInput } from "./input-limits.ts";
-import { isAllowedOrigin, warnOfOrigin } from "./origins.ts";
+import { findHostDenial, isAllowedOrigin, warnOfOrigin } from "./origins.ts";
 import { REJECTION_STATUS } from "./pages.ts";
 import {
   admitRequest,

@@ -2,12 +2,14 @@
 
 import type { IncomingMessage } from "node:http";
 import { text } from "node:stream/consumers";
+import { messageOf } from "../../errors.ts";
 import { admit } from "../../security/admission.ts";
+import type { Verifier } from "../../security/authenticator.ts";
 import { ownFields } from "../../security/own-fields.ts";
-import { findPageDenial } from "../../security/page-access.ts";
+import { findMissingRight, type Right } from "../../security/rights.ts";
 import type { ListenOptions, Page, PageContent, PageRequest } from "../environment.ts";
 import { channelOf } from "./exposure.ts";
-import { findHostDenial } from "./host-header.ts";
+import { findHostDenial } from "./origins.ts";
 import { headerOf, MAX_BODY_BYTES } from "./requests.ts";
 import type { UnauthenticatedConnections } from "./unauthenticated.ts";
 
@@ -71,4 +73,26 @@ async function respond(page: Page, request: IncomingMessage, options: ListenOpti
     headers,
     body: `Access denied: ${reason}\nThis page requires a secret with the right "${right}".\n`,
   };
+}
+
+interface PageDenial {
+  /** 401 without a valid secret, 403 if the secret lacks the right. */
+  readonly status: 401 | 403;
+  readonly reason: string;
+}
+
+/**
+ * Returns why a request is denied, or null if it is allowed.
+ *
+ * @param authorization the header `Authorization`, with a derived secret: `Bearer conclave-access-…`
+ */
+export function findPageDenial(verifier: Verifier, required: Right, authorization = ""): PageDenial | null {
+  if (required === "none") return null;
+  try {
+    const identity = verifier.identifyBearer(/^Bearer +(\S+)$/i.exec(authorization)?.[1] ?? null);
+    const reason = findMissingRight(identity, required);
+    return reason === null ? null : { status: 403, reason };
+  } catch (error) {
+    return { status: 401, reason: messageOf(error) };
+  }
 }
