@@ -21,10 +21,14 @@ import {
 import { nameCallers } from "../platform/caller.ts";
 import { checkNoOptions, checkOptions, rejectInvalid } from "../platform/options.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import type { Backend } from "./backend.ts";
 import { type Counter, counter } from "./counter/client.ts";
-import type { SpaceClientOptions } from "./key-value/client.ts";
-import { type KeyValueStore, PUT_OPTIONS, type PutOptions } from "./key-value/client.ts";
+import {
+  type KeySpace,
+  type KeyValueStore,
+  PUT_OPTIONS,
+  type PutOptions,
+  type SpaceClientOptions,
+} from "./key-value/client.ts";
 import type { Expected, Value } from "./key-value/commands.ts";
 import type { Change, KeyValueEntry, KeyValuePage, KeyValueResults } from "./key-value/responses.ts";
 import { ONCE, RATE_LIMITS, SERVICES } from "./key-value/spaces.ts";
@@ -58,6 +62,17 @@ import {
 import type { Reloads } from "./reloads.ts";
 import type { RunBackend } from "./schedule/backend.ts";
 import { type Settings, settings } from "./settings/client.ts";
+
+/** The parts that each backend implements. */
+export interface Backend {
+  readonly environment: ClientEnvironment;
+  readonly store: KeyValueStore;
+  readonly locks: LockBackend;
+  readonly leases: Leases;
+  readonly runs: RunBackend;
+  /** Returns the key space of a feature, see `key-value/spaces.ts`. */
+  space(name: string): KeySpace;
+}
 
 export abstract class BaseClient implements KeyValueStore {
   /** @internal */

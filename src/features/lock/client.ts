@@ -10,14 +10,13 @@ import { keepIdentity, nameCaller } from "../../platform/caller.ts";
 import { encodeProgramValue } from "../../platform/codec/program-values.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { type OptionTypes, rejectInvalid } from "../../platform/options.ts";
-import { isAborted } from "../../platform/runtime/async/abort.ts";
+import { isAborted, onAbort } from "../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment, Clock } from "../../platform/runtime/environment.ts";
-import { tracing } from "../../platform/runtime/process/tracing.ts";
+import { type TracingChannel, tracing } from "../../platform/runtime/process/tracing.ts";
 import { checkName } from "../shared/checks.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { warnOfLateError } from "../shared/late-error.ts";
 import { translateRejection, translateRejections } from "../shared/rejections.ts";
-import { traceUntilAborted } from "../shared/trace.ts";
 import { rejectOnAbort, withTimeout } from "../shared/waiting.ts";
 import type { ElectedLeader, GrantedLock, LockBackend } from "./backend.ts";
 
@@ -371,4 +370,18 @@ function keyOf(kind: "lock" | "semaphore" | "election", name: string): string {
     throw translateRejection(error);
   }
   return `${name}:${kind}`;
+}
+
+/** Traces a span that ends when the holder's signal is aborted. The span has failed unless the reason is `RELEASED`. */
+function traceUntilAborted<Context extends object>(
+  channel: TracingChannel<Context>,
+  context: Context,
+  holder: { readonly signal: AbortSignal },
+): void {
+  if (!channel.hasSubscribers) return;
+  const { signal } = holder;
+  const aborted = new Promise<void>((resolve, reject) => {
+    onAbort(signal, () => (hasCode(signal.reason, "RELEASED") ? resolve() : reject(signal.reason)));
+  });
+  channel.trace(context, () => aborted).catch(() => {}); // The subscribers have received the error.
 }

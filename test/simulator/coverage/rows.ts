@@ -77,7 +77,7 @@ const ROWS: Readonly<Record<string, readonly string[]>> = {
   discovery: ["server/discovery/", "join/replica"],
   directory: ["server/directory/"],
   platform: ["index.ts"],
-  "features/shared": ["features/machines.ts", "features/soft-states.ts", "features/backend.ts"],
+  "features/shared": ["features/machines.ts", "features/soft-states.ts"],
 };
 
 /** Returns the row of a file in src/; null if it is not counted. A new folder gets a row of its own. */

@@ -86,7 +86,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     rule: "A node waits for a free file descriptor.",
     profile: "adversarial",
     faultKinds: ["no-descriptors"],
-    edits: [{ file: "storage/descriptors.ts", find: "isNoDescriptorError(error) && canWait()", replace: "false" }],
+    edits: [{ file: "storage/retrying-disk.ts", find: "isNoDescriptorError(error) && canWait()", replace: "false" }],
   },
   {
     name: "void-entries-read",

@@ -1,6 +1,8 @@
 /** Calls the function of a method, with checked arguments. */
 
-import { ConclaveError } from "../../../platform/errors.ts";
+import { validateArgs } from "../../../machine/typed/validate-args.ts";
+import { decodeAndMeasure, decodeUntrusted } from "../../../platform/codec/value-codec.ts";
+import { ConclaveError, hasCode, messageOf } from "../../../platform/errors.ts";
 import { MAX_RESPONSE_BYTES } from "../../../platform/limits.ts";
 import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
@@ -9,9 +11,8 @@ import { warn } from "../../../platform/runtime/process/warning.ts";
 import { formatStack } from "../../../platform/stack.ts";
 import type { AnyActor } from "../definition.ts";
 import { isSentCall } from "../machine/state.ts";
-import type { ActorCall } from "../messages.ts";
+import { type ActorCall, type CallUsage, InvalidCall } from "../messages.ts";
 import type { CallContext, CallEffects } from "./call-context.ts";
-import { checkCall } from "./check-call.ts";
 import { encode } from "./encode.ts";
 import type { MethodRun } from "./method-run.ts";
 import type { Hook } from "./user-hooks.ts";
@@ -72,6 +73,48 @@ export async function callMethod(
     from.end();
     context.end();
   }
+}
+
+/** The maximum number of arguments of a call. Spreading a very long list into a function would overflow the stack. */
+const MAX_ARGS = 1_000;
+
+/** Returns the arguments for the method. @throws InvalidCall `INVALID_ARGUMENT`, `FORBIDDEN`, `MACHINE_INACTIVE` */
+function checkCall(definition: AnyActor, call: ActorCall, isScheduled: boolean): readonly unknown[] {
+  const { name: type, version = 1, methods, private: hidden = [] } = definition;
+  const { method, chain } = call;
+  if (!Object.hasOwn(methods, method)) {
+    const missing = `Version ${version} of the actors "${type}" has no method "${method}"`;
+    if (isScheduled)
+      warn("method-missing", `${missing}. Its scheduled and one-way calls are repeated until a version has it.`);
+    if (call.version <= version) throw new InvalidCall("INVALID_ARGUMENT", `${missing}.`);
+    throw new InvalidCall("MACHINE_INACTIVE", `${missing}. Call it when all processes have version ${call.version}.`);
+  }
+  if (hidden.includes(method) && !isScheduled && chain.length === 0) {
+    throw new InvalidCall("FORBIDDEN", `${type}.${method} is private: only \`schedule\` and other actors can call it.`);
+  }
+  const args = decodeArgs(call);
+  try {
+    const isOwn = isScheduled && !isSentCall(call.conversation);
+    return isOwn ? args : (validateArgs(definition, method, args) as readonly unknown[]);
+  } catch (error) {
+    throw hasCode(error, "INVALID_ARGUMENT") ? new InvalidCall(error.code, error.message) : error;
+  }
+}
+
+function decodeArgs({ name, method, args, user, usage }: ActorCall): readonly unknown[] {
+  try {
+    const decoded = user === null ? decodeUntrusted(args) : decodeForUser(args, usage);
+    if (Array.isArray(decoded) && decoded.length <= MAX_ARGS) return decoded;
+    throw new TypeError(`the arguments must be a list of at most ${MAX_ARGS} values`);
+  } catch (error) {
+    throw new InvalidCall("INVALID_ARGUMENT", `${name}.${method}: ${messageOf(error)}`);
+  }
+}
+
+function decodeForUser(args: Uint8Array, usage: CallUsage | null): unknown {
+  const { value, memoryBytes } = decodeAndMeasure(args);
+  usage?.addMemory(memoryBytes);
+  return value;
 }
 
 /** Warns that a hook, or the method of a scheduled or one-way call, has failed, because no caller gets its error. */

@@ -7,29 +7,70 @@
  * `settle.ts` runs at the end of each command. The guide "How a queue works" explains the design.
  */
 
-import { defineChanges, defineMachine } from "../../../machine/typed/definition.ts";
+import { type CommandKinds, defineChanges, defineMachine } from "../../../machine/typed/definition.ts";
+import type { OfJob } from "../records.ts";
 import type { QueueChange } from "../transitions.ts";
 import { createQueueArgs } from "./arguments.ts";
 import { consumerCommands } from "./attempts.ts";
 import { bullmqCommands, bullmqQueries } from "./bullmq/commands.ts";
 import { releaseWaitingParents } from "./bullmq/dependencies.ts";
+import type { SchedulerJobRequest } from "./bullmq/job-schedulers.ts";
 import { deduplicationCommands } from "./deduplication.ts";
 import { journalCommands, journalQueries } from "./journal.ts";
-import { createQueueKinds } from "./kinds.ts";
-import { waitForChildren } from "./late-children.ts";
+import { type WaitRequest, waitForChildren } from "./late-children.ts";
 import { logCommands, logQueries } from "./logs.ts";
-import { manageCommands } from "./manage.ts";
+import { manageCommands, type OfGroup } from "./manage.ts";
 import { metricsOf } from "./metrics.ts";
 import { operationCommands } from "./operations.ts";
 import { overview } from "./overview.ts";
-import { producerCommands } from "./producers.ts";
-import { queueQueries } from "./queries.ts";
+import { type PushRequest, producerCommands } from "./producers.ts";
+import { countsOf, queueQueries } from "./queries.ts";
 import { outboxCommands, refuse } from "./receipts.ts";
 import { scheduleCommands } from "./schedules.ts";
 import { settling } from "./settle.ts";
 import { type Context, State } from "./state.ts";
 import { take } from "./take.ts";
 import { wake } from "./wake.ts";
+
+/**
+ * These commands move or remove jobs, so they have to work in a full queue. They add at most a small, fixed amount for
+ * each job. `take.ts` and `capacity.ts` check the capacity before a further job starts, and before a worker's report or
+ * children are stored.
+ */
+// biome-ignore format: one line for each kind of command
+const BOOKKEEPING = [
+  "take", "extend", "giveBack", "progress", "ack", "nack", "jobExpired",
+  "changeDelay", "resume", "wake", "continueSchedule", "deduplicationExpired", "deleteReceipts",
+  "cancel", "remove", "retry", "sweep", "continueOperation", "operationDue", "operationExpired",
+  "detach", "removeJobScheduler", "obliterate", "deleteGarbage", "historyExpired", "historyFull",
+];
+
+const hasJobs = (state: State, queue: string): boolean =>
+  Object.values(countsOf(state, queue)).some((count) => count > 0);
+
+/**
+ * Returns the share of the quotas that each command may use. An unlisted command counts as new work. This is a function,
+ * so that bundlers leave the table out of the client.
+ */
+const createQueueKinds = (): CommandKinds<State> => ({
+  ...Object.fromEntries(BOOKKEEPING.map((command) => [command, "bookkeeping"])),
+  push: (state, { isFollowUp, jobs }: PushRequest) =>
+    isFollowUp || jobs.some(({ parent }) => parent && state.findJob(parent)) ? "follow-up" : "new",
+  waitForChildren: (_, { descendants, mayWait }: WaitRequest) =>
+    descendants?.length && !mayWait ? "follow-up" : "bookkeeping",
+  addSchedulerJob: (_, { template }: SchedulerJobRequest) => (template === undefined ? "accepted" : "new"),
+  updateData: (state, job: OfJob) => (state.isActive(job) ? "accepted" : "new"),
+  // `obliterate` needs a pause. A queue that has only finished jobs gets one row for that.
+  pause: (state, { queue, group }: OfGroup) =>
+    group === undefined && hasJobs(state, queue) ? "bookkeeping" : "accepted",
+  updateProgress: (state, job: OfJob) => (state.isActive(job) ? "bookkeeping" : "accepted"),
+  recordSteps: "accepted",
+  // A queue that is full of waiting jobs can only drain if their messages get in.
+  send: "follow-up",
+  scheduleDue: "accepted",
+  setLimits: "accepted",
+  throttle: "accepted",
+});
 
 /** The state machine of `client.queue`, and of the backend for BullMQ. */
 export const queues = defineMachine({
