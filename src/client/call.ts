@@ -165,7 +165,7 @@ export class Calls {
   }
 
   /**
-   * Restarts the default timeout of all pending calls. Called when the cluster has answered earlier calls, because the
+   * Restarts the default timeout of all pending calls. Called when the cluster has completed earlier calls, because the
    * later calls were only waiting for their turn.
    */
   postpone(): void {

@@ -80,7 +80,7 @@ export class Request<T = never> extends OpenCall<T> {
 }
 
 /**
- * One message with a batch of requests, to one node. It is aborted as soon as no request waits for its answer. To send
+ * One message with a batch of requests, to one node. It is aborted as soon as no request waits for its response. To send
  * the message to another actor of that node, pass the attempt as the options of `ActorRef.ask`.
  */
 export class Attempt implements AskOptions {
@@ -92,7 +92,7 @@ export class Attempt implements AskOptions {
     this.#sent = sent;
   };
   readonly batch: readonly Request[];
-  /** The number of requests in the batch that still wait for the answer. */
+  /** The number of requests in the batch that still wait for the response. */
   waiting: number;
   /**
    * False if the message can't execute the requests, because it only opens a session for them. Losing such a message
@@ -157,14 +157,14 @@ export interface RouteOptions {
   readonly asksAllNodes?: boolean;
   /** After this many failures, a request ends with the most recent error. */
   readonly maxFailures?: number;
-  /** True if the leader answers only when something happens, so that a long silence does not mean that it hangs. */
+  /** True if the leader responds only when something happens, so that a long silence does not mean that it hangs. */
   readonly staysOpen?: boolean;
 }
 
 export interface QueueOptions<R> extends RouteOptions {
   /** The maximum number of requests in one attempt. Default 1. */
   readonly maxBatchSize?: number;
-  /** The maximum number of unanswered attempts. By default there is no limit. */
+  /** The maximum number of open attempts. By default there is no limit. */
   readonly maxWindow?: number;
   /** Returns true to add a request to the batch. False means that it has to wait, or needs a batch of its own. */
   admit?(request: R, batch: readonly R[], batchBytes: number): boolean;
@@ -212,12 +212,12 @@ export class RequestQueue<R extends Request> {
     return this.#requests;
   }
 
-  /** The unanswered attempts, the oldest first. */
+  /** The open attempts, the oldest first. */
   get attempts(): Iterable<Attempt> {
     return this.#attempts;
   }
 
-  /** The errors that caused the most recent back-off. Empty once a node has answered. */
+  /** The errors that caused the most recent back-off. Empty once a node has responded. */
   get lastErrors(): readonly ConclaveError[] {
     return this.#lastErrors;
   }
@@ -291,8 +291,8 @@ export class RequestQueue<R extends Request> {
   }
 
   /**
-   * Takes back the attempts that were sent to a former leader, which might never answer, so that the next leader gets
-   * them. Requests that can't be repeated, or that are meant for a specific node, keep waiting for their answers.
+   * Takes back the attempts that were sent to a former leader, which might never respond, so that the next leader gets
+   * them. Requests that can't be repeated, or that are meant for a specific node, keep waiting for their responses.
    */
   handleLeaderChange(leader: ConnectedLeader | null): void {
     const { to } = this.#options;
@@ -351,7 +351,7 @@ export class RequestQueue<R extends Request> {
       if (request.attempt !== null) continue;
       if (request.split !== null) {
         maxBatchSize = Math.min(maxBatchSize, request.split.maxBatchSize);
-        // After an answer was too large, sends one batch at a time, so that large answers do not fill the connection.
+        // After a response was too large, sends one batch at a time, so that the responses do not fill the link.
         if (this.#attempts.size > 0 && hasCode(request.split.error, "RESPONSE_TOO_LARGE")) break;
       }
       const isTooLarge = batch.length > 0 && bytes + request.byteLength > MAX_CLIENT_BATCH_BYTES;

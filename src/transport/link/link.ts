@@ -332,7 +332,7 @@ export class Link {
       this.#post(linkFrame(LinkKind.ping));
     }
     // Measure from the ping instead of from the most recent message. After a stall of the event loop, the ping is late,
-    // and the other side still needs time to answer.
+    // and the other side still needs time to respond.
     const leftMs = (this.#pingSentMs ?? Infinity) + limits.silenceMaxMs - limits.pingAfterMs - nowMs;
     if (leftMs <= 0) {
       this.#shut(CloseCode.silent, `nothing was received for ${Math.round(silentMs)} ms`);
@@ -349,7 +349,7 @@ export class Link {
   }
 
   /**
-   * Closes the link from this side. The socket cuts the connection if the other side does not answer the WebSocket
+   * Closes the link from this side. The socket cuts the connection if the other side does not respond to the WebSocket
    * close frame.
    */
   #shut(code: number, reason: string): void {
