@@ -28,8 +28,8 @@ const COMMAND: RequestKind = { isRepeatable: true, isWrite: true };
 /** A batch is one entry of the log, which each node applies without yielding, so heartbeats and renewals wait for it. */
 const MAX_COMMANDS = 1_024;
 /**
- * Lower limits for named machines. Their commands take about ten times as long as the commands of the key-value store,
- * and longer for each byte.
+ * Lower limits for the named machines, which are all but the key-value store. Their commands take about ten times as
+ * long as those of the store, and longer for each byte.
  */
 const MAX_NAMED_COMMANDS = 128;
 const MAX_NAMED_BYTES = 64 * 1024;

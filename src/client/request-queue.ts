@@ -230,7 +230,10 @@ export class RequestQueue<R extends Request> {
     return (this.#options.to === "leader" ? this.#requests.first?.startMs : null) ?? Number.POSITIVE_INFINITY;
   }
 
-  /** See `OpenCall.transferMs`. Repetitions after a rejection do not count, because they could go on without an end. */
+  /**
+   * The last time at which a slow transfer for these requests made progress. Retries after a rejection do not count,
+   * because they could go on for ever.
+   */
   get transferMs(): number {
     const { leaderTracker } = this.#context;
     if (!this.#lastErrors.every(isNodeFault)) return leaderTracker.replicatingMs;

@@ -140,8 +140,8 @@ function sendRequestVote(raft: Raft, effects: Effects, to: NodeId): void {
 }
 
 /**
- * Grants or rejects a vote. The term of the request is the current one, except in a pre-vote: `step` has rejected lower
- * terms and adopted higher ones.
+ * Grants or rejects a vote. `step` has rejected a request with a lower term. The request's term is higher only in a
+ * pre-vote, or while this server hears from a leader.
  */
 export function handleRequestVote(raft: Raft, effects: Effects, from: NodeId, request: RequestVote): void {
   if (!canVote(raft)) return;

@@ -155,7 +155,7 @@ export interface Raft {
    * also -Infinity if the leader's link was lost and leases are disabled.
    */
   leaderContactMs: number;
-  /** Up to this index, the log is known to equal the leader's log. A heartbeat can't commit entries after it. */
+  /** A follower's log is known to equal the leader's log up to this index. A heartbeat can't commit later entries. */
   matchedIndex: LogIndex;
   /** Elections that this server has lost, or that have timed out, since it last had a leader. */
   failedElections: number;
