@@ -5,8 +5,8 @@ import { type Change, type Client, defineActor, saveBackup } from "../src/index.
 import { standardClock } from "../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../src/platform/runtime/disk/memory-disk.ts";
 import { type TestCluster, testCluster } from "../src/tools/testing/index.ts";
-import { peersOf, withHosts } from "./server/hosts.ts";
 import { codeOf } from "./support/network.ts";
+import { peersOf, withNodes } from "./support/nodes.ts";
 import { virtualSuite } from "./support/suite.ts";
 import { sleep } from "./support/virtual-time.ts";
 import { collectWarnings } from "./support/warnings.ts";
@@ -67,31 +67,34 @@ async function erase(client: Client, customer: string): Promise<void> {
 for (const ids of [["a"], ["a", "b", "c"]]) {
   test.virtual.slow(
     `with ${ids.length} nodes, a new backup has nothing of an erased customer, and neither have the files of its restore`,
-    withHosts(async (hosts) => {
-      const options = { peers: peersOf(...ids), actors: [cart] };
-      await hosts.found(ids, options);
-      const { client } = hosts.node("a");
-      await fill(client);
-      assert.ok(findMarkers(await backUp(client)).includes("ANN job.")); // Also writes the payload files.
-      // The session of this client keeps the result, until its next command.
-      await (await hosts.client(...ids)).transaction({ then: [{ get: "users/ANN/address" }, { put: "k", value: "" }] });
-      await erase(client, "ANN");
-      // The cluster still has the actor's most recent call with its id, because the caller might repeat that call.
-      assert.equal(findMarkers(await backUp(client)), ["ANN"]);
-      await sleep(5 * MINUTE);
-      const backup = await backUp(client);
-      assert.equal(findMarkers(backup), []);
-      assert.ok(findMarkers(...hosts.disks.values()).includes("ANN key."));
+    () =>
+      withNodes({}, async (hosts) => {
+        const options = { peers: peersOf(...ids), actors: [cart] };
+        await hosts.found(ids, options);
+        const { client } = hosts.node("a");
+        await fill(client);
+        assert.ok(findMarkers(await backUp(client)).includes("ANN job.")); // Also writes the payload files.
+        // The session of this client keeps the result, until its next command.
+        await (await hosts.connectTo(...ids)).transaction({
+          then: [{ get: "users/ANN/address" }, { put: "k", value: "" }],
+        });
+        await erase(client, "ANN");
+        // The cluster still has the actor's most recent call with its id, because the caller might repeat that call.
+        assert.equal(findMarkers(await backUp(client)), ["ANN"]);
+        await sleep(5 * MINUTE);
+        const backup = await backUp(client);
+        assert.equal(findMarkers(backup), []);
+        assert.ok(findMarkers(...hosts.disks.values()).includes("ANN key."));
 
-      await hosts.stopAll();
-      for (const id of ids) hosts.disks.set(id, backup.crash());
-      await hosts.found(ids, { ...options, restore: FILE });
-      const restored = hosts.node("a").client;
-      assert.is((await restored.get("users/bob/address"))?.value, "kept");
-      for (const i of [0, 2, 4, 49])
-        assert.is((await restored.queue("mails").getJob(`bob ${i}`))?.data, `${i}`.padEnd(999));
-      assert.equal(findMarkers(...hosts.disks.values()), []);
-    }),
+        await hosts.stopAll();
+        for (const id of ids) hosts.disks.set(id, backup.crash());
+        await hosts.found(ids, { ...options, restore: FILE });
+        const restored = hosts.node("a").client;
+        assert.is((await restored.get("users/bob/address"))?.value, "kept");
+        for (const i of [0, 2, 4, 49])
+          assert.is((await restored.queue("mails").getJob(`bob ${i}`))?.data, `${i}`.padEnd(999));
+        assert.equal(findMarkers(...hosts.disks.values()), []);
+      }),
     { timeoutMs: 10 * MINUTE },
   );
 }
@@ -192,11 +195,10 @@ test.virtual.slow(
   },
 );
 
-test(
-  "a watch gets the changes that it has missed just before an outage of any length",
-  withHosts(async (hosts) => {
+test("a watch gets the changes that it has missed just before an outage of any length", () =>
+  withNodes({}, async (hosts) => {
     const { client } = await hosts.start("a", { peers: peersOf("a") });
-    const watcher = await hosts.client("a");
+    const watcher = await hosts.connectTo("a");
     const watch = watcher.watch("");
     await watcher.get("the watch has started");
     hosts.cut("host", "a");
@@ -204,10 +206,9 @@ test(
     await hosts.stop("a");
     const { timeMs } = standardClock;
     standardClock.timeMs = () => timeMs() + 30 * DAY;
-    await (await hosts.start("a")).client.put("later", "");
+    await (await hosts.restart("a")).client.put("later", "");
     hosts.network.heal();
     assert.equal([await nextKey(watch), await nextKey(watch)], ["missed", "later"]);
-  }),
-);
+  }));
 
 test.run();

@@ -13,7 +13,7 @@ import type { Client } from "../../src/client.ts";
 import { standardClock } from "../../src/platform/runtime/clock.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { command, Running } from "../end-to-end/cluster.ts";
-import { withNodes } from "../server/in-process.ts";
+import { withNodes } from "../support/nodes.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("adapters: socket.io");
@@ -273,13 +273,14 @@ test("a request does not wait for servers that are closed or have lost their con
   }));
 
 test.slow("a request does not wait for a process that is killed", () =>
-  withNodes(1, async (cluster) => {
+  withNodes({ nodes: 1 }, async (cluster) => {
+    await cluster.startServers();
     const url = cluster.members.map((member) => member.url);
     const [runtime, args] = command(path.join(import.meta.dirname, "socket.io-server.ts"), ...url);
     const other = new Running(runtime, args);
     try {
       await other.text(/ready/);
-      const io = new Server(createServer(), { adapter: createAdapter(await cluster.client()) });
+      const io = new Server(createServer(), { adapter: createAdapter(await cluster.connect()) });
       const responses = io.serverSideEmitWithAck("request");
       await other.text(/received/);
       await other.kill("SIGKILL");

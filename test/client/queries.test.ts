@@ -8,8 +8,8 @@ import type { Socket } from "../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import { NO_LEADER } from "../../src/transport/protocol/leader.ts";
-import { withNodes } from "../server/in-process.ts";
 import { codeOf, eventually, serve } from "../support/network.ts";
+import { withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { failing, once, scriptedError, silent, times, withFakes } from "./fakes.ts";
 
@@ -388,8 +388,9 @@ for (const consistency of ["linearizable", "stale"] as const) {
 }
 
 test("large values that are read in one turn arrive although they do not fit into one message", () =>
-  withNodes(1, async (cluster) => {
-    const client = await cluster.client({ timeoutMs: 10_000 });
+  withNodes({ nodes: 1 }, async (cluster) => {
+    await cluster.startServers();
+    const client = await cluster.connect({ timeoutMs: 10_000 });
     const keys = Array.from({ length: 12 }, (_, i) => `k${i}`);
     await Promise.all(keys.map((key) => client.put(key, "x".repeat(1_000_000))));
     for (const options of [STALE, {}]) {

@@ -4,9 +4,9 @@ import * as assert from "uvu/assert";
 import { type Client, type ConclaveError, type ConnectOptions, connect, defineActor } from "../../src/index.ts";
 import { type Network, NO_SOCKET, type Socket } from "../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
-import { type Hosts, peersOf, urlOf, withHosts } from "../server/hosts.ts";
 import { codeOf, eventually } from "../support/network.ts";
-import { SECRET } from "../support/secure-cluster.ts";
+import { type Nodes, peersOf, urlOf, withNodes } from "../support/nodes.ts";
+import { SECRET } from "../support/secrets.ts";
 import { afterTest, virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 
@@ -20,7 +20,7 @@ const IDS = ["a", "b", "c"];
  *
  * @param choose returns the host for the next connection to `PUBLIC_URL`
  */
-async function connectFromOutside(hosts: Hosts, choose: () => string, options: ConnectOptions = {}): Promise<Client> {
+async function connectFromOutside(hosts: Nodes, choose: () => string, options: ConnectOptions = {}): Promise<Client> {
   const inside = hosts.network.at("balancer");
   const network: Network = {
     listen: inside.listen,
@@ -45,9 +45,8 @@ const errorOf = (call: Promise<unknown>): Promise<ConclaveError> =>
     (error) => error,
   );
 
-test(
-  "a program that reaches any one node writes, reads from each node, and gets the status of all nodes",
-  withHosts(async (hosts) => {
+test("a program that reaches any one node writes, reads from each node, and gets the status of all nodes", () =>
+  withNodes({}, async (hosts) => {
     await hosts.found(IDS);
     for (const id of IDS) {
       const client = await connectFromOutside(hosts, () => id);
@@ -62,13 +61,11 @@ test(
       for (const node of IDS) assert.is((await client.get("through", { node }))?.value, id);
       await client.close();
     }
-  }),
-);
+  }));
 
 for (const balancing of ["round-robin", "sticky"]) {
-  test(
-    `each call of a program takes effect once while the nodes behind a ${balancing} balancer restart`,
-    withHosts(async (hosts) => {
+  test(`each call of a program takes effect once while the nodes behind a ${balancing} balancer restart`, () =>
+    withNodes({}, async (hosts) => {
       await hosts.found(IDS);
       let stopped = "";
       const next = roundRobin(IDS);
@@ -83,7 +80,7 @@ for (const balancing of ["round-robin", "sticky"]) {
         const count = values.length;
         await hosts.stop(stopped);
         await eventually("more calls", () => values.length > count + 3);
-        await hosts.start(stopped);
+        await hosts.restart(stopped);
         await hosts.untilVoter(stopped);
       }
       isDone = true;
@@ -92,25 +89,21 @@ for (const balancing of ["round-robin", "sticky"]) {
         values,
         values.map((_, i) => i + 1),
       );
-    }),
-  );
+    }));
 }
 
-test(
-  "a program dials the balancer again if its node is cut off from the cluster",
-  withHosts(async (hosts) => {
+test("a program dials the balancer again if its node is cut off from the cluster", () =>
+  withNodes({}, async (hosts) => {
     await hosts.found(IDS);
     const [leader, follower, other] = await hosts.byRole();
     for (const id of [leader, other]) hosts.network.cut(follower, id);
     await eventually("the loss of the leader", () => hosts.node(follower).status().leader === null);
     const client = await connectFromOutside(hosts, roundRobin([follower, other, other]));
     await client.put("a", "1");
-  }),
-);
+  }));
 
-test(
-  "a program that can't reach a running leader gets TIMEOUT, and is not told to start nodes",
-  withHosts(async (hosts) => {
+test("a program that can't reach a running leader gets TIMEOUT, and is not told to start nodes", () =>
+  withNodes({}, async (hosts) => {
     await hosts.found(IDS);
     const [leader, follower] = await hosts.byRole();
     // The first connection stays open, and the balancer has no server for the others.
@@ -119,24 +112,20 @@ test(
     assert.is(code, "TIMEOUT");
     assert.match(message, `The leader is ${leader}, but this client has not reached it within 280 ms.`);
     assert.not.match(message, /knows no leader|Start the nodes/);
-  }),
-);
+  }));
 
-test(
-  "a program that is cut off from the leader alone reaches it through another node",
-  withHosts(async (hosts) => {
+test("a program that is cut off from the leader alone reaches it through another node", () =>
+  withNodes({}, async (hosts) => {
     await hosts.found(IDS);
     const [leader] = await hosts.byRole();
     hosts.network.cut("host", leader);
     await using client = await connect({ nodes: IDS.map(urlOf) });
     await client.put("a", "1");
     assert.is(client.leader?.id, leader);
-  }),
-);
+  }));
 
-test(
-  "a program uses no gateway while it can dial the leader, nor just after it has lost that link",
-  withHosts(async (hosts) => {
+test("a program uses no gateway while it can dial the leader, nor just after it has lost that link", () =>
+  withNodes({}, async (hosts) => {
     await hosts.found(IDS);
     const [leader, follower] = await hosts.byRole();
     const sockets: Record<string, Socket[]> = {};
@@ -159,12 +148,10 @@ test(
     assert.is(sockets[urlOf(follower)]?.length, 1);
     await writing;
     assert.is(sockets[urlOf(follower)]?.length, 2);
-  }),
-);
+  }));
 
-test(
-  "a program that knows only a directory reaches the leader through that directory",
-  withHosts(async (hosts) => {
+test("a program that knows only a directory reaches the leader through that directory", () =>
+  withNodes({}, async (hosts) => {
     const nodes = IDS.map((id) => ({ id, url: urlOf(id) }));
     const config = { cluster: "test", nodes, directories: [{ url: urlOf("directory"), node: "a" }] };
     await hosts.found(IDS, { config });
@@ -173,8 +160,7 @@ test(
       directories: [PUBLIC_URL],
     });
     await client.put("a", "1");
-  }),
-);
+  }));
 
 const room = defineActor({ name: "room", state: () => ({}), methods: { say: () => {} } });
 const CALLS: Readonly<Record<string, (client: Client) => Promise<unknown>>> = {
@@ -188,9 +174,8 @@ const CALLS: Readonly<Record<string, (client: Client) => Promise<unknown>>> = {
   "a backup": (client) => client.cluster.backup()[Symbol.asyncIterator]().next(),
 };
 
-test(
-  "no kind of call waits for its timeout once the running nodes have said that the secret is missing",
-  withHosts(async (hosts) => {
+test("no kind of call waits for its timeout once the running nodes have said that the secret is missing", () =>
+  withNodes({}, async (hosts) => {
     const environment = { ...realEnvironment, security: undefined };
     await hosts.found(["a"], { peers: peersOf("a"), secret: SECRET });
     for (const [name, call] of Object.entries(CALLS)) {
@@ -201,7 +186,6 @@ test(
         assert.ok(performance.now() - startMs < 3_000, `${name} waits at the ${time} time`);
       }
     }
-  }),
-);
+  }));
 
 test.run();

@@ -17,8 +17,8 @@ import { type Client, connect, createSecret, defineActor } from "../../src/index
 import { Machines } from "../../src/machine/index.ts";
 import { command, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { build, removeAll, SKIP_REASON } from "../package/packed.ts";
-import { type InProcessCluster, withNodes } from "../server/in-process.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
+import { type Nodes, withNodes } from "../support/nodes.ts";
 import { suite } from "../support/suite.ts";
 import { SLOW_START } from "../support/warnings.ts";
 import { logIn, readLines, seeUsers, signUp, submit } from "./chat-page.ts";
@@ -48,18 +48,14 @@ async function withExamples(body: (run: Run) => Promise<void>, folder = FOLDER):
 }
 
 /** Starts three nodes with the key-value store and all recipes. */
-const withCluster = (body: (cluster: InProcessCluster) => Promise<void>): Promise<void> =>
-  withNodes(
-    3,
-    async (cluster) => {
-      const machine = () => new Machines(new KeyValueMachine(), BUILT_IN_MACHINES);
-      await Promise.all(cluster.ids.map((id) => cluster.start(id, { machine: machine() })));
-      await body(cluster);
-    },
-    { idle: true },
-  );
+const withCluster = (body: (cluster: Nodes) => Promise<void>): Promise<void> =>
+  withNodes({ nodes: 3 }, async (cluster) => {
+    const machine = () => new Machines(new KeyValueMachine(), BUILT_IN_MACHINES);
+    await Promise.all(cluster.ids.map((id) => cluster.startServer(id, { machine: machine() })));
+    await body(cluster);
+  });
 
-const urlsOf = (cluster: InProcessCluster): string[] => cluster.members.map(({ url }) => url);
+const urlsOf = (cluster: Nodes): string[] => cluster.members.map(({ url }) => url);
 
 test("each file in scripts/examples, except for style sheets, has fewer than 80 lines", () => {
   const files = readdirSync(FOLDER, { recursive: true, encoding: "utf8" }).filter(
@@ -107,7 +103,7 @@ test.slow("cron: each run happens in one process, and when that is killed, anoth
 test.slow("flags: a running process shows changed flags, also after a leader change", () =>
   withCluster((cluster) =>
     withExamples(async (run) => {
-      const client = await cluster.client();
+      const client = await cluster.connect();
       await client.put("flags/old", "on");
       const env = { NODES: urlsOf(cluster).join(",") };
       const shown = run("flags.mjs", [], env);

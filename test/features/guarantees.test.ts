@@ -9,8 +9,8 @@ import { ScheduledJob } from "../../src/features/schedule/client.ts";
 import { type Client, defineActor } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { Programs } from "../join/simulated-programs.ts";
-import { type Hosts, peersOf, withHosts } from "../server/hosts.ts";
 import { codeOf } from "../support/network.ts";
+import { type Nodes, peersOf, withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep, virtualHost } from "../support/virtual-time.ts";
 import { isolate, whenAborted } from "./clients.ts";
@@ -18,7 +18,7 @@ import { isolate, whenAborted } from "./clients.ts";
 const test = virtualSuite("features: guarantees");
 
 const MiB = 1024 * 1024;
-const withSmallQuota = async (hosts: Hosts): Promise<Client> =>
+const withSmallQuota = async (hosts: Nodes): Promise<Client> =>
   (await hosts.start("n1", { peers: peersOf("n1"), quotaBytes: 4 * MiB })).client;
 const times = <T>(length: number, call: (i: number) => Promise<T>): Promise<T[]> =>
   Promise.all(Array.from({ length }, (_, i) => call(i)));
@@ -63,17 +63,18 @@ test("a job that runs once is aborted when its client is closed, and another cal
 
 test.virtual.slow(
   "the mark of a job that runs once takes about 600 bytes, and the job does not start if the quota is full",
-  withHosts(async (hosts) => {
-    const client = await withSmallQuota(hosts);
-    let [names, runs, marks] = [0, 0, 0];
-    const run = async (): Promise<void> => {
-      while (await client.runOnce(`order ${++names}`, () => runs++)) marks++;
-    };
-    assert.equal(new Set(await times(100, () => codeOf(run()))), new Set(["QUOTA_EXCEEDED"]));
-    assert.is(runs, marks);
-    const bytes = hosts.node("n1").status().stateBytes / marks;
-    assert.ok(bytes > 500 && bytes < 700, `${bytes} bytes`);
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      const client = await withSmallQuota(hosts);
+      let [names, runs, marks] = [0, 0, 0];
+      const run = async (): Promise<void> => {
+        while (await client.runOnce(`order ${++names}`, () => runs++)) marks++;
+      };
+      assert.equal(new Set(await times(100, () => codeOf(run()))), new Set(["QUOTA_EXCEEDED"]));
+      assert.is(runs, marks);
+      const bytes = hosts.node("n1").status().stateBytes / marks;
+      assert.ok(bytes > 500 && bytes < 700, `${bytes} bytes`);
+    }),
 );
 
 test("a job has five attempts by default, with delays of 1, 2, 4 and 8 seconds", async () => {
@@ -237,9 +238,8 @@ test("by default, a method is aborted after 30 seconds, or after the timeout of 
   assert.equal((await Promise.all(ends.slice(0, 2))).sort(), [30, 40]);
 });
 
-test.virtual.slow(
-  "a rate limiter is exact up to about 160 keys for each MiB of the quota",
-  withHosts(async (hosts) => {
+test.virtual.slow("a rate limiter is exact up to about 160 keys for each MiB of the quota", () =>
+  withNodes({}, async (hosts) => {
     const client = await withSmallQuota(hosts);
     const limiter = client.rateLimiter("api", { limit: 2, windowMs: 3_600_000 });
     await times(680, (i) => limiter.take(i));

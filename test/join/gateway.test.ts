@@ -18,7 +18,7 @@ import { type ClusterNode, connect, defineActor, join, type NodeEvent } from "..
 import { CERTIFICATE } from "../support/certificate.ts";
 import { codeOf, Events, eventually, statusOf, upgradeFrom } from "../support/network.ts";
 import { sharedPostgres } from "../support/postgres.ts";
-import { SECRET } from "../support/secure-cluster.ts";
+import { SECRET } from "../support/secrets.ts";
 import { afterTest, suite } from "../support/suite.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";
 

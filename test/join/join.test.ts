@@ -1,29 +1,19 @@
 /** Tests of `join`. */
 
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
 import { createServer, type Server } from "node:http";
 import { connect as connectTcp } from "node:net";
-import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import {
-  bootstrap,
-  type ClusterNode,
-  type ConclaveError,
-  connect,
-  type JoinOptions,
-  join,
-  Rejection,
-} from "../../src/index.ts";
+import { bootstrap, type ClusterNode, type ConclaveError, connect, join, Rejection } from "../../src/index.ts";
 import { defineChanges, defineMachine } from "../../src/machine/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
-import { joinWithMachines, type WithMachines } from "../support/machines.ts";
 import { codeOf, Events } from "../support/network.ts";
+import { withNodes } from "../support/nodes.ts";
 import { Numbers } from "../support/numbers.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { Tape } from "../support/tape.ts";
-import { choosePorts, sleep } from "../support/virtual-time.ts";
+import { choosePorts } from "../support/virtual-time.ts";
 
 const test = virtualSuite("embed: join");
 
@@ -68,46 +58,8 @@ const bank = defineMachine({
   queries: { balance: (state, { name }: { name: string }) => state.get(name) },
 });
 
-interface Cluster {
-  readonly folder: string;
-  readonly peers: Record<string, string>;
-  readonly nodes: Map<string, ClusterNode>;
-  start(id: string, options?: WithMachines<Partial<JoinOptions>>): Promise<ClusterNode>;
-  leader(): Promise<ClusterNode>;
-}
-
-async function withCluster(count: number, body: (cluster: Cluster) => Promise<void>): Promise<void> {
-  const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-join-"));
-  const ports = await choosePorts(count);
-  const peers = Object.fromEntries(ports.map((port, i) => [`n${i + 1}`, `ws://127.0.0.1:${port}`]));
-  const nodes = new Map<string, ClusterNode>();
-  const cluster: Cluster = {
-    folder,
-    peers,
-    nodes,
-    start: async (id, options = {}) => {
-      const node = await joinWithMachines({ id, peers, dataDir: folder, machines: [bank], ...options });
-      nodes.set(id, node);
-      return node;
-    },
-    leader: async () => {
-      for (;;) {
-        const found = [...nodes.values()].find(({ isLeader }) => isLeader);
-        if (found !== undefined) return found;
-        await sleep(1);
-      }
-    },
-  };
-  try {
-    await body(cluster);
-  } finally {
-    await Promise.all([...nodes.values()].map((node) => node.close()));
-    rmSync(folder, { recursive: true, force: true });
-  }
-}
-
 test("three nodes in one program replicate a machine", () =>
-  withCluster(3, async ({ start, leader }) => {
+  withNodes({ nodes: 3, machines: [bank] }, async ({ start, leader, node }) => {
     const [a, b, c] = await Promise.all(["n1", "n2", "n3"].map((id) => start(id)));
     if (a === undefined || b === undefined || c === undefined) throw new Error("three nodes were started");
     await a.client.machine(bank).open({ name: "ann", balance: 10 });
@@ -126,11 +78,11 @@ test("three nodes in one program replicate a machine", () =>
     assert.ok(rejection instanceof Rejection);
     assert.equal([rejection.code, rejection.details], ["INSUFFICIENT_FUNDS", { balance: 6 }]);
     assert.is(await c.client.machine(bank).balance({ name: "ann" }), 6);
-    assert.ok((await leader()).status().sessions >= 2);
+    assert.ok(node(await leader()).status().sessions >= 2);
   }));
 
 test("a node that has joined a cluster restarts without `url` and `joinUrls`", () =>
-  withCluster(1, async ({ start, peers }) => {
+  withNodes({ nodes: 1, machines: [bank] }, async ({ start, peers }) => {
     const { client } = await start("n1");
     const [port] = await choosePorts(1);
     const url = `ws://127.0.0.1:${port}`;
@@ -148,7 +100,7 @@ test("a node that has joined a cluster restarts without `url` and `joinUrls`", (
   }));
 
 test("the commands of one client take effect in the order of their calls, from the first one on", () =>
-  withCluster(1, async ({ start }) => {
+  withNodes({ nodes: 1, machines: [bank] }, async ({ start }) => {
     const { client } = await start("n1");
     const api = client.machine(bank);
     const results = await Promise.all([
@@ -162,7 +114,7 @@ test("the commands of one client take effect in the order of their calls, from t
   }));
 
 test("a subscriber gets every change once, from the revision that it asks for", () =>
-  withCluster(3, async ({ start, peers }) => {
+  withNodes({ nodes: 3, machines: [bank] }, async ({ start, peers }) => {
     const [a] = await Promise.all(["n1", "n2", "n3"].map((id) => start(id)));
     const api = a?.client.machine(bank);
     await api?.open({ name: "ann", balance: 100 });
@@ -178,9 +130,9 @@ test("a subscriber gets every change once, from the revision that it asks for", 
   }));
 
 test("timers of a machine fire once, and start again under a new leader", () =>
-  withCluster(3, async ({ start, leader, nodes }) => {
+  withNodes({ nodes: 3, machines: [bank] }, async ({ start, leader, node, nodes }) => {
     const [a] = await Promise.all(["n1", "n2", "n3"].map((id) => start(id)));
-    const first = await leader();
+    const first = node(await leader());
     const other = [...nodes.values()].find((node) => node !== first) ?? a;
     const api = other?.client.machine(bank);
     const changes = api?.changes({ fromRevision: 1 });
@@ -196,12 +148,12 @@ test("timers of a machine fire once, and start again under a new leader", () =>
   }));
 
 test("a node without a machine that its cluster uses stops with MACHINE_MISSING, and warns of it", () =>
-  withCluster(3, async ({ start, nodes }) => {
+  withNodes({ nodes: 3, machines: [bank] }, async ({ start, nodes }) => {
     await Promise.all(["n1", "n2", "n3"].map((id) => start(id, { machines: undefined, machine: () => new Tape() })));
     await nodes.get("n1")?.client.command(Uint8Array.of(1));
     await nodes.get("n3")?.close();
     const warned = once(process, "warning") as Promise<[Error]>;
-    const poor = await start("n3");
+    const poor = await start("n3", { onEvent: undefined as never });
     const why = await poor.stopped;
     assert.is(why?.code, "MACHINE_MISSING");
     assert.match(why?.message ?? "", /option `machine`/);
@@ -209,7 +161,7 @@ test("a node without a machine that its cluster uses stops with MACHINE_MISSING,
   }));
 
 test("a closed node does not report itself as leader", () =>
-  withCluster(1, async ({ start }) => {
+  withNodes({ nodes: 1, machines: [bank] }, async ({ start }) => {
     const node = await start("n1");
     await node.client.put("a", "1");
     assert.ok(node.isLeader);
@@ -219,7 +171,7 @@ test("a closed node does not report itself as leader", () =>
   }));
 
 test.real("a node shares a server and its port with the program", () =>
-  withCluster(1, async ({ start, peers }) => {
+  withNodes({ nodes: 1, machines: [bank] }, async ({ start, peers }) => {
     const port = Number(new URL(peers["n1"] ?? "").port);
     const server = createServer((_request, response) => response.end("hello"));
     await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve));
@@ -238,7 +190,7 @@ test.real("a node shares a server and its port with the program", () =>
 );
 
 test.real("a node that shares a server joins a bootstrapped cluster, without the third node", () =>
-  withCluster(3, async ({ start, peers: { n1 = "", n2 = "", n3 = "" }, folder }) => {
+  withNodes({ nodes: 3, machines: [bank] }, async ({ start, peers: { n1 = "", n2 = "", n3 = "" }, folder }) => {
     const server = createServer();
     await new Promise<void>((resolve) => server.listen(Number(new URL(n2).port), "127.0.0.1", resolve));
     const peers = { n1, n2: `${n2}/conclave`, n3 };
@@ -254,7 +206,7 @@ test.real("a node that shares a server joins a bootstrapped cluster, without the
 );
 
 test.real("a program can close its server before the node that shares it", () =>
-  withCluster(1, async ({ start, peers }) => {
+  withNodes({ nodes: 1, machines: [bank] }, async ({ start, peers }) => {
     const port = Number(new URL(peers["n1"] ?? "").port);
     const server = createServer();
     await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve));
@@ -270,7 +222,7 @@ test.real("a program can close its server before the node that shares it", () =>
 );
 
 test.real("when the leader's program closes its server, requests in progress succeed, and another node leads", () =>
-  withCluster(3, async ({ start, peers, leader }) => {
+  withNodes({ nodes: 3, machines: [bank] }, async ({ start, peers, leader, node }) => {
     const servers = new Map<string, Server>();
     const urls = Object.fromEntries(Object.entries(peers).map(([id, url]) => [id, `${url}/conclave`]));
     const startOn = async (id: string): Promise<void> => {
@@ -286,7 +238,7 @@ test.real("when the leader's program closes its server, requests in progress suc
     const nodes = new Map<string, ClusterNode>();
     const finished = Promise.withResolvers<void>();
     await Promise.all(Object.keys(peers).map(startOn));
-    const first = await leader();
+    const first = node(await leader());
     const other = [...nodes.values()].find((node) => node !== first);
     await other?.client.put("a", "1");
     const response = fetch(peers[first.id]?.replace("ws", "http") ?? "");
@@ -305,11 +257,15 @@ test.real("when the leader's program closes its server, requests in progress suc
 );
 
 test("an error of a state machine becomes one process warning if there is no onEvent", () =>
-  withCluster(1, async ({ start }) => {
+  withNodes({ nodes: 1, machines: [bank] }, async ({ start }) => {
     const apply = (): never => {
       throw new Error("a bug");
     };
-    const { client } = await start("n1", { machines: undefined, machine: () => Object.assign(new Tape(), { apply }) });
+    const { client } = await start("n1", {
+      machines: undefined,
+      machine: () => Object.assign(new Tape(), { apply }),
+      onEvent: undefined as never,
+    });
     const warnings = new Events<string>();
     const listen = ({ name, message }: Error): void => {
       if (name === "ConclaveWarning") warnings.add(message);
@@ -323,7 +279,7 @@ test("an error of a state machine becomes one process warning if there is no onE
   }));
 
 test.real("a node does not affect other WebSockets of the server", () =>
-  withCluster(1, async ({ start, peers }) => {
+  withNodes({ nodes: 1, machines: [bank] }, async ({ start, peers }) => {
     const port = Number(new URL(peers["n1"] ?? "").port);
     const server = createServer();
     await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve));
@@ -342,7 +298,7 @@ test.real("a node does not affect other WebSockets of the server", () =>
 );
 
 test("a node runs the directory that the configuration assigns to it", () =>
-  withCluster(2, async ({ folder, nodes, peers }) => {
+  withNodes({ nodes: 2, machines: [bank] }, async ({ folder, nodes, peers }) => {
     const [url, directory] = [peers["n1"], peers["n2"] ?? ""];
     const config = { cluster: "test", directories: [{ url: directory, node: "n1" }], nodes: [{ id: "n1", url }] };
     nodes.set("n1", await join({ id: "n1", dataDir: folder, config }));
@@ -354,7 +310,7 @@ test("a node runs the directory that the configuration assigns to it", () =>
 test.real(
   "a second node with the same data directory or port is rejected, and the error says that this process uses it",
   () =>
-    withCluster(1, async ({ start, folder }) => {
+    withNodes({ nodes: 1, machines: [bank] }, async ({ start, folder }) => {
       await start("n1");
       const errorOf = async (dataDir: string): Promise<string> =>
         start("n1", { dataDir }).then(String, (error: ConclaveError) => `${error.code}: ${error.message}`);
@@ -367,7 +323,7 @@ test.real(
 );
 
 test.real("a URL with wss:// is rejected without a server that has TLS", () =>
-  withCluster(1, async ({ start }) => {
+  withNodes({ nodes: 1, machines: [bank] }, async ({ start }) => {
     const starting = start("n1", { peers: { n1: "wss://127.0.0.1:7101" } });
     assert.is(await codeOf(starting), "LISTEN_FAILED");
   }),

@@ -5,22 +5,16 @@ import { createSecret, type NodeEvent } from "../../src/index.ts";
 import { PageGateway } from "../../src/pages/gateway/gateway.ts";
 import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
 import { codeOf } from "../support/network.ts";
+import { withNodes } from "../support/nodes.ts";
 import { connectTo } from "../support/pages.ts";
-import {
-  codeAfterRejection,
-  outcomeOf,
-  SECRET,
-  secretFor,
-  tokenFor,
-  withSecureCluster,
-} from "../support/secure-cluster.ts";
+import { codeAfterRejection, outcomeOf, SECRET, secretFor, tokenFor } from "../support/secrets.ts";
 import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 
 const test = suite("embed: secrets");
 
 test("a read secret can read and watch, and not change anything", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     const { client: admin } = await start("n1");
     await admin.put("a", "1");
     const reader = await connect({ secret: secretFor({ right: "read" }) });
@@ -40,7 +34,7 @@ test("a read secret can read and watch, and not change anything", () =>
   }));
 
 test("a token for a prefix can read only the keys and changes below it", () =>
-  withSecureCluster(1, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
     const { client: admin } = await start("n1");
     await admin.put("b/secret", "1");
     const user = await connectPage(tokenFor("ann", { keys: ["a/"] }));
@@ -67,7 +61,7 @@ test("a token for a prefix can read only the keys and changes below it", () =>
   }));
 
 test("of several reads that are sent together, only those fail that the token does not allow", () =>
-  withSecureCluster(1, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
     await start("n1");
     const user = await connectPage(tokenFor("ann", { keys: ["a/"] }));
     await user.get("a/0");
@@ -77,7 +71,7 @@ test("of several reads that are sent together, only those fail that the token do
   }));
 
 test("a client without a secret, or with another one, learns why it can't connect", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     await start("n1");
     for (const [secret, expected] of [
       [undefined, "SECRET_REQUIRED"],
@@ -90,7 +84,7 @@ test("a client without a secret, or with another one, learns why it can't connec
   }));
 
 test.virtual("a page whose tokens expire gets new ones, and no call fails", () =>
-  withSecureCluster(1, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
     const { client: admin } = await start("n1");
     let tokens = 0;
     const page = await connectPage(() => {
@@ -104,7 +98,7 @@ test.virtual("a page whose tokens expire gets new ones, and no call fails", () =
 test.virtual(
   "a page that fetches tokens keeps working while the secret of the cluster is replaced, also with long tokens",
   () =>
-    withSecureCluster(1, async ({ start }) => {
+    withNodes({ nodes: 1, secret: SECRET }, async ({ start }) => {
       const next = createSecret();
       const names = Array.from({ length: 200 }, (_, i) => `a/${i}/of-a-user-with-many-rooms`);
       let node = await start("n1");
@@ -126,7 +120,7 @@ test.virtual(
 );
 
 test("a revoked secret is rejected by all nodes, at once and after they were restarted", () =>
-  withSecureCluster(2, async ({ start, connect }) => {
+  withNodes({ nodes: 2, secret: SECRET }, async ({ start, connect }) => {
     const [first] = await Promise.all(["n1", "n2"].map((id) => start(id)));
     const options = { secret: secretFor({ right: "write", id: "shop" }) };
     const [client, other] = [
@@ -143,7 +137,7 @@ test("a revoked secret is rejected by all nodes, at once and after they were res
   }));
 
 test("the log names the secrets that were denied something, and those that have asked for administrative actions", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     const events: NodeEvent[] = [];
     await start("n1", { onEvent: (event) => void events.push(event) });
     const reader = await connect({ secret: secretFor({ right: "read", subject: "reports" }) });
@@ -160,7 +154,7 @@ test("the log names the secrets that were denied something, and those that have 
   }));
 
 test("a process that other hosts can reach does not start without a secret", () =>
-  withSecureCluster(1, async ({ start }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start }) => {
     assert.is(await codeOf(start("n1", { secret: [], host: "0.0.0.0" })), "SECRET_REQUIRED");
     await start("n1", { secret: [], host: "0.0.0.0", insecure: true });
   }));
@@ -169,7 +163,7 @@ const LONG = { timeoutMs: 60_000 };
 
 /** Restarts all nodes one after the other, once for each list of secrets, while a client writes all the time. */
 async function rotate(stages: readonly (readonly string[])[]): Promise<void> {
-  await withSecureCluster(3, async ({ start, nodes, connect, peers }) => {
+  await withNodes({ nodes: 3, secret: SECRET }, async ({ start, nodes, connect, peers }) => {
     const [first = [], ...later] = stages;
     await Promise.all(Object.keys(peers).map((id) => start(id, { secret: first })));
     // Clients get both secrets before the first restart, and keep them.

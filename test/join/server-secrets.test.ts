@@ -11,7 +11,7 @@ import { freePorts } from "../../scripts/bench/ports.ts";
 import { type ClusterNode, connect, createSecret, type JoinOptions, join } from "../../src/index.ts";
 import { CERTIFICATE } from "../support/certificate.ts";
 import { eventually, runtime } from "../support/network.ts";
-import { codeAfterRejection } from "../support/secure-cluster.ts";
+import { codeAfterRejection } from "../support/secrets.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("embed: servers and secrets");

@@ -3,7 +3,8 @@
 import * as assert from "uvu/assert";
 import { joinWithHooks } from "../../src/join/join.ts";
 import type { StopActions } from "../../src/platform/runtime/process/signals.ts";
-import { addressOf, getVoters, type Replicas, until, withReplicas } from "../server/discovery/replicas.ts";
+import { addressOf, getVoters, Replicas, until } from "../server/discovery/replicas.ts";
+import { withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 
@@ -33,23 +34,20 @@ function stopDuringClaim(replicas: Replicas, respond: () => Promise<boolean>): P
   });
 }
 
-test(
-  "a replica that wins its claim after a stop signal founds the cluster, and hands it over",
-  withReplicas(async (replicas) => {
+test("a replica that wins its claim after a stop signal founds the cluster, and hands it over", () =>
+  withNodes({}, async (hosts) => {
+    const replicas = new Replicas(hosts);
     const other = replicas.start(2, { claim: () => false });
     await stopDuringClaim(replicas, () => sleep(500).then(() => true));
     assert.is(await getVoters(await other), "r2");
-  }),
-);
+  }));
 
-test(
-  "a claim that never resolves does not keep a replica from stopping",
-  withReplicas((replicas) => stopDuringClaim(replicas, () => new Promise(() => {}))),
-);
+test("a claim that never resolves does not keep a replica from stopping", () =>
+  withNodes({}, (hosts) => stopDuringClaim(new Replicas(hosts), () => new Promise(() => {}))));
 
-test(
-  "the client of a replica that has left finds a leader among replicas that are newer than its last call",
-  withReplicas(async (replicas) => {
+test("the client of a replica that has left finds a leader among replicas that are newer than its last call", () =>
+  withNodes({}, async (hosts) => {
+    const replicas = new Replicas(hosts);
     await replicas.found(2);
     const { joined, getActions } = startFirst(replicas, async () => false);
     const { client } = await joined;
@@ -60,7 +58,6 @@ test(
     await sleep(1_000); // The change is committed.
     replicas.kill(2);
     assert.is(await client.counter("calls").add(), 2);
-  }),
-);
+  }));
 
 test.run();

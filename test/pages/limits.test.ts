@@ -20,7 +20,7 @@ import { decodeValue } from "../../src/platform/codec/value-codec.ts";
 import { adoptSocket, type PageSocket } from "../../src/platform/runtime/network/adopt-socket.ts";
 import { TOKEN_LIMITS } from "../../src/platform/security/token-limits.ts";
 import { eventually } from "../support/network.ts";
-import { outcomeOf, tokenFor } from "../support/secure-cluster.ts";
+import { outcomeOf, tokenFor } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { ALL, callOf, RawPage, type RawRequest, withGateway } from "./raw-page.ts";

@@ -6,7 +6,7 @@ import * as assert from "uvu/assert";
 import { connect } from "../../src/browser.ts";
 import { PageGateway } from "../../src/pages/gateway/gateway.ts";
 import { codeOf, ManualClock, ManualNetwork, turns } from "../support/network.ts";
-import { secretFor, tokenFor } from "../support/secure-cluster.ts";
+import { secretFor, tokenFor } from "../support/secrets.ts";
 import { afterTest, virtualSuite } from "../support/suite.ts";
 import { ALL, RawPage, withGateway } from "./raw-page.ts";
 

@@ -20,8 +20,9 @@ import type { SocketHandlers } from "../../src/platform/runtime/environment.ts";
 import { IN_PROCESS } from "../../src/platform/security/admission.ts";
 import type { ActorEvent } from "../../src/transport/mailbox/index.ts";
 import { Events, eventually } from "../support/network.ts";
+import { type Nodes, withNodes } from "../support/nodes.ts";
 import { connectTo } from "../support/pages.ts";
-import { type SecureCluster, withSecureCluster } from "../support/secure-cluster.ts";
+import { SECRET } from "../support/secrets.ts";
 
 export const ALL: Allow = { keys: [""], topics: [""], actors: [""] };
 
@@ -149,7 +150,7 @@ export class RawPage {
 }
 
 export interface Scene {
-  readonly cluster: SecureCluster;
+  readonly cluster: Nodes;
   /** The client of the node, which the gateway uses too. */
   readonly server: Client;
   readonly gateway: PageGateway;
@@ -166,7 +167,7 @@ export interface Scene {
 export const withGateway =
   (body: (scene: Scene) => Promise<void>, options: PageGatewayOptions & Pick<JoinOptions, "actors"> = {}) =>
   (): Promise<void> =>
-    withSecureCluster(1, async (cluster) => {
+    withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
       const { actors = [], ...rest } = options;
       const { client: server } = await cluster.start("n1", { actors });
       const events: ActorEvent[] = [];

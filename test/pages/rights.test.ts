@@ -7,7 +7,7 @@ import type { FromPage } from "../../src/pages/protocol.ts";
 import { decodeValue } from "../../src/platform/codec/value-codec.ts";
 import { NOT_FOR_TOKENS } from "../../src/platform/security/rights.ts";
 import { eventually } from "../support/network.ts";
-import { secretFor, tokenFor } from "../support/secure-cluster.ts";
+import { secretFor, tokenFor } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";

@@ -7,7 +7,7 @@ import { createSecurity } from "../../src/platform/security/create-security.ts";
 import { deriveBytes, deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
 import { eventually } from "../support/network.ts";
 import { connectTo } from "../support/pages.ts";
-import { outcomeOf, SECRET, secretFor, tokenFor } from "../support/secure-cluster.ts";
+import { outcomeOf, SECRET, secretFor, tokenFor } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";

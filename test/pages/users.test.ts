@@ -9,7 +9,7 @@ import { PageGateway } from "../../src/pages/gateway/gateway.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { withObservedExecutor } from "../features/actors/observed-executor.ts";
 import { connectTo } from "../support/pages.ts";
-import { SECRET, secretFor } from "../support/secure-cluster.ts";
+import { SECRET, secretFor } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";

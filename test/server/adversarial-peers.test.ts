@@ -21,9 +21,9 @@ import { NODE_ACTOR, type NodeResponse, nodeProtocol } from "../../src/transport
 import { encodeMessage } from "../../src/transport/protocol/raft-codec.ts";
 import { Prng } from "../simulator/engine/prng.ts";
 import { closed, connect, type End, Events, LISTEN, uncaught } from "../support/network.ts";
+import { CLUSTER, type Nodes, withNodes } from "../support/nodes.ts";
 import { frame, helloMessage, helloOf, shakeHands } from "../support/peers.ts";
 import { virtualSuite } from "../support/suite.ts";
-import { CLUSTER, type InProcessCluster, withNodes } from "./in-process.ts";
 import { variantOf } from "./message-variants.ts";
 import { type Conversation, recordTraffic } from "./recorded-traffic.ts";
 
@@ -85,7 +85,7 @@ const listenAdversarial = (conversations: readonly Conversation[], prng: Prng): 
 /** Enough for an election on a busy host. */
 const MAX_SERVES_MS = 20_000;
 
-async function checkServes(cluster: InProcessCluster): Promise<void> {
+async function checkServes(cluster: Nodes): Promise<void> {
   const options = { directories: [cluster.directoryUrl], cluster: CLUSTER, timeoutMs: MAX_SERVES_MS };
   await using client = await connectClient(options);
   await client.put("k", "v");
@@ -94,23 +94,19 @@ async function checkServes(cluster: InProcessCluster): Promise<void> {
 
 /** Runs a test with a cluster and a directory, and checks that no node has stopped and no error was uncaught. */
 async function withStableCluster(
-  body: (cluster: InProcessCluster) => Promise<void>,
+  body: (cluster: Nodes) => Promise<void>,
   directories: readonly string[] = [],
 ): Promise<void> {
   const errors = await uncaught(() =>
-    withNodes(
-      2,
-      async (cluster) => {
-        await cluster.startDirectory();
-        const all = [cluster.directoryUrl, ...directories];
-        await Promise.all(cluster.ids.map((id) => cluster.start(id, { directories: all })));
-        await cluster.leader(); // A node without a cluster joins any that has the same initial members.
-        await body(cluster);
-        await checkServes(cluster);
-        assert.equal(cluster.fatal.all, []);
-      },
-      { idle: true },
-    ),
+    withNodes({ nodes: 2 }, async (cluster) => {
+      await cluster.startDirectory();
+      const all = [cluster.directoryUrl, ...directories];
+      await Promise.all(cluster.ids.map((id) => cluster.startServer(id, { directories: all })));
+      await cluster.leader(); // A node without a cluster joins any that has the same initial members.
+      await body(cluster);
+      await checkServes(cluster);
+      assert.equal(cluster.fatal.all, []);
+    }),
   );
   assert.equal(errors, []);
 }
@@ -190,7 +186,7 @@ test("a process that only claims to be a node cannot raise the term, remove a no
     const vote = encodeMessage({ type: "request-vote", isPreVote: false, isTransfer: true, ...last });
     await checkServes(cluster);
     for (const name of ["n3", ...cluster.ids]) {
-      const system = cluster.system(name, { url: "ws://127.0.0.9:1" });
+      const system = cluster.system({ name, url: "ws://127.0.0.9:1" });
       for (const id of cluster.ids.filter((one) => one !== name)) {
         const node = cluster.ref(system, id);
         await node.ask({ type: "status" }, { timeoutMs: 5_000 });
@@ -205,25 +201,21 @@ test("a process that only claims to be a node cannot raise the term, remove a no
   }));
 
 test("a directory cannot take part in elections, even if it claims to be a node", () =>
-  withNodes(
-    2,
-    async (cluster) => {
-      const vote = { isPreVote: false, isTransfer: true, lastLogIndex: logIndex(1), lastLogTerm: term(1) };
-      const packed = encodeMessage({ type: "request-vote", term: term(50), ...vote });
-      const system = cluster.system("n2", { url: cluster.urlOf("n2") });
-      const statuses = new Events<NodeResponse>();
-      system.spawn(DIRECTORY_ACTOR, directoryProtocol, () => async ([delivery]) => {
-        if (delivery?.type !== "message" || delivery.message.type !== "register") return;
-        const node = delivery.sender.peer?.ref(NODE_ACTOR, nodeProtocol);
-        node?.tell({ type: "raft", packed });
-        node?.ask({ type: "status" }, { timeoutMs: 5_000 }).then((response) => statuses.add(response));
-      });
-      await system.listen({ host: "127.0.0.1", port: Number(new URL(cluster.directoryUrl).port) });
-      await cluster.start("n1");
-      const response = await statuses.when("the status");
-      assert.is(response.type === "status" && response.status.term, 0);
-    },
-    { idle: true },
-  ));
+  withNodes({ nodes: 2 }, async (cluster) => {
+    const vote = { isPreVote: false, isTransfer: true, lastLogIndex: logIndex(1), lastLogTerm: term(1) };
+    const packed = encodeMessage({ type: "request-vote", term: term(50), ...vote });
+    const system = cluster.system({ name: "n2", url: cluster.urlOf("n2") });
+    const statuses = new Events<NodeResponse>();
+    system.spawn(DIRECTORY_ACTOR, directoryProtocol, () => async ([delivery]) => {
+      if (delivery?.type !== "message" || delivery.message.type !== "register") return;
+      const node = delivery.sender.peer?.ref(NODE_ACTOR, nodeProtocol);
+      node?.tell({ type: "raft", packed });
+      node?.ask({ type: "status" }, { timeoutMs: 5_000 }).then((response) => statuses.add(response));
+    });
+    await system.listen({ host: "127.0.0.1", port: Number(new URL(cluster.directoryUrl).port) });
+    await cluster.startServer("n1");
+    const response = await statuses.when("the status");
+    assert.is(response.type === "status" && response.status.term, 0);
+  }));
 
 test.run();

@@ -7,17 +7,17 @@ import { realEnvironment } from "../../src/platform/runtime/real-environment.ts"
 import type { Raft } from "../../src/raft/index.ts";
 import { encodeEntryData, encodeList } from "../../src/transport/protocol/entry.ts";
 import { codeOf } from "../support/network.ts";
+import { type Nodes, withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { FakeMember } from "./fake-member.ts";
 import { HangingDisk } from "./hanging-disk.ts";
-import { type InProcessCluster, withNodes } from "./in-process.ts";
 import { ASK, openSession, put, sendCommands, typesOf } from "./requests.ts";
 
 const KiB = 1024;
 const LONG = { timeoutMs: 20_000 };
 
-interface Nodes {
-  readonly cluster: InProcessCluster;
+interface Scene {
+  readonly cluster: Nodes;
   readonly n2: FakeMember;
   readonly n3: FakeMember;
   /** The disk of n1, which leads. */
@@ -29,31 +29,27 @@ interface Nodes {
 }
 
 /** The leader n1 is a real node. The test controls n2 and n3. */
-const withLeader = (body: (nodes: Nodes) => Promise<void>, limits: object = {}): Promise<void> =>
-  withNodes(
-    3,
-    async (cluster) => {
-      const [n2, n3] = [new FakeMember(cluster, "n2"), new FakeMember(cluster, "n3")];
-      const hanging = new HangingDisk();
-      const cores: Raft[] = [];
-      await cluster.start("n1", {
-        environment: { ...realEnvironment, disk: hanging.disk },
-        onStart: (raft) => cores.push(raft),
-      });
-      await cluster.leader();
-      const [raft] = cores;
-      if (raft === undefined) throw new Error("n1 has no core");
-      const node = (name: string): NodeRef => cluster.ref(cluster.system(name), "n1");
-      try {
-        await body({ cluster, n2, n3, disk: hanging, raft, node });
-      } finally {
-        hanging.resume();
-        // Otherwise n1 would try to transfer leadership to them.
-        await Promise.all([n2.system.close(), n3.system.close()]);
-      }
-    },
-    { idle: true, limits },
-  );
+const withLeader = (body: (nodes: Scene) => Promise<void>, limits: object = {}): Promise<void> =>
+  withNodes({ nodes: 3, limits }, async (cluster) => {
+    const [n2, n3] = [new FakeMember(cluster, "n2"), new FakeMember(cluster, "n3")];
+    const hanging = new HangingDisk();
+    const cores: Raft[] = [];
+    await cluster.startServer("n1", {
+      environment: { ...realEnvironment, disk: hanging.disk },
+      onStart: (raft) => cores.push(raft),
+    });
+    await cluster.leader();
+    const [raft] = cores;
+    if (raft === undefined) throw new Error("n1 has no core");
+    const node = (name: string): NodeRef => cluster.ref(cluster.system({ name }), "n1");
+    try {
+      await body({ cluster, n2, n3, disk: hanging, raft, node });
+    } finally {
+      hanging.resume();
+      // Otherwise n1 would try to transfer leadership to them.
+      await Promise.all([n2.system.close(), n3.system.close()]);
+    }
+  });
 
 /** A batch of one command. */
 const batchOf = (session: number, first: number, bytes: number) =>
@@ -163,31 +159,28 @@ test("a connection with as many or as large reads as it may have does not block 
   ));
 
 test.virtual.slow("the calls of one client succeed while another one floods the leader", () =>
-  withNodes(
-    1,
-    async (cluster) => {
-      const other = await cluster.client();
-      await other.put("a", "0");
-      const flooding = cluster.ref(cluster.system("flooding"), "n1");
-      const session = await openSession(flooding);
-      let isOver = false;
-      let rejections = 0;
-      const floodUntilOver = async (): Promise<void> => {
-        while (!isOver) {
-          const responses = Array.from({ length: 500 }, (_, i) => flooding.ask(batchOf(session, 1 + i, 2 * KiB), LONG));
-          const outcomes = await Promise.allSettled(responses);
-          rejections += outcomes.filter(({ status }) => status === "rejected").length;
-        }
-      };
-      const flooded = floodUntilOver();
-      for (let i = 1; i <= 50; i++) await other.put("a", String(i), { timeoutMs: 2_000 });
-      assert.is((await other.get("a"))?.value, "50");
-      isOver = true;
-      await flooded;
-      assert.ok(rejections > 0, "no command was rejected");
-    },
-    { limits: { maxLinkProposals: 32, maxSessionWindow: 4_096 } },
-  ),
+  withNodes({ nodes: 1, limits: { maxLinkProposals: 32, maxSessionWindow: 4_096 } }, async (cluster) => {
+    await cluster.startServers();
+    const other = await cluster.connect();
+    await other.put("a", "0");
+    const flooding = cluster.ref(cluster.system({ name: "flooding" }), "n1");
+    const session = await openSession(flooding);
+    let isOver = false;
+    let rejections = 0;
+    const floodUntilOver = async (): Promise<void> => {
+      while (!isOver) {
+        const responses = Array.from({ length: 500 }, (_, i) => flooding.ask(batchOf(session, 1 + i, 2 * KiB), LONG));
+        const outcomes = await Promise.allSettled(responses);
+        rejections += outcomes.filter(({ status }) => status === "rejected").length;
+      }
+    };
+    const flooded = floodUntilOver();
+    for (let i = 1; i <= 50; i++) await other.put("a", String(i), { timeoutMs: 2_000 });
+    assert.is((await other.get("a"))?.value, "50");
+    isOver = true;
+    await flooded;
+    assert.ok(rejections > 0, "no command was rejected");
+  }),
 );
 
 test("if no disk is fast enough, the commands that wait are limited, and the others are rejected at once", () =>
@@ -274,28 +267,25 @@ test.slow(
 );
 
 test("a rejection by a node that has not joined its cluster contains a retry time", () =>
-  withNodes(
-    3,
-    async (cluster) => {
-      await cluster.start("n1");
-      const node = cluster.ref(cluster.system("client"), "n1");
-      const read = node.ask(
-        { type: "queries", consistency: "stale", anywhere: true, minIndex: 0, queries: encodeList([]) },
-        ASK,
-      );
-      assert.ok(((await read.then(() => null, retryAfterMs)) ?? 0) > 0);
-    },
-    { idle: true },
-  ));
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServer("n1");
+    const node = cluster.ref(cluster.system(), "n1");
+    const read = node.ask(
+      { type: "queries", consistency: "stale", anywhere: true, minIndex: 0, queries: encodeList([]) },
+      ASK,
+    );
+    assert.ok(((await read.then(() => null, retryAfterMs)) ?? 0) > 0);
+  }));
 
 test("the number of sessions of one connection is limited, and others can still open theirs", () =>
-  withNodes(1, async (cluster) => {
+  withNodes({ nodes: 1 }, async (cluster) => {
+    await cluster.startServers();
     await cluster.leader();
-    const flooding = cluster.ref(cluster.system("flooding"), "n1");
+    const flooding = cluster.ref(cluster.system({ name: "flooding" }), "n1");
     for (let i = 0; i < 10; i++) await Promise.all(Array.from({ length: 100 }, () => openSession(flooding)));
     const rejected = await openSession(flooding).catch((error: unknown) => error);
     assert.ok(hasCode(rejected, "BUSY") && retryAfterMs(rejected) !== null, String(rejected));
-    await openSession(cluster.ref(cluster.system("other"), "n1"));
+    await openSession(cluster.ref(cluster.system({ name: "other" }), "n1"));
   }));
 
 test.run();

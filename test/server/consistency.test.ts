@@ -8,9 +8,9 @@ import { logIndex, type Message, term } from "../../src/raft/index.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import type { Consistency } from "../../src/transport/protocol/node.ts";
 import { codeOf, eventually, turns } from "../support/network.ts";
+import { type Nodes, type ServerOptions, withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { FakeMember } from "./fake-member.ts";
-import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";
 import { ASK, flush, openSession, put, sendCommands } from "./requests.ts";
 
 /** Long enough that no election timeout or lease ends during a test. */
@@ -22,8 +22,8 @@ const TERM = term(1_000);
 const query = (consistency: Consistency, anywhere = false) =>
   ({ type: "queries", consistency, anywhere, minIndex: 0, queries: encodeList([]) }) as const;
 
-interface Nodes {
-  readonly cluster: InProcessCluster;
+interface Scene {
+  readonly cluster: Nodes;
   readonly n2: FakeMember;
   readonly n3: FakeMember;
   /** n1, for requests of a client. */
@@ -31,29 +31,25 @@ interface Nodes {
 }
 
 /** n1 is a real node and follows n2. The test controls n2 and n3. */
-const asFollower = (changes: NodeChanges, body: (nodes: Nodes) => Promise<void>): Promise<void> =>
-  withNodes(
-    3,
-    async (cluster) => {
-      const [n2, n3] = [new FakeMember(cluster, "n2"), new FakeMember(cluster, "n3")];
-      await cluster.start("n1", changes);
-      await cluster.eventsOf("n1").when("the admission", ({ type }) => type === "admitted");
-      n2.send(HEARTBEAT);
-      await cluster.eventsOf("n1").when("the leader", ({ type }) => type === "following");
-      try {
-        await body({ cluster, n2, n3, node: cluster.ref(cluster.system("client"), "n1") });
-      } finally {
-        // Otherwise n1 would try to transfer leadership to them.
-        await Promise.all([n2.system.close(), n3.system.close()]);
-      }
-    },
-    { idle: true, timing: SLOW },
-  );
+const asFollower = (changes: ServerOptions, body: (nodes: Scene) => Promise<void>): Promise<void> =>
+  withNodes({ nodes: 3, timing: SLOW }, async (cluster) => {
+    const [n2, n3] = [new FakeMember(cluster, "n2"), new FakeMember(cluster, "n3")];
+    await cluster.startServer("n1", changes);
+    await cluster.eventsOf("n1").when("the admission", ({ type }) => type === "admitted");
+    n2.send(HEARTBEAT);
+    await cluster.eventsOf("n1").when("the leader", ({ type }) => type === "following");
+    try {
+      await body({ cluster, n2, n3, node: cluster.ref(cluster.system(), "n1") });
+    } finally {
+      // Otherwise n1 would try to transfer leadership to them.
+      await Promise.all([n2.system.close(), n3.system.close()]);
+    }
+  });
 
 const HEARTBEAT: Message = { type: "heartbeat", term: TERM, round: 1, commitIndex: logIndex(0) };
 
 /** n1 leads, after n2 has transferred leadership to it. */
-const asLeader = (changes: NodeChanges, body: (nodes: Nodes) => Promise<void>): Promise<void> =>
+const asLeader = (changes: ServerOptions, body: (nodes: Scene) => Promise<void>): Promise<void> =>
   asFollower(changes, async (nodes) => {
     nodes.n2.send({ type: "timeout-now", term: TERM });
     await nodes.cluster.leader();
@@ -64,18 +60,18 @@ const asLeader = (changes: NodeChanges, body: (nodes: Nodes) => Promise<void>): 
 const count = (member: FakeMember, type: Message["type"]): number =>
   member.received.all.filter((message) => message.type === type).length;
 
-const setRespondsToHeartbeats = ({ n2, n3 }: Nodes, responses: boolean): void => {
+const setRespondsToHeartbeats = ({ n2, n3 }: Scene, responses: boolean): void => {
   for (const member of [n2, n3]) member.respondsToHeartbeats = responses;
 };
 
 /** Waits until a majority has responded to a round of heartbeats. From then on, n1 receives no responses. */
-async function obtainLease(nodes: Nodes): Promise<void> {
+async function obtainLease(nodes: Scene): Promise<void> {
   await nodes.node.ask(query("linearizable"), ASK);
   setRespondsToHeartbeats(nodes, false);
 }
 
 /** Whether n1 responds to the read before later requests. */
-async function hasResponse(read: Promise<unknown>, { node }: Nodes): Promise<boolean> {
+async function hasResponse(read: Promise<unknown>, { node }: Scene): Promise<boolean> {
   let isSettled = false;
   const onSettled = (): void => {
     isSettled = true;
@@ -87,7 +83,7 @@ async function hasResponse(read: Promise<unknown>, { node }: Nodes): Promise<boo
 }
 
 /** Checks that a lease read waits for a round of heartbeats, like any linearizable read. */
-async function checkWaitsForRound(nodes: Nodes): Promise<void> {
+async function checkWaitsForRound(nodes: Scene): Promise<void> {
   const read = nodes.node.ask(query("lease"), ASK);
   assert.not(await hasResponse(read, nodes));
   setRespondsToHeartbeats(nodes, true);
@@ -110,18 +106,14 @@ test("lease reads do not need a round of heartbeats, and linearizable reads do",
   }));
 
 test("a lease read sees the write that was acknowledged just before", () =>
-  withNodes(
-    3,
-    async (cluster) => {
-      await Promise.all(cluster.ids.map((id) => cluster.start(id, LEASES)));
-      const [writer, reader] = [await cluster.client(), await cluster.client()];
-      for (let i = 1; i <= 20; i++) {
-        await writer.put("k", `${i}`);
-        assert.is((await reader.get("k", { consistency: "lease" }))?.value, `${i}`);
-      }
-    },
-    { idle: true },
-  ));
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await Promise.all(cluster.ids.map((id) => cluster.startServer(id, LEASES)));
+    const [writer, reader] = [await cluster.connect(), await cluster.connect()];
+    for (let i = 1; i <= 20; i++) {
+      await writer.put("k", `${i}`);
+      assert.is((await reader.get("k", { consistency: "lease" }))?.value, `${i}`);
+    }
+  }));
 
 test("without leases, a lease read is a linearizable read", () =>
   asLeader({}, async (nodes) => {
@@ -148,7 +140,7 @@ test("a lease ends with a stall of the event loop, because the clock may have st
     assert.is((await node.ask(query("lease"), ASK)).type, "results");
     aheadMs += 2 * SLOW.heartbeatMs + 1; // The lease would still be valid.
     await checkWaitsForRound(nodes);
-    assert.ok(cluster.node("n1").status().lagMs >= SLOW.heartbeatMs);
+    assert.ok(cluster.server("n1").status().lagMs >= SLOW.heartbeatMs);
   });
 });
 
@@ -162,7 +154,7 @@ test("a leader serves lease reads only after an entry of its term is committed",
     await n2.received.when("a round of heartbeats", isHeartbeat);
     const read = node.ask(query("lease"), ASK);
     assert.not(await hasResponse(read, nodes), "a majority has responded to the heartbeats, but has no entry");
-    const { term: now, lastIndex } = cluster.node("n1").status();
+    const { term: now, lastIndex } = cluster.server("n1").status();
     n2.send({ type: "append-entries-accepted", term: term(now), matchIndex: logIndex(lastIndex) });
     assert.is((await read).type, "results");
   }));
@@ -184,27 +176,23 @@ test("a follower that loses its link to the leader rejects votes while the leade
   }));
 
 test("a follower serves linearizable reads itself, and they see the write that was acknowledged just before", () =>
-  withNodes(
-    3,
-    async (cluster) => {
-      const machines = new Map(cluster.ids.map((id) => [id, new CountingMachine()]));
-      await Promise.all([...machines].map(([id, machine]) => cluster.start(id, { machine })));
-      const [writer, reader] = [await cluster.client(), await cluster.client()];
-      await writer.put("k", "0");
-      const leader = await cluster.leader();
-      const followers = cluster.ids.filter((id) => id !== leader);
-      for (let i = 1; i <= 10; i++) {
-        await writer.put("k", `${i}`);
-        for (const node of followers) assert.is((await reader.get("k", { node }))?.value, `${i}`);
-      }
-      const queries = cluster.ids.map((id) => [id, machines.get(id)?.queries]);
-      assert.equal(Object.fromEntries(queries), {
-        ...Object.fromEntries(followers.map((id) => [id, 10])),
-        [leader]: 0,
-      });
-    },
-    { idle: true },
-  ));
+  withNodes({ nodes: 3 }, async (cluster) => {
+    const machines = new Map(cluster.ids.map((id) => [id, new CountingMachine()]));
+    await Promise.all([...machines].map(([id, machine]) => cluster.startServer(id, { machine })));
+    const [writer, reader] = [await cluster.connect(), await cluster.connect()];
+    await writer.put("k", "0");
+    const leader = await cluster.leader();
+    const followers = cluster.ids.filter((id) => id !== leader);
+    for (let i = 1; i <= 10; i++) {
+      await writer.put("k", `${i}`);
+      for (const node of followers) assert.is((await reader.get("k", { node }))?.value, `${i}`);
+    }
+    const queries = cluster.ids.map((id) => [id, machines.get(id)?.queries]);
+    assert.equal(Object.fromEntries(queries), {
+      ...Object.fromEntries(followers.map((id) => [id, 10])),
+      [leader]: 0,
+    });
+  }));
 
 class CountingMachine extends KeyValueMachine {
   queries = 0;
@@ -230,14 +218,14 @@ test("a follower sends one request to the leader for all reads that arrive toget
 
 test("if the leader is lost, a follower rejects pending reads at once, and a client retries until one is served", () =>
   asFollower({}, async ({ cluster, n2, node }) => {
-    const client = await cluster.client({ nodes: [cluster.urlOf("n1")] });
+    const client = await cluster.connect({ nodes: [cluster.urlOf("n1")] });
     const rejected = codeOf(node.ask(query("linearizable", true), ASK));
     const read = client.get("k", { node: "n1" });
     await eventually("both requests to arrive", () => count(n2, "read-index") >= 2);
     await n2.system.close();
     assert.is(await rejected, "NOT_LEADER");
     assert.is(await read, null);
-    assert.is(cluster.node("n1").status().role, "leader", "n3 has voted for it");
+    assert.is(cluster.server("n1").status().role, "leader", "n3 has voted for it");
   }));
 
 test("a follower without a leader rejects linearizable reads, and a client that requires this node retries until it has one", () =>
@@ -248,7 +236,7 @@ test("a follower without a leader rejects linearizable reads, and a client that 
       .eventsOf("n1")
       .when("the end of the link", (event) => event.type === "link-lost" && event.peer === "n2");
     assert.is(await codeOf(node.ask(query("linearizable", true), ASK)), "NOT_LEADER");
-    const client = await cluster.client({ nodes: [cluster.urlOf("n1")] });
+    const client = await cluster.connect({ nodes: [cluster.urlOf("n1")] });
     const read = client.get("k", { node: "n1" });
     n3.send({ ...HEARTBEAT, term: term(TERM + 1) });
     const request = await n3.received.when("the request", ({ type }) => type === "read-index");

@@ -8,10 +8,10 @@ import { defineMachine, Machines } from "../../src/machine/index.ts";
 import type { Limits } from "../../src/platform/limits.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { eventually } from "../support/network.ts";
+import { type Nodes, withNodes } from "../support/nodes.ts";
 import { Numbers } from "../support/numbers.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { type InProcessCluster, withNodes } from "./in-process.ts";
 
 const test = virtualSuite("node: deadlines");
 
@@ -34,11 +34,11 @@ const alarms = defineMachine({
 class Fixture {
   /** How far the wall clock of each host is ahead. */
   readonly aheadMs = new Map<string, number>();
-  readonly cluster: InProcessCluster;
+  readonly cluster: Nodes;
   #setMs = 0;
   #client: Client | null = null;
 
-  constructor(cluster: InProcessCluster) {
+  constructor(cluster: Nodes) {
     this.cluster = cluster;
   }
 
@@ -47,7 +47,7 @@ class Fixture {
       const timeMs = (): number => clock.timeMs() + (this.aheadMs.get(id) ?? 0);
       const environment = { ...realEnvironment, clock: { ...clock, timeMs } };
       const machine = new Machines(new KeyValueMachine(), [alarms]);
-      return this.cluster.start(id, { environment, machine });
+      return this.cluster.startServer(id, { environment, machine });
     };
     await Promise.all(ids.map(start));
   }
@@ -66,7 +66,7 @@ class Fixture {
   }
 
   async client(): Promise<Client> {
-    this.#client ??= await this.cluster.client();
+    this.#client ??= await this.cluster.connect();
     return this.#client;
   }
 
@@ -82,7 +82,7 @@ class Fixture {
   }
 
   async lastIndex(): Promise<number> {
-    return this.cluster.node(await this.cluster.leader()).status().lastIndex;
+    return this.cluster.server(await this.cluster.leader()).status().lastIndex;
   }
 
   /** Checks that both timers fire within 200 ms after their delay. */
@@ -98,15 +98,11 @@ class Fixture {
 const withFixture =
   (nodes: number, body: (fixture: Fixture) => Promise<void>, limits: Partial<Limits> = {}) =>
   (): Promise<void> =>
-    withNodes(
-      nodes,
-      async (cluster) => {
-        const fixture = new Fixture(cluster);
-        await fixture.start(...cluster.ids);
-        await body(fixture);
-      },
-      { idle: true, limits },
-    );
+    withNodes({ nodes, limits }, async (cluster) => {
+      const fixture = new Fixture(cluster);
+      await fixture.start(...cluster.ids);
+      await body(fixture);
+    });
 
 test(
   "timers are on time although the leader changes more often than their delay, and the wall clocks differ",

@@ -3,9 +3,9 @@
 import * as assert from "uvu/assert";
 import type { Client } from "../../src/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
+import { withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { withNodes } from "./in-process.ts";
 
 const test = virtualSuite("node: file descriptors");
 
@@ -17,43 +17,37 @@ async function write(client: Client): Promise<void> {
 }
 
 test("writes wait while there are no free descriptors, and succeed afterwards", ({ disk }) =>
-  withNodes(
-    3,
-    async (cluster) => {
-      const client = await cluster.client();
-      await client.put("k", "first");
-      const events = cluster.eventsOf(await cluster.leader());
-      disk.hasFreeDescriptors = false;
-      const written = write(client);
-      await events.when("the lack of descriptors", ({ type }) => type === "too-many-open-files");
-      await sleep(10_000);
-      disk.hasFreeDescriptors = true;
+  withNodes({ nodes: 3, limits }, async (cluster) => {
+    await cluster.startServers();
+    const client = await cluster.connect();
+    await client.put("k", "first");
+    const events = cluster.eventsOf(await cluster.leader());
+    disk.hasFreeDescriptors = false;
+    const written = write(client);
+    await events.when("the lack of descriptors", ({ type }) => type === "too-many-open-files");
+    await sleep(10_000);
+    disk.hasFreeDescriptors = true;
 
-      await written;
-      await events.when("its end", ({ type }) => type === "can-open-files");
-      assert.equal(cluster.fatal.all, []);
-    },
-    { limits },
-  ));
+    await written;
+    await events.when("its end", ({ type }) => type === "can-open-files");
+    assert.equal(cluster.fatal.all, []);
+  }));
 
 test("a node that waits for a descriptor can be closed, and starts again with all acknowledged writes", ({ disk }) =>
-  withNodes(
-    1,
-    async (cluster) => {
-      const client = await cluster.client();
-      await client.put("first", "1");
-      disk.hasFreeDescriptors = false;
-      const written = write(client);
-      await cluster.eventsOf("n1").when("the lack of descriptors", ({ type }) => type === "too-many-open-files");
-      await cluster.stop("n1");
-      assert.is(await codeOf(cluster.start("n1")), "DISK_FAILED", "a start does not wait");
-      disk.hasFreeDescriptors = true;
-      await cluster.start("n1");
+  withNodes({ nodes: 1, limits }, async (cluster) => {
+    await cluster.startServers();
+    const client = await cluster.connect();
+    await client.put("first", "1");
+    disk.hasFreeDescriptors = false;
+    const written = write(client);
+    await cluster.eventsOf("n1").when("the lack of descriptors", ({ type }) => type === "too-many-open-files");
+    await cluster.stop("n1");
+    assert.is(await codeOf(cluster.startServer("n1")), "DISK_FAILED", "a start does not wait");
+    disk.hasFreeDescriptors = true;
+    await cluster.startServer("n1");
 
-      await written;
-      assert.is((await client.get("first"))?.value, "1");
-    },
-    { limits },
-  ));
+    await written;
+    assert.is((await client.get("first"))?.value, "1");
+  }));
 
 test.run();

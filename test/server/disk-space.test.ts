@@ -7,9 +7,9 @@ import { type Queue, saveBackup } from "../../src/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
 import { eventually } from "../support/network.ts";
+import { type Nodes, urlOf, withNodes } from "../support/nodes.ts";
 import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { type Hosts, urlOf, withHosts } from "./hosts.ts";
 
 const test = suite("disk space");
 
@@ -20,7 +20,7 @@ const DATA = "x".repeat(10_000);
 const THREE = ["n1", "n2", "n3"];
 
 /** Starts nodes on disks that report their free space, unless `isMeasured` is false. */
-async function start(hosts: Hosts, ids: readonly string[], isMeasured = true) {
+async function start(hosts: Nodes, ids: readonly string[], isMeasured = true) {
   for (const id of ids) {
     const disk = Object.assign(new MemoryDisk(), { freeBytes: DISK_BYTES });
     const space = async () => ({ totalBytes: DISK_BYTES, freeBytes: disk.freeBytes });
@@ -30,7 +30,7 @@ async function start(hosts: Hosts, ids: readonly string[], isMeasured = true) {
   const nodes = ids.map((id) => ({ id, url: urlOf(id) }));
   const config = { cluster: "conclave", nodes, limits: { maxLogBytes: MAX_LOG_BYTES } };
   await hosts.found(ids, { config, onEvent: (event) => events.push(event) });
-  const client = await hosts.client(...ids);
+  const client = await hosts.connectTo(...ids);
   const diskOf = (id: string): MemoryDisk => hosts.disks.get(id) ?? new MemoryDisk();
   return {
     client,
@@ -57,24 +57,24 @@ async function fill(queue: Queue<unknown>, count: number): Promise<void> {
 
 test.virtual.slow(
   "a former leader catches up from the log, although the others have written snapshots and restarted",
-  withHosts(async (hosts) => {
-    const { client, takeEvents, writeSnapshots, untilCurrent } = await start(hosts, THREE);
-    await fill(client.queue("backlog"), 80);
-    const [leader, ...others] = await hosts.byRole();
-    await hosts.stop(leader);
-    await fill(client.queue("mails"), 30);
-    await writeSnapshots(others);
-    await hosts.stopAll();
-    for (const id of THREE) await hosts.start(id);
-    await client.put("key", "value");
-    await untilCurrent(leader);
-    assert.equal(takeEvents("fetching-snapshot"), []);
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      const { client, takeEvents, writeSnapshots, untilCurrent } = await start(hosts, THREE);
+      await fill(client.queue("backlog"), 80);
+      const [leader, ...others] = await hosts.byRole();
+      await hosts.stop(leader);
+      await fill(client.queue("mails"), 30);
+      await writeSnapshots(others);
+      await hosts.stopAll();
+      for (const id of THREE) await hosts.restart(id);
+      await client.put("key", "value");
+      await untilCurrent(leader);
+      assert.equal(takeEvents("fetching-snapshot"), []);
+    }),
 );
 
-test.virtual.slow(
-  "the kept log stays within maxLogBytes, and shrinks when the disk is full",
-  withHosts(async (hosts) => {
+test.virtual.slow("the kept log stays within maxLogBytes, and shrinks when the disk is full", () =>
+  withNodes({}, async (hosts) => {
     const { client, diskOf, bytesOf, writeSnapshots, untilCurrent } = await start(hosts, THREE);
     const [, follower] = await hosts.byRole();
     for (let i = 0; i < 100; i++) {
@@ -91,22 +91,22 @@ test.virtual.slow(
 
 test.virtual.slow(
   "a lone node keeps no log that a snapshot covers, and writes a snapshot before its log fills a small disk",
-  withHosts(async (hosts) => {
-    const { client, diskOf, bytesOf, takeEvents, writeSnapshots } = await start(hosts, ["n1"]);
-    await fill(client.queue("backlog"), 80);
-    await writeSnapshots();
-    await sleep(100);
-    assert.ok(bytesOf("n1", "wal-") < MAX_LOG_BYTES / 4);
-    diskOf("n1").freeBytes = 400_000;
-    // Even a job that is not added takes space in the log.
-    for (let i = 0; i < 50; i++) await Promise.allSettled([client.queue("mails").push(DATA + DATA, { id: "same" })]);
-    assert.equal(takeEvents("disk-full"), []);
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      const { client, diskOf, bytesOf, takeEvents, writeSnapshots } = await start(hosts, ["n1"]);
+      await fill(client.queue("backlog"), 80);
+      await writeSnapshots();
+      await sleep(100);
+      assert.ok(bytesOf("n1", "wal-") < MAX_LOG_BYTES / 4);
+      diskOf("n1").freeBytes = 400_000;
+      // Even a job that is not added takes space in the log.
+      for (let i = 0; i < 50; i++) await Promise.allSettled([client.queue("mails").push(DATA + DATA, { id: "same" })]);
+      assert.equal(takeEvents("disk-full"), []);
+    }),
 );
 
-test.virtual(
-  "jobs that never reach a file, or free less than the state takes, cause no snapshot",
-  withHosts(async (hosts) => {
+test.virtual("jobs that never reach a file, or free less than the state takes, cause no snapshot", () =>
+  withNodes({}, async (hosts) => {
     const { client, takeEvents, writeSnapshots } = await start(hosts, ["n1"]);
     await client.put("large", DATA.repeat(10));
     await fill(client.queue("few"), 7);
@@ -126,7 +126,7 @@ test.virtual(
 );
 
 /** Starts a lone node with 1 MB of jobs, leaves `freeBytes`, and deletes four of every five jobs. */
-async function drainMost(hosts: Hosts, freeBytes: number, isMeasured = true) {
+async function drainMost(hosts: Nodes, freeBytes: number, isMeasured = true) {
   const cluster = await start(hosts, ["n1"], isMeasured);
   const { client, diskOf, writeSnapshots } = cluster;
   for (let i = 0; i < 20; i++) await Promise.all([fill(client.queue("scans"), 4), fill(client.queue("mails"), 1)]);
@@ -139,28 +139,30 @@ async function drainMost(hosts: Hosts, freeBytes: number, isMeasured = true) {
 for (const isMeasured of [true, false]) {
   test.virtual.slow(
     `the space of drained jobs comes back on a nearly full disk that ${isMeasured ? "reports" : "hides"} its space`,
-    withHosts(async (hosts) => {
-      const { bytesOf, takeEvents } = await drainMost(hosts, 30_000, isMeasured);
-      await sleep(isMeasured ? 5_000 : 40_000);
-      assert.ok(bytesOf("n1", "payloads") < 300_000, `${bytesOf("n1", "payloads")}`);
-      assert.ok(takeEvents("snapshot-failed").length <= (isMeasured ? 0 : 4));
-    }),
+    () =>
+      withNodes({}, async (hosts) => {
+        const { bytesOf, takeEvents } = await drainMost(hosts, 30_000, isMeasured);
+        await sleep(isMeasured ? 5_000 : 40_000);
+        assert.ok(bytesOf("n1", "payloads") < 300_000, `${bytesOf("n1", "payloads")}`);
+        assert.ok(takeEvents("snapshot-failed").length <= (isMeasured ? 0 : 4));
+      }),
   );
 }
 
 test.virtual(
   "a node without disk space for any snapshot says so once, and frees the space of drained jobs once it has space",
-  withHosts(async (hosts) => {
-    const { diskOf, bytesOf, takeEvents } = await drainMost(hosts, 1_000);
-    await sleep(10_000);
-    assert.match(JSON.stringify(takeEvents("snapshot-failed")), /^[^}]*needs up to 1 MiB of free disk space[^}]*}]$/);
-    diskOf("n1").freeBytes = 30_000;
-    await eventually("the space", () => bytesOf("n1", "payloads") < 300_000);
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      const { diskOf, bytesOf, takeEvents } = await drainMost(hosts, 1_000);
+      await sleep(10_000);
+      assert.match(JSON.stringify(takeEvents("snapshot-failed")), /^[^}]*needs up to 1 MiB of free disk space[^}]*}]$/);
+      diskOf("n1").freeBytes = 30_000;
+      await eventually("the space", () => bytesOf("n1", "payloads") < 300_000);
+    }),
 );
 
 /** Lets a follower with 600 kB of jobs miss so much that it needs a snapshot, which has `newJobs` more. */
-async function returnLate(hosts: Hosts, newJobs: number) {
+async function returnLate(hosts: Nodes, newJobs: number) {
   const cluster = await start(hosts, THREE);
   const { client, diskOf, writeSnapshots } = cluster;
   const [leader, follower] = await hosts.byRole();
@@ -175,13 +177,12 @@ async function returnLate(hosts: Hosts, newJobs: number) {
   await writeSnapshots([leader]);
   await sleep(2_000);
   diskOf(follower).freeBytes = 20_000; // Deleting the log that it has kept adds about 400 kB.
-  await hosts.start(follower);
+  await hosts.restart(follower);
   return { ...cluster, follower };
 }
 
-test.virtual.slow(
-  "a node that needs a snapshot needs disk space only for the payloads that it lacks",
-  withHosts(async (hosts) => {
+test.virtual.slow("a node that needs a snapshot needs disk space only for the payloads that it lacks", () =>
+  withNodes({}, async (hosts) => {
     const { client, follower, takeEvents, untilCurrent } = await returnLate(hosts, 20);
     await untilCurrent(follower);
     assert.is(takeEvents("snapshot-installed").length, 1);
@@ -193,23 +194,24 @@ test.virtual.slow(
 for (const remedy of ["its disk has space", "the jobs are drained"]) {
   test.virtual.slow(
     `a node without disk space for a snapshot says so once, does not fill its disk, and catches up when ${remedy}`,
-    withHosts(async (hosts) => {
-      const { client, diskOf, follower, takeEvents, untilCurrent } = await returnLate(hosts, 110);
-      let writes = 0;
-      diskOf(follower).onOperation = (operation, path) => {
-        if (operation === "write" && path.includes("payloads")) writes++;
-      };
-      await sleep(5_000);
-      assert.match(JSON.stringify(takeEvents("snapshot-interrupted")), /^[^}]*needs up to 2 MiB[^}]*}]$/);
-      assert.is(writes, 0);
-      if (remedy === "its disk has space") diskOf(follower).freeBytes = 1_200_000;
-      else
-        await client
-          .queue("new")
-          .drain()
-          .then(() => sleep(15_000));
-      await untilCurrent(follower);
-    }),
+    () =>
+      withNodes({}, async (hosts) => {
+        const { client, diskOf, follower, takeEvents, untilCurrent } = await returnLate(hosts, 110);
+        let writes = 0;
+        diskOf(follower).onOperation = (operation, path) => {
+          if (operation === "write" && path.includes("payloads")) writes++;
+        };
+        await sleep(5_000);
+        assert.match(JSON.stringify(takeEvents("snapshot-interrupted")), /^[^}]*needs up to 2 MiB[^}]*}]$/);
+        assert.is(writes, 0);
+        if (remedy === "its disk has space") diskOf(follower).freeBytes = 1_200_000;
+        else
+          await client
+            .queue("new")
+            .drain()
+            .then(() => sleep(15_000));
+        await untilCurrent(follower);
+      }),
   );
 }
 

@@ -11,11 +11,11 @@ import { createParts } from "../../src/server/parts.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import type { NodeMessage } from "../../src/transport/protocol/node.ts";
 import { codeOf, eventually } from "../support/network.ts";
+import { type Nodes, type ServerOptions, withNodes } from "../support/nodes.ts";
 import { defineCounter } from "../support/numbers.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { createContext } from "./context.ts";
-import { until, withReplicas } from "./discovery/replicas.ts";
-import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";
+import { Replicas, until } from "./discovery/replicas.ts";
 import { ASK } from "./requests.ts";
 
 type EventType = NodeEvent["type"];
@@ -29,18 +29,18 @@ const counter = counterOf("client");
 const machinesOf = (id: string): Machines => new Machines(new KeyValueMachine(), [counterOf(id)]);
 
 class ComparingCluster {
-  readonly cluster: InProcessCluster;
+  readonly cluster: Nodes;
   readonly client: Client;
   readonly #from = new Map<string, number>();
 
-  constructor(cluster: InProcessCluster, client: Client) {
+  constructor(cluster: Nodes, client: Client) {
     this.cluster = cluster;
     this.client = client;
   }
 
   async start(id: string): Promise<void> {
     this.#from.set(id, this.cluster.eventsOf(id).all.length);
-    await this.cluster.start(id, { machine: machinesOf(id) });
+    await this.cluster.startServer(id, { machine: machinesOf(id) });
   }
 
   /** Starts a node that is down with an empty disk. */
@@ -48,7 +48,7 @@ class ComparingCluster {
     const folder = path.join(this.cluster.folder, id);
     for (const name of await realEnvironment.disk.list(folder)) await realEnvironment.disk.remove(`${folder}/${name}`);
     await this.start(id);
-    await eventually(`${id} to vote again`, () => this.cluster.node(id).status().role === "follower");
+    await eventually(`${id} to vote again`, () => this.cluster.server(id).status().role === "follower");
   }
 
   /** The events of a node since its last start or the last call of `forgetEvents`. */
@@ -71,7 +71,7 @@ class ComparingCluster {
   async checkAgreement(): Promise<void> {
     this.forgetEvents();
     await this.client.cluster.compareStates();
-    await Promise.all([...this.cluster.nodes.keys()].map((id) => this.waitFor(id, "states-agree")));
+    await Promise.all([...this.cluster.servers.keys()].map((id) => this.waitFor(id, "states-agree")));
   }
 
   /** Applies a command wrongly on one node. */
@@ -79,7 +79,7 @@ class ComparingCluster {
     errors.set(id, 5);
     await this.client.machine(counter).add(1);
     await eventually("all nodes to apply the command", () => {
-      const nodes = [...this.cluster.nodes.values()].map((node) => node.status());
+      const nodes = [...this.cluster.servers.values()].map((node) => node.status());
       const lastIndex = Math.max(...nodes.map((node) => node.lastIndex));
       return nodes.every(({ appliedIndex }) => appliedIndex === lastIndex);
     });
@@ -87,7 +87,7 @@ class ComparingCluster {
   }
 
   state(id: string): string {
-    return this.cluster.node(id).status().state;
+    return this.cluster.server(id).status().state;
   }
 
   value(node: string, options: object = {}): Promise<unknown> {
@@ -96,20 +96,16 @@ class ComparingCluster {
 }
 
 const withCluster = (nodes: number, body: (states: ComparingCluster) => Promise<void>): Promise<void> =>
-  withNodes(
-    nodes,
-    async (cluster) => {
-      errors.clear();
-      const states = new ComparingCluster(cluster, await cluster.client());
-      await Promise.all(cluster.ids.map((id) => states.start(id)));
-      await states.client.machine(counter).add(1);
-      await body(states);
-    },
-    // Nodes repeat lost digests four times in this period.
-    { idle: true, limits: { sessionTimeoutMs: 2_000 } },
-  );
+  // Nodes repeat lost digests four times in this period.
+  withNodes({ nodes, limits: { sessionTimeoutMs: 2_000 } }, async (cluster) => {
+    errors.clear();
+    const states = new ComparingCluster(cluster, await cluster.connect());
+    await Promise.all(cluster.ids.map((id) => states.start(id)));
+    await states.client.machine(counter).add(1);
+    await body(states);
+  });
 
-const otherThan = (cluster: InProcessCluster, id: string): string => cluster.ids.find((one) => one !== id) ?? "";
+const otherThan = (cluster: Nodes, id: string): string => cluster.ids.find((one) => one !== id) ?? "";
 
 const test = virtualSuite("node: diverged states");
 
@@ -126,7 +122,7 @@ test("a follower whose state has diverged stops, and starts again only with an e
       "others" in event && event.others,
       cluster.ids.filter((id) => id !== diverged),
     );
-    const { role, state, failure } = cluster.node(diverged).status();
+    const { role, state, failure } = cluster.server(diverged).status();
     assert.equal([role, state, failure?.code], ["stopped", "diverged", "DIVERGED"]);
     await cluster.stop(diverged);
     assert.is(await codeOf(states.start(diverged)), "DIVERGED");
@@ -182,9 +178,9 @@ test("a diverged node ends its watches, and serves no read and no request for a 
     for (const request of requests) assert.is(await codeOf(node.ask(request, ASK)), "UNREACHABLE", request.type);
   }));
 
-test(
-  "the client of a diverged replica finds the next leader, although it has known only its own node",
-  withReplicas(async (replicas) => {
+test("the client of a diverged replica finds the next leader, although it has known only its own node", () =>
+  withNodes({}, async (hosts) => {
+    const replicas = new Replicas(hosts);
     const programOf = (id: string) => ({ machines: [counterOf(id)] });
     const first = await replicas.found(1, programOf("r1"));
     await first.client.machine(counter).add(1);
@@ -196,8 +192,7 @@ test(
     await first.client.cluster.compareStates();
     assert.is((await first.stopped)?.code, "DIVERGED");
     assert.is(await first.client.machine(counter).value(), 2);
-  }),
-);
+  }));
 
 test("a part of a snapshot is not sent if the node stops while it reads that part", async () => {
   const readChunks = async () => {
@@ -229,14 +224,18 @@ test("the digests of a process that is not a member have no effect", () =>
   withCluster(3, async (states) => {
     const { cluster, client } = states;
     await states.checkAgreement();
-    const outsider = cluster.system("outsider", { url: "ws://127.0.0.1:1" });
+    const outsider = cluster.system({ name: "outsider", url: "ws://127.0.0.1:1" });
     const leader = await cluster.leader();
     const [a, b] = cluster.ids.filter((id) => id !== leader).map((id) => cluster.ref(outsider, id));
     if (a === undefined || b === undefined) throw new Error("the cluster has three nodes");
     assert.is(await codeOf(b.ask({ type: "compare" }, ASK)), "NOT_LEADER");
     // It has the name of a member, but another incarnation.
-    const impostor = cluster.system(otherThan(cluster, leader), { url: "ws://127.0.0.1:2", incarnation: "another" });
-    const index = cluster.node(leader).status().appliedIndex + 1;
+    const impostor = cluster.system({
+      name: otherThan(cluster, leader),
+      url: "ws://127.0.0.1:2",
+      incarnation: "another",
+    });
+    const index = cluster.server(leader).status().appliedIndex + 1;
     const digest = { type: "state-digest", index, digest: "0" } as const;
     for (const system of [outsider, impostor]) {
       for (const id of cluster.ids) cluster.ref(system, id).tell(digest);
@@ -250,8 +249,8 @@ test("the digests of a process that is not a member have no effect", () =>
   }));
 
 /** Waits until all running nodes report once more that they agree. */
-async function waitForAgreement(cluster: InProcessCluster): Promise<void> {
-  const from = new Map([...cluster.nodes.keys()].map((id) => [id, cluster.eventsOf(id).all.length]));
+async function waitForAgreement(cluster: Nodes): Promise<void> {
+  const from = new Map([...cluster.servers.keys()].map((id) => [id, cluster.eventsOf(id).all.length]));
   for (const [id, start] of from) {
     const hasAgreed = (): boolean =>
       cluster
@@ -266,18 +265,18 @@ test.virtual.slow(
   "no divergence is reported under load, with snapshots, membership changes, restarts and an upgrade",
   () =>
     withNodes(
-      4,
+      { nodes: 4, limits: { maxLogBytes: 64 * 1024, maxSegmentBytes: 16 * 1024, activationDelayMs: 1 } },
       async (cluster) => {
         const [joiner] = cluster.members.slice(-1);
         const initial = cluster.members.slice(0, 3);
         if (joiner === undefined) throw new Error("the cluster has four nodes");
         const joining = { members: [], url: joiner.url, joinUrls: initial.map(({ url }) => url) };
-        const version = (highestVersion: number): NodeChanges => ({
+        const version = (highestVersion: number): ServerOptions => ({
           members: initial,
           machine: new Machines(new KeyValueMachine(), [counter], highestVersion),
         });
-        for (const { id } of initial) await cluster.start(id, version(1));
-        const client = await cluster.client();
+        for (const { id } of initial) await cluster.startServer(id, version(1));
+        const client = await cluster.connect();
         const api = client.machine(counter);
         let isOver = false;
         const work = Array.from({ length: 8 }, async (_, i) => {
@@ -285,14 +284,14 @@ test.virtual.slow(
         });
         try {
           await waitForAgreement(cluster);
-          await cluster.start(joiner.id, { ...version(1), ...joining });
+          await cluster.startServer(joiner.id, { ...version(1), ...joining });
           await waitForAgreement(cluster);
           for (const id of cluster.ids) {
             await cluster.stop(id);
-            await cluster.start(id, { ...version(2), ...(id === joiner.id ? joining : {}) });
+            await cluster.startServer(id, { ...version(2), ...(id === joiner.id ? joining : {}) });
             await waitForAgreement(cluster);
           }
-          await eventually("version 2", () => cluster.node(joiner.id).status().clusterVersion === 2);
+          await eventually("version 2", () => cluster.server(joiner.id).status().clusterVersion === 2);
           await client.cluster.transferLeadership(null, { timeoutMs: 10_000 }).catch(() => {});
           await waitForAgreement(cluster);
         } finally {
@@ -304,7 +303,6 @@ test.virtual.slow(
         assert.ok(count("snapshot-taken") > 3, `${count("snapshot-taken")} snapshots`);
         assert.equal([count("diverged"), count("states-differ"), count("comparison-failed")], [0, 0, 0]);
       },
-      { idle: true, limits: { maxLogBytes: 64 * 1024, maxSegmentBytes: 16 * 1024, activationDelayMs: 1 } },
     ),
 );
 

@@ -6,7 +6,7 @@ import type { NodeMessage, NodeResponse } from "../../src/transport/protocol/nod
 import { NODE_ACTOR, nodeProtocol } from "../../src/transport/protocol/node.ts";
 import { decodeMessage, encodeMessage } from "../../src/transport/protocol/raft-codec.ts";
 import { Events } from "../support/network.ts";
-import type { InProcessCluster } from "./in-process.ts";
+import { type Nodes } from "../support/nodes.ts";
 
 export class FakeMember {
   /** Whether it grants votes. */
@@ -18,8 +18,8 @@ export class FakeMember {
   readonly system: ActorSystem;
   readonly n1: ActorRef<NodeMessage, NodeResponse>;
 
-  constructor(cluster: InProcessCluster, id: string) {
-    this.system = cluster.system(id, { url: cluster.urlOf(id), incarnation: `incarnation of ${id}` });
+  constructor(cluster: Nodes, id: string) {
+    this.system = cluster.system({ name: id, url: cluster.urlOf(id), incarnation: `incarnation of ${id}` });
     this.n1 = cluster.ref(this.system, "n1");
     this.system.spawn(NODE_ACTOR, nodeProtocol, (context) => {
       context.keepLink(cluster.urlOf("n1"));

@@ -2,15 +2,16 @@
 
 import * as assert from "uvu/assert";
 import { codeOf } from "../platform/runtime/code-of.ts";
+import { withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { withNodes } from "./in-process.ts";
 
 const test = virtualSuite("node: missing files");
 
 test("no write is acknowledged after the data directories were deleted", () =>
-  withNodes(3, async (cluster) => {
-    const client = await cluster.client();
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
+    const client = await cluster.connect();
     await client.put("k", "1");
     await sleep(100);
     for (const id of cluster.ids) await cluster.wipe(id);
@@ -23,28 +24,26 @@ test("no write is acknowledged after the data directories were deleted", () =>
 
 for (const prefix of ["identity", "wal-", "snapshot-"]) {
   test(`an idle node stops within seconds after its first file ${prefix}* was deleted`, ({ disk }) =>
-    withNodes(
-      1,
-      async (cluster) => {
-        const client = await cluster.client();
-        for (let i = 0; i < 26; i++) await client.put("k", "x".repeat(1_000));
-        await sleep(10_000);
-        assert.equal(cluster.fatal.all, [], "the node itself deletes files too");
-        const path = disk.paths().find((one) => one.includes(`/n1/${prefix}`)) ?? "";
-        await disk.remove(path);
-        await sleep(4_100);
+    withNodes({ nodes: 1, limits: { maxSegmentBytes: 4_096, maxLogBytes: 16_384 } }, async (cluster) => {
+      await cluster.startServers();
+      const client = await cluster.connect();
+      for (let i = 0; i < 26; i++) await client.put("k", "x".repeat(1_000));
+      await sleep(10_000);
+      assert.equal(cluster.fatal.all, [], "the node itself deletes files too");
+      const path = disk.paths().find((one) => one.includes(`/n1/${prefix}`)) ?? "";
+      await disk.remove(path);
+      await sleep(4_100);
 
-        assert.is(cluster.fatal.all[0]?.error.code, "DATA_CORRUPT");
-        assert.match(cluster.fatal.all[0]?.error.message ?? "", `${path} is missing`);
-      },
-      { limits: { maxSegmentBytes: 4_096, maxLogBytes: 16_384 } },
-    ));
+      assert.is(cluster.fatal.all[0]?.error.code, "DATA_CORRUPT");
+      assert.match(cluster.fatal.all[0]?.error.message ?? "", `${path} is missing`);
+    }));
 }
 
 for (const call of ["put", "get"] as const) {
   test(`a node that has lost its lock serves no ${call}, and changes no file`, ({ disk }) =>
-    withNodes(1, async (cluster) => {
-      const client = await cluster.client();
+    withNodes({ nodes: 1 }, async (cluster) => {
+      await cluster.startServers();
+      const client = await cluster.connect();
       await client.put("k", "1");
       await sleep(100);
       const readAll = (): Uint8Array[] => disk.paths().map((path) => disk.bytesOf(path));
@@ -63,7 +62,8 @@ for (const call of ["put", "get"] as const) {
 }
 
 test("an idle node stops within seconds after its lock was deleted", ({ disk }) =>
-  withNodes(1, async (cluster) => {
+  withNodes({ nodes: 1 }, async (cluster) => {
+    await cluster.startServers();
     await sleep(10_000);
     disk.deleteLock(`${cluster.folder}/n1`);
     await sleep(2_100);

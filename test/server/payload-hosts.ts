@@ -4,21 +4,21 @@ import * as assert from "uvu/assert";
 import type { Client, JoinOptions, Queue } from "../../src/index.ts";
 import type { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
+import { type Nodes, urlOf } from "../support/nodes.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { type Hosts, urlOf } from "./hosts.ts";
 
 export const MAX_LOG_BYTES = 64 * 1024;
 export const THREE = ["n1", "n2", "n3"];
 
 export const dataOf = (number: number, length = 1_000): string => `data of ${number};`.padEnd(length, "x");
 export const range = (length: number): number[] => Array.from({ length }, (_, i) => i);
-export const diskOf = (hosts: Hosts, host: string): MemoryDisk => hosts.disks.get(host) as MemoryDisk;
+export const diskOf = (hosts: Nodes, host: string): MemoryDisk => hosts.disks.get(host) as MemoryDisk;
 export const filesOf = (disk: MemoryDisk): string[] => disk.paths().filter((path) => path.includes("payloads-"));
 export const bytesOf = (disk: MemoryDisk): number =>
   filesOf(disk).reduce((sum, path) => sum + disk.bytesOf(path).length, 0);
 
 /** Starts nodes that write a payload file for every 32 KiB. Returns their events. */
-export async function start(hosts: Hosts, ids: readonly string[], config: object = {}): Promise<NodeEvent[]> {
+export async function start(hosts: Nodes, ids: readonly string[], config: object = {}): Promise<NodeEvent[]> {
   const events: NodeEvent[] = [];
   await hosts.found(ids, { ...optionsOf(ids, config), onEvent: (event) => events.push(event) });
   return events;

@@ -5,10 +5,10 @@ import { type ConclaveError, hasCode, type Queue, saveBackup } from "../../src/i
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { DiskSpace } from "../../src/platform/runtime/environment.ts";
 import { codeOf, eventually } from "../support/network.ts";
+import { withNodes } from "../support/nodes.ts";
 import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarnings } from "../support/warnings.ts";
-import { withHosts } from "./hosts.ts";
 import {
   bytesOf,
   damage,
@@ -48,11 +48,10 @@ async function flood(queue: Queue<unknown>, data: unknown): Promise<readonly [nu
   throw new Error("nothing was rejected");
 }
 
-test.virtual(
-  "data, results and stacks take no memory, and come back from the files after a restart",
-  withHosts(async (hosts) => {
+test.virtual("data, results and stacks take no memory, and come back from the files after a restart", () =>
+  withNodes({}, async (hosts) => {
     await start(hosts, ["n1"]);
-    const client = await hosts.client("n1");
+    const client = await hosts.connectTo("n1");
     const flows = client.queue<string>("flows");
     const children = [{ id: "child", data: dataOf(-1) }];
     await flows.push(dataOf(-2), { id: "parent", children, attempts: 1 });
@@ -68,7 +67,7 @@ test.virtual(
     assert.ok(diskBytes - stateBytes > 300_000 && stateBytes < 250_000, `${stateBytes} of ${diskBytes}`);
 
     await hosts.stop("n1");
-    await hosts.start("n1");
+    await hosts.restart("n1");
     assert.match((await failing.getJob("failed"))?.stacktrace.join() ?? "", "é".repeat(500));
     assert.is(await flows.result("child"), dataOf(-3));
     const parent = await flows.take();
@@ -84,9 +83,8 @@ test.virtual(
   }),
 );
 
-test.virtual.slow(
-  "a backlog reaches a new member, a forced cluster, and a cluster that restores its backup",
-  withHosts(async (hosts) => {
+test.virtual.slow("a backlog reaches a new member, a forced cluster, and a cluster that restores its backup", () =>
+  withNodes({}, async (hosts) => {
     const events = await start(hosts, ["n1"]);
     await fill(hosts.node("n1").client);
     await hosts.add("n2", "n1");
@@ -105,42 +103,41 @@ test.virtual.slow(
 
 test.virtual.slow(
   "no job is lost or loses an attempt if every node has damage, but each payload has an intact copy",
-  withHosts(async (hosts) => {
-    const events = await start(hosts, THREE);
-    const queue = await fill(await hosts.client(...THREE));
-    const [leader, follower, other] = await hosts.byRole();
-    for (const [host, numbers] of [
-      [leader, [1, 2, 3]],
-      [follower, [1, 4]],
-      [other, [2, 5]],
-    ] as const) {
-      for (const number of numbers) damage(diskOf(hosts, host), number);
-    }
-    assert.is((await queue.getJob("3"))?.data, dataOf(3));
-    await drain(queue, range(100));
-    assert.ok(events.some(({ type }) => type === "payloads-repaired"));
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      const events = await start(hosts, THREE);
+      const queue = await fill(await hosts.connectTo(...THREE));
+      const [leader, follower, other] = await hosts.byRole();
+      for (const [host, numbers] of [
+        [leader, [1, 2, 3]],
+        [follower, [1, 4]],
+        [other, [2, 5]],
+      ] as const) {
+        for (const number of numbers) damage(diskOf(hosts, host), number);
+      }
+      assert.is((await queue.getJob("3"))?.data, dataOf(3));
+      await drain(queue, range(100));
+      assert.ok(events.some(({ type }) => type === "payloads-repaired"));
+    }),
 );
 
-test.virtual.slow(
-  "a job waits, and does not fail, while the only intact copy is on a member that is down",
-  withHosts(async (hosts) => {
+test.virtual.slow("a job waits, and does not fail, while the only intact copy is on a member that is down", () =>
+  withNodes({}, async (hosts) => {
     await start(hosts, THREE);
-    const queue = await fill(await hosts.client(...THREE));
+    const queue = await fill(await hosts.connectTo(...THREE));
     const [leader, follower, other] = await hosts.byRole();
     await hosts.stop(other);
     for (const host of [leader, follower]) damage(diskOf(hosts, host), 0);
     await drain(queue, range(100).slice(1));
     // Compacts the log, so that the member needs a snapshot, which must not replace its copy.
     for (const i of range(300)) await hosts.node(leader).client.put("key", dataOf(i));
-    await hosts.start(other);
+    await hosts.restart(other);
     await drain(queue, [0]);
   }),
 );
 
-test.virtual(
-  "on a single node, only the damaged job fails, with a clear reason, and backups still work",
-  withHosts(async (hosts) => {
+test.virtual("on a single node, only the damaged job fails, with a clear reason, and backups still work", () =>
+  withNodes({}, async (hosts) => {
     const warnings = collectWarnings("q");
     await start(hosts, ["n1"]);
     const { client } = hosts.node("n1");
@@ -159,11 +156,10 @@ test.virtual(
   }),
 );
 
-test.virtual.slow(
-  "a follower finds damage in the background, and replaces the payload",
-  withHosts(async (hosts) => {
+test.virtual.slow("a follower finds damage in the background, and replaces the payload", () =>
+  withNodes({}, async (hosts) => {
     await start(hosts, THREE);
-    await fill(await hosts.client(...THREE));
+    await fill(await hosts.connectTo(...THREE));
     const disk = diskOf(hosts, (await hosts.byRole())[1]);
     damage(disk, 7);
     await sleep(60_000);
@@ -173,51 +169,52 @@ test.virtual.slow(
 
 test.virtual.slow(
   "at the disk quota, push fails with a remedy, other queues and keys go on, and workers drain the queue",
-  withHosts(async (hosts) => {
-    const events = await start(hosts, ["n1"], { diskQuotaBytes: 4 * MiB });
-    const { client } = hosts.node("n1");
-    const queue = client.queue("q");
-    const [count, error] = await flood(queue, dataOf(0, 100_000));
-    assert.equal([count, error.details], [31, { machine: "queues", name: "q", quota: "disk" }]);
-    assert.match(error.message, /disk quota .* "q".* raise `diskQuotaBytes`/);
-    await client.queue("other").push(dataOf(0, 100_000));
-    await client.put("key", dataOf(0, 500_000));
-    for (const _ of range(count)) await (await queue.take()).ack({ result: dataOf(0, 100_000) });
-    await queue.push(dataOf(0, 100_000));
-    assert.equal(
-      events.map(({ type }) => type).filter((type) => type.startsWith("disk-quota")),
-      ["disk-quota-nearly-used", "disk-quota-exceeded", "disk-quota-has-capacity"],
-    );
-    await eventually("the space", () => bytesOf(diskOf(hosts, "n1")) < MiB);
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      const events = await start(hosts, ["n1"], { diskQuotaBytes: 4 * MiB });
+      const { client } = hosts.node("n1");
+      const queue = client.queue("q");
+      const [count, error] = await flood(queue, dataOf(0, 100_000));
+      assert.equal([count, error.details], [31, { machine: "queues", name: "q", quota: "disk" }]);
+      assert.match(error.message, /disk quota .* "q".* raise `diskQuotaBytes`/);
+      await client.queue("other").push(dataOf(0, 100_000));
+      await client.put("key", dataOf(0, 500_000));
+      for (const _ of range(count)) await (await queue.take()).ack({ result: dataOf(0, 100_000) });
+      await queue.push(dataOf(0, 100_000));
+      assert.equal(
+        events.map(({ type }) => type).filter((type) => type.startsWith("disk-quota")),
+        ["disk-quota-nearly-used", "disk-quota-exceeded", "disk-quota-has-capacity"],
+      );
+      await eventually("the space", () => bytesOf(diskOf(hosts, "n1")) < MiB);
+    }),
 );
 
 test.virtual.slow(
   "the disk quota fits the smallest disk and the free space of a majority, but not a single node that is full",
-  withHosts(async (hosts) => {
-    const spaces = new Map<string, DiskSpace>(
-      THREE.map((host) => [host, { totalBytes: 300 * MiB, freeBytes: 300 * MiB }]),
-    );
-    for (const host of THREE)
-      hosts.disks.set(host, Object.assign(new MemoryDisk(), { space: async () => spaces.get(host) }));
-    await start(hosts, THREE);
-    const [leader, follower, other] = await hosts.byRole();
-    const quotaAfter = async (host: string, totalMiB: number, freeMiB: number): Promise<number> => {
-      spaces.set(host, { totalBytes: totalMiB * MiB, freeBytes: freeMiB * MiB });
-      await sleep(16_000);
-      return Math.round(hosts.node(leader).status().diskQuotaBytes / MiB);
-    };
-    assert.is(await quotaAfter(follower, 300, 1), 96);
-    assert.is(await quotaAfter(other, 151, 151), 50);
-    assert.is(await quotaAfter(other, 151, 31), 10);
-    assert.is(await quotaAfter(follower, 300, 300), 50);
-    assert.is(await quotaAfter(leader, 300, 16), 10);
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      const spaces = new Map<string, DiskSpace>(
+        THREE.map((host) => [host, { totalBytes: 300 * MiB, freeBytes: 300 * MiB }]),
+      );
+      for (const host of THREE)
+        hosts.disks.set(host, Object.assign(new MemoryDisk(), { space: async () => spaces.get(host) }));
+      await start(hosts, THREE);
+      const [leader, follower, other] = await hosts.byRole();
+      const quotaAfter = async (host: string, totalMiB: number, freeMiB: number): Promise<number> => {
+        spaces.set(host, { totalBytes: totalMiB * MiB, freeBytes: freeMiB * MiB });
+        await sleep(16_000);
+        return Math.round(hosts.node(leader).status().diskQuotaBytes / MiB);
+      };
+      assert.is(await quotaAfter(follower, 300, 1), 96);
+      assert.is(await quotaAfter(other, 151, 151), 50);
+      assert.is(await quotaAfter(other, 151, 31), 10);
+      assert.is(await quotaAfter(follower, 300, 300), 50);
+      assert.is(await quotaAfter(leader, 300, 16), 10);
+    }),
 );
 
-test.virtual(
-  "while snapshots fail, push fails and workers drain the queue; afterwards push works again",
-  withHosts(async (hosts) => {
+test.virtual("while snapshots fail, push fails and workers drain the queue; afterwards push works again", () =>
+  withNodes({}, async (hosts) => {
     await start(hosts, ["n1"]);
     const [disk, queue] = [diskOf(hosts, "n1"), hosts.node("n1").client.queue("q")];
     failSnapshots(disk);
@@ -230,9 +227,8 @@ test.virtual(
   }),
 );
 
-test.virtual.slow(
-  "while a snapshot is slow, a follower stops applying, and a leader lets only producers wait",
-  withHosts(async (hosts) => {
+test.virtual.slow("while a snapshot is slow, a follower stops applying, and a leader lets only producers wait", () =>
+  withNodes({}, async (hosts) => {
     await start(hosts, THREE);
     const [leader, follower] = await hosts.byRole();
     const { client } = hosts.node(leader);
@@ -242,7 +238,7 @@ test.virtual.slow(
     slowFollower.release();
 
     const slowLeader = diskOf(hosts, leader).hold("rename");
-    const producer = (await hosts.client(leader)).queue("more");
+    const producer = (await hosts.connectTo(leader)).queue("more");
     let count = 0;
     const pushing = (async () => {
       for (; count < 200; count++) await producer.push(dataOf(count));
@@ -257,24 +253,22 @@ test.virtual.slow(
   }),
 );
 
-test.virtual.slow(
-  "a node whose snapshots fail is not ready, and hands leadership to another node",
-  withHosts(async (hosts) => {
+test.virtual.slow("a node whose snapshots fail is not ready, and hands leadership to another node", () =>
+  withNodes({}, async (hosts) => {
     await start(hosts, THREE);
     const [leader] = await hosts.byRole();
-    const queue = (await hosts.client(...THREE)).queue("q");
+    const queue = (await hosts.connectTo(...THREE)).queue("q");
     failSnapshots(diskOf(hosts, leader));
     for (const i of range(40)) await queue.push(dataOf(i)).catch(() => {});
     await sleep(1_000);
-    assert.match(await hosts.readyz(leader), "its snapshots fail");
+    assert.match(await hosts.page(leader, "/readyz"), "its snapshots fail");
     assert.not(hosts.node(leader).isLeader);
     await queue.push(dataOf(0));
   }),
 );
 
-test.virtual(
-  "if the quota falls below the size of the state, failed jobs stay, and flows with results finish",
-  withHosts(async (hosts) => {
+test.virtual("if the quota falls below the size of the state, failed jobs stay, and flows with results finish", () =>
+  withNodes({}, async (hosts) => {
     const space = { totalBytes: 300 * MiB, freeBytes: 300 * MiB };
     hosts.disks.set("n1", Object.assign(new MemoryDisk(), { space: async () => space }));
     await start(hosts, ["n1"]);
@@ -296,9 +290,8 @@ test.virtual(
   }),
 );
 
-test.virtual.slow(
-  "a member that had no intact copy is asked again, because it might have repaired its own",
-  withHosts(async (hosts) => {
+test.virtual.slow("a member that had no intact copy is asked again, because it might have repaired its own", () =>
+  withNodes({}, async (hosts) => {
     await start(hosts, THREE);
     const [leader, follower, other] = await hosts.byRole();
     const queue = await fill(hosts.node(leader).client);

@@ -10,13 +10,13 @@ import { encodeEntryData, encodeList } from "../../src/transport/protocol/entry.
 import { FIRST_RAFT_KIND } from "../../src/transport/protocol/node.ts";
 import { encodeMessage } from "../../src/transport/protocol/raft-codec.ts";
 import { codeOf, eventually } from "../support/network.ts";
+import { type Nodes, withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { FakeMember } from "./fake-member.ts";
-import { type InProcessCluster, withNodes } from "./in-process.ts";
 import { ASK, flush, openSession, put, sendCommands, typesOf } from "./requests.ts";
 
-interface Nodes {
-  readonly cluster: InProcessCluster;
+interface Scene {
+  readonly cluster: Nodes;
   readonly n2: FakeMember;
   readonly n3: FakeMember;
   /** n1, for requests of a client. */
@@ -24,19 +24,15 @@ interface Nodes {
 }
 
 /** The leader n1 is a real node. The test controls n2 and n3. */
-const withLeader = (body: (nodes: Nodes) => Promise<void>, limits: object = {}): Promise<void> =>
-  withNodes(
-    3,
-    async (cluster) => {
-      const [n2, n3] = [new FakeMember(cluster, "n2"), new FakeMember(cluster, "n3")];
-      await cluster.start("n1");
-      await cluster.leader();
-      await body({ cluster, n2, n3, node: cluster.ref(cluster.system("client"), "n1") });
-      // Otherwise n1 would try to transfer leadership to them.
-      await Promise.all([n2.system.close(), n3.system.close()]);
-    },
-    { idle: true, limits },
-  );
+const withLeader = (body: (nodes: Scene) => Promise<void>, limits: object = {}): Promise<void> =>
+  withNodes({ nodes: 3, limits }, async (cluster) => {
+    const [n2, n3] = [new FakeMember(cluster, "n2"), new FakeMember(cluster, "n3")];
+    await cluster.startServer("n1");
+    await cluster.leader();
+    await body({ cluster, n2, n3, node: cluster.ref(cluster.system(), "n1") });
+    // Otherwise n1 would try to transfer leadership to them.
+    await Promise.all([n2.system.close(), n3.system.close()]);
+  });
 
 const test = virtualSuite("node: protocol");
 
@@ -51,48 +47,44 @@ test("a command is acknowledged once a majority has it, and not before", () =>
   }));
 
 test("a follower acknowledges entries after they are on its disk, and heartbeats at once", () =>
-  withNodes(
-    3,
-    async (cluster) => {
-      const { disk } = realEnvironment;
-      let flushed = Promise.resolve();
-      const slowDisk: Disk = {
-        ...disk,
-        open: async (path, mode) => {
-          const file = await disk.open(path, mode);
-          return { ...file, sync: () => flushed.then(() => file.sync()) };
-        },
-      };
-      const [n2, n3] = [new FakeMember(cluster, "n2"), new FakeMember(cluster, "n3")];
-      n2.grantsVotes = false;
-      n3.grantsVotes = false;
-      await cluster.start("n1", { environment: { ...realEnvironment, disk: slowDisk } });
-      const isUp = ({ type, peer }: { readonly type: string; readonly peer?: string }): boolean =>
-        type === "link-up" && peer === "n2";
-      await cluster.eventsOf("n1").when("the link to n2", isUp);
-      await cluster.eventsOf("n1").when("the admission", ({ type }) => type === "admitted");
+  withNodes({ nodes: 3 }, async (cluster) => {
+    const { disk } = realEnvironment;
+    let flushed = Promise.resolve();
+    const slowDisk: Disk = {
+      ...disk,
+      open: async (path, mode) => {
+        const file = await disk.open(path, mode);
+        return { ...file, sync: () => flushed.then(() => file.sync()) };
+      },
+    };
+    const [n2, n3] = [new FakeMember(cluster, "n2"), new FakeMember(cluster, "n3")];
+    n2.grantsVotes = false;
+    n3.grantsVotes = false;
+    await cluster.startServer("n1", { environment: { ...realEnvironment, disk: slowDisk } });
+    const isUp = ({ type, peer }: { readonly type: string; readonly peer?: string }): boolean =>
+      type === "link-up" && peer === "n2";
+    await cluster.eventsOf("n1").when("the link to n2", isUp);
+    await cluster.eventsOf("n1").when("the admission", ({ type }) => type === "admitted");
 
-      const gate = Promise.withResolvers<void>();
-      flushed = gate.promise;
-      const [index, first] = [logIndex(1), term(1_000)];
-      const entries = [{ index, term: first, kind: EntryKind.noop, data: new Uint8Array(0) }];
-      const before = { prevLogIndex: logIndex(0), prevLogTerm: term(0), leaderCommit: logIndex(0) };
-      n2.send({ type: "append-entries", term: first, ...before, entries });
-      for (const round of [1, 2, 3]) {
-        n2.send({ type: "heartbeat", term: first, round, commitIndex: logIndex(0) });
-        await n2.received.when(
-          "the response",
-          (message) => message.type === "heartbeat-response" && message.round === round,
-        );
-      }
-      const accepted = ({ type }: { readonly type: string }): boolean => type === "append-entries-accepted";
-      assert.not(n2.received.all.some(accepted), "nothing is on the disk yet");
-      gate.resolve();
-      await n2.received.when("the acknowledgement", accepted);
-      await Promise.all([n2.system.close(), n3.system.close()]);
-    },
-    { idle: true },
-  ));
+    const gate = Promise.withResolvers<void>();
+    flushed = gate.promise;
+    const [index, first] = [logIndex(1), term(1_000)];
+    const entries = [{ index, term: first, kind: EntryKind.noop, data: new Uint8Array(0) }];
+    const before = { prevLogIndex: logIndex(0), prevLogTerm: term(0), leaderCommit: logIndex(0) };
+    n2.send({ type: "append-entries", term: first, ...before, entries });
+    for (const round of [1, 2, 3]) {
+      n2.send({ type: "heartbeat", term: first, round, commitIndex: logIndex(0) });
+      await n2.received.when(
+        "the response",
+        (message) => message.type === "heartbeat-response" && message.round === round,
+      );
+    }
+    const accepted = ({ type }: { readonly type: string }): boolean => type === "append-entries-accepted";
+    assert.not(n2.received.all.some(accepted), "nothing is on the disk yet");
+    gate.resolve();
+    await n2.received.when("the acknowledgement", accepted);
+    await Promise.all([n2.system.close(), n3.system.close()]);
+  }));
 
 test("commands and sessions are rejected with BUSY during a transfer of leadership, and accepted after it has failed", () =>
   withLeader(async ({ cluster, node }) => {
@@ -138,7 +130,7 @@ test("a leader that steps down fails pending commands at once with UNKNOWN_OUTCO
     const open = codeOf(sendCommands(node, session, [put("a", "1")]));
     await n2.received.when("the entry", (message) => message.type === "append-entries" && message.entries.length > 0);
     await flush(node);
-    const laterTerm = cluster.node("n1").status().term + 1;
+    const laterTerm = cluster.server("n1").status().term + 1;
     n2.send({ type: "heartbeat", term: term(laterTerm), round: 1, commitIndex: logIndex(0) });
     assert.is(await open, "UNKNOWN_OUTCOME");
   }));
@@ -147,7 +139,7 @@ test("a command that arrives together with a message of a later term gets its re
   withLeader(async ({ cluster, n2, n3 }) => {
     const session = await openSession(n2.n1);
     for (const member of [n2, n3]) Object.assign(member, { acceptsEntries: false, grantsVotes: false });
-    const laterTerm = cluster.node("n1").status().term + 1;
+    const laterTerm = cluster.server("n1").status().term + 1;
     // Both are sent in one message, and arrive in one batch.
     const open = codeOf(sendCommands(n2.n1, session, [put("a", "1")]));
     n2.send({ type: "heartbeat", term: term(laterTerm), round: 1, commitIndex: logIndex(0) });
@@ -225,33 +217,29 @@ test("an invalid message of a member is reported, and the node continues", () =>
 
 test("Raft messages of processes that are not members have no effect", () =>
   withLeader(async ({ cluster }) => {
-    const before = cluster.node("n1").status().term;
+    const before = cluster.server("n1").status().term;
     for (const name of ["client", "n2", "n9"]) {
       const { send, ref } = createSender(cluster, name);
       send();
       await flush(ref);
     }
-    assert.is(cluster.node("n1").status().term, before);
+    assert.is(cluster.server("n1").status().term, before);
   }));
 
 test("a process with the URL of the directory is not accepted as a member, whatever its name", () =>
-  withNodes(
-    3,
-    async (cluster) => {
-      await cluster.start("n1");
-      const { send, ref } = createSender(cluster, "n2", cluster.directoryUrl);
-      await flush(ref);
-      send();
-      await flush(ref).catch(() => {}); // The node may also close the link.
-      assert.is(cluster.node("n1").status().term, 0);
-      assert.equal(cluster.node("n1").status().links, { n2: false, n3: false });
-    },
-    { idle: true },
-  ));
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServer("n1");
+    const { send, ref } = createSender(cluster, "n2", cluster.directoryUrl);
+    await flush(ref);
+    send();
+    await flush(ref).catch(() => {}); // The node may also close the link.
+    assert.is(cluster.server("n1").status().term, 0);
+    assert.equal(cluster.server("n1").status().links, { n2: false, n3: false });
+  }));
 
 /** A process that sends a heartbeat of a later term, which would end the leadership of n1. */
-function createSender(cluster: InProcessCluster, name: string, url?: string): { readonly ref: NodeRef; send(): void } {
-  const ref = cluster.ref(cluster.system(name, url === undefined ? {} : { url }), "n1");
+function createSender(cluster: Nodes, name: string, url?: string): { readonly ref: NodeRef; send(): void } {
+  const ref = cluster.ref(cluster.system({ name, ...(url === undefined ? {} : { url }) }), "n1");
   const packed = encodeMessage({ type: "heartbeat", term: term(99), round: 1, commitIndex: logIndex(0) });
   return { ref, send: () => void ref.tell({ type: "raft", packed }) };
 }
@@ -263,16 +251,16 @@ test("responses of a process that only has the name of a member do not count", (
     const batch = encodeEntryData({ type: "commands", session, floor: 1, first: 1, commands: [put("a", "1")] });
     const open = codeOf(node.ask({ type: "commands", batch }, { timeoutMs: 300 }));
     await flush(node);
-    const { term: now, lastIndex } = cluster.node("n1").status();
+    const { term: now, lastIndex } = cluster.server("n1").status();
     const packed = encodeMessage({ type: "append-entries-accepted", term: term(now), matchIndex: logIndex(lastIndex) });
     // n2 has another incarnation, and n9 is not a member.
     for (const name of ["n2", "n9"]) {
-      const impostor = cluster.ref(cluster.system(name, { url: "ws://127.0.0.1:1", incarnation: "another" }), "n1");
+      const impostor = cluster.ref(cluster.system({ name, url: "ws://127.0.0.1:1", incarnation: "another" }), "n1");
       impostor.tell({ type: "raft", packed });
       await flush(impostor);
     }
     assert.is(await open, "TIMEOUT");
-    assert.ok(cluster.node("n1").status().commitIndex < lastIndex);
+    assert.ok(cluster.server("n1").status().commitIndex < lastIndex);
   }));
 
 test("the largest command that fits into a message does not block the cluster", () =>
@@ -292,7 +280,7 @@ test("the largest command that fits into a message does not block the cluster", 
 
 test("a follower names the leader in its response to every request that needs one", () =>
   withLeader(async ({ cluster, n2, node }) => {
-    const laterTerm = cluster.node("n1").status().term + 1;
+    const laterTerm = cluster.server("n1").status().term + 1;
     const entries = [{ index: logIndex(9), term: term(laterTerm), kind: 0 as const, data: new Uint8Array(0) }];
     n2.send({
       type: "append-entries",
@@ -302,7 +290,7 @@ test("a follower names the leader in its response to every request that needs on
       leaderCommit: logIndex(0),
       entries,
     });
-    await eventually("n1 to follow n2", () => cluster.node("n1").status().leader === "n2");
+    await eventually("n1 to follow n2", () => cluster.server("n1").status().leader === "n2");
     const batch = encodeEntryData({ type: "commands", session: 1, floor: 1, first: 1, commands: [put("a", "1")] });
     for (const request of [
       { type: "commands", batch },

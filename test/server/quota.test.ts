@@ -19,9 +19,9 @@ import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
 import type { WithMachines } from "../support/machines.ts";
 import { eventually } from "../support/network.ts";
+import { type Nodes, peersOf, urlOf, withNodes } from "../support/nodes.ts";
 import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { type Hosts, peersOf, urlOf, withHosts } from "./hosts.ts";
 
 const test = suite("quota of a cluster");
 
@@ -63,7 +63,7 @@ const definePage = (name: string) =>
   });
 const [page, draft] = [definePage("page"), definePage("draft")];
 
-async function startOne(hosts: Hosts, options: WithMachines<Partial<JoinOptions>> = {}): Promise<Client> {
+async function startOne(hosts: Nodes, options: WithMachines<Partial<JoinOptions>> = {}): Promise<Client> {
   const program = { machines: [notes], actors: [page, draft] };
   return (await hosts.start("n1", { peers: peersOf("n1"), quotaBytes: QUOTA_BYTES, ...program, ...options })).client;
 }
@@ -86,33 +86,34 @@ const quotaEvents = (events: readonly NodeEvent[]): string[] =>
 
 test.virtual(
   "a full store warns, rejects what grows, serves all else, restarts, and is writable again after a deletion",
-  withHosts(async (hosts) => {
-    const events: NodeEvent[] = [];
-    let client = await startOne(hosts, { onEvent: (event) => events.push(event) });
-    const { error, count } = await flood((id) => client.put(`k/${id}`, LARGE));
-    assert.match(error.message, /no capacity for more data of the store\. Nothing was changed\. Remove keys/);
-    assert.equal(quotaEvents(events), ["quota-changed", "quota-nearly-used", "quota-exceeded"]);
-    const { stateBytes, quotaBytes } = hosts.node("n1").status();
-    assert.ok(quotaBytes === QUOTA_BYTES && stateBytes > 0.7 * QUOTA_BYTES && stateBytes < 0.8 * QUOTA_BYTES);
-    assert.is(await client.get(`k/${count}`), null);
+  () =>
+    withNodes({}, async (hosts) => {
+      const events: NodeEvent[] = [];
+      let client = await startOne(hosts, { onEvent: (event) => events.push(event) });
+      const { error, count } = await flood((id) => client.put(`k/${id}`, LARGE));
+      assert.match(error.message, /no capacity for more data of the store\. Nothing was changed\. Remove keys/);
+      assert.equal(quotaEvents(events), ["quota-changed", "quota-nearly-used", "quota-exceeded"]);
+      const { stateBytes, quotaBytes } = hosts.node("n1").status();
+      assert.ok(quotaBytes === QUOTA_BYTES && stateBytes > 0.7 * QUOTA_BYTES && stateBytes < 0.8 * QUOTA_BYTES);
+      assert.is(await client.get(`k/${count}`), null);
 
-    const next = `k/${count}`;
-    const growing = [
-      () => client.append("k/0", LARGE),
-      () => client.put("k/0", "€".repeat(LARGE.length)),
-      () => client.transaction({ then: [{ delete: "none" }, { put: next, value: LARGE }] }),
-    ];
-    for (const grow of growing) assert.is((await flood(grow)).count, 0);
-    await client.put("k/0", "y".repeat(LARGE.length));
-    await client.transaction({ then: [{ put: next, value: LARGE }, { delete: "k/1" }] });
+      const next = `k/${count}`;
+      const growing = [
+        () => client.append("k/0", LARGE),
+        () => client.put("k/0", "€".repeat(LARGE.length)),
+        () => client.transaction({ then: [{ delete: "none" }, { put: next, value: LARGE }] }),
+      ];
+      for (const grow of growing) assert.is((await flood(grow)).count, 0);
+      await client.put("k/0", "y".repeat(LARGE.length));
+      await client.transaction({ then: [{ put: next, value: LARGE }, { delete: "k/1" }] });
 
-    await hosts.stop("n1");
-    client = (await hosts.start("n1")).client;
-    assert.ok((await flood((id) => client.put(`k/new ${id}`, LARGE))).count <= 1);
-    await client.deletePrefix("k/");
-    await client.put("new", LARGE);
-    assert.is(quotaEvents(events).at(-1), "quota-has-capacity");
-  }),
+      await hosts.stop("n1");
+      client = (await hosts.restart("n1")).client;
+      assert.ok((await flood((id) => client.put(`k/new ${id}`, LARGE))).count <= 1);
+      await client.deletePrefix("k/");
+      await client.put("new", LARGE);
+      assert.is(quotaEvents(events).at(-1), "quota-has-capacity");
+    }),
 );
 
 /** Adds jobs that together take about as much memory as `LARGE`. Each is too small to be kept on the disk. */
@@ -145,70 +146,72 @@ const NAMES: Readonly<Record<string, Add>> = {
 for (const flooder of ["/", "notes/", "queues/mail", "actors/page"]) {
   (flooder === "queues/mail" ? test.virtual : test.virtual.slow)(
     `while "${flooder}" floods, all other names can grow`,
-    withHosts(async (hosts) => {
-      const client = await startOne(hosts, { quotaBytes: 2 * QUOTA_BYTES });
-      const { details } = (await flood(async (id) => NAMES[flooder]?.(client, id))).error;
-      assert.is(`${details["machine"]}/${details["name"]}`, flooder);
-      for (const [name, add] of Object.entries(NAMES)) if (name !== flooder) await add(client, "0");
-    }),
+    () =>
+      withNodes({}, async (hosts) => {
+        const client = await startOne(hosts, { quotaBytes: 2 * QUOTA_BYTES });
+        const { details } = (await flood(async (id) => NAMES[flooder]?.(client, id))).error;
+        assert.is(`${details["machine"]}/${details["name"]}`, flooder);
+        for (const [name, add] of Object.entries(NAMES)) if (name !== flooder) await add(client, "0");
+      }),
   );
 }
 
 test.virtual.slow(
   "with a state above its quota, jobs finish, and locks, leases, timers and actors that do not grow go on",
-  withHosts(async (hosts) => {
-    let client = await startOne(hosts, { quotaBytes: 2 * QUOTA_BYTES });
-    await client.actor(page, "a").write("one");
-    await client.put("expiring", "", { ttlMs: 20_000 });
-    const count = 100;
-    for (let i = 0; i < count; i++) {
-      await client.queue("mail").push(0);
-      const job = await client.queue("mail").take();
-      await job.progress(LARGE); // Unlike data, the progress of a job stays in memory.
-      await job.moveToDelayed({ delayMs: 15_000 });
-    }
-    await hosts.stop("n1");
-    client = await startOne(hosts);
-    await eventually("the lower quota", () => hosts.node("n1").status().quotaBytes === QUOTA_BYTES);
-    assert.is((await flood(() => client.queue("mail").push(0))).count, 0);
-    assert.ok((await flood((id) => client.put(id, LARGE))).count <= 3);
-    for (const text of [LARGE, "x".repeat(2_000), "x"])
-      await flood((id) => client.actor(page, `${text.length} ${id}`).write(text));
-    assert.is(await client.actor(page, "a").read(), "one");
-    await client.actor(page, "a").write("two");
-    await using lock = await client.lock("held", { ttlMs: 500 });
-    await using lease = await client.lease({ ttlMs: 700 });
-    await client.runOnce("migration", () => {});
-    await keyvStore(client).set("cached", "value");
-    await client.watch("expiring").next();
-    assert.ok(lock.isHeld && lease.isHeld);
-    for (let left = count; left > 0; left--) await (await client.queue("mail").take()).ack({ result: LARGE });
-    await client.put("writable", LARGE);
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      let client = await startOne(hosts, { quotaBytes: 2 * QUOTA_BYTES });
+      await client.actor(page, "a").write("one");
+      await client.put("expiring", "", { ttlMs: 20_000 });
+      const count = 100;
+      for (let i = 0; i < count; i++) {
+        await client.queue("mail").push(0);
+        const job = await client.queue("mail").take();
+        await job.progress(LARGE); // Unlike data, the progress of a job stays in memory.
+        await job.moveToDelayed({ delayMs: 15_000 });
+      }
+      await hosts.stop("n1");
+      client = await startOne(hosts);
+      await eventually("the lower quota", () => hosts.node("n1").status().quotaBytes === QUOTA_BYTES);
+      assert.is((await flood(() => client.queue("mail").push(0))).count, 0);
+      assert.ok((await flood((id) => client.put(id, LARGE))).count <= 3);
+      for (const text of [LARGE, "x".repeat(2_000), "x"])
+        await flood((id) => client.actor(page, `${text.length} ${id}`).write(text));
+      assert.is(await client.actor(page, "a").read(), "one");
+      await client.actor(page, "a").write("two");
+      await using lock = await client.lock("held", { ttlMs: 500 });
+      await using lease = await client.lease({ ttlMs: 700 });
+      await client.runOnce("migration", () => {});
+      await keyvStore(client).set("cached", "value");
+      await client.watch("expiring").next();
+      assert.ok(lock.isHeld && lease.isHeld);
+      for (let left = count; left > 0; left--) await (await client.queue("mail").take()).ack({ result: LARGE });
+      await client.put("writable", LARGE);
+    }),
 );
 
 test.virtual(
   "finished jobs take a small part of the quota, and a busy queue loses its own, and not those of a quiet one",
-  withHosts(async (hosts) => {
-    const client = await startOne(hosts, ON_DISK);
-    const [quiet, busy] = [client.queue("quiet"), client.queue("busy", { maxItems: 1 })];
-    await quiet.push("kept", { id: "a" });
-    await (await quiet.take()).ack({ result: 7 });
-    for (let i = 0; i < 30; i++) {
-      await busy.push(new Uint8Array(QUOTA_BYTES / 200), { attempts: 1 });
-      const job = await busy.take();
-      await (i % 2 === 0 ? job.nack() : job.ack());
-    }
-    const { completed, failed } = await busy.getJobCounts();
-    assert.ok(completed > 0 && failed > 0, `${completed} completed, ${failed} failed`);
-    assert.ok((completed + failed) / 200 < 0.1);
-    assert.equal([(await quiet.getJob("a"))?.data, await quiet.result("a")], ["kept", 7]);
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      const client = await startOne(hosts, ON_DISK);
+      const [quiet, busy] = [client.queue("quiet"), client.queue("busy", { maxItems: 1 })];
+      await quiet.push("kept", { id: "a" });
+      await (await quiet.take()).ack({ result: 7 });
+      for (let i = 0; i < 30; i++) {
+        await busy.push(new Uint8Array(QUOTA_BYTES / 200), { attempts: 1 });
+        const job = await busy.take();
+        await (i % 2 === 0 ? job.nack() : job.ack());
+      }
+      const { completed, failed } = await busy.getJobCounts();
+      assert.ok(completed > 0 && failed > 0, `${completed} completed, ${failed} failed`);
+      assert.ok((completed + failed) / 200 < 0.1);
+      assert.equal([(await quiet.getJob("a"))?.data, await quiet.result("a")], ["kept", 7]);
+    }),
 );
 
-test.virtual(
-  "jobs that the program asks to keep count as data: they stay at a full quota, and keep new jobs out",
-  withHosts(async (hosts) => {
+test.virtual("jobs that the program asks to keep count as data: they stay at a full quota, and keep new jobs out", () =>
+  withNodes({}, async (hosts) => {
     const client = await startOne(hosts, ON_DISK);
     const queue = client.queue("kept", { defaultJobOptions: { attempts: 1, removeOnFail: false } });
     const fail = async (): Promise<void> => {
@@ -226,24 +229,24 @@ test.virtual(
 
 test.virtual.slow(
   "a worker gets only the jobs that fit into the quota while they are active, and then finishes all jobs",
-  withHosts(async (hosts) => {
-    const queue = (await startOne(hosts)).queue("mail", { visibilityTimeoutMs: 600_000 });
-    const { count } = await flood(() => pushSmall(queue));
-    let [started, done] = [0, 0];
-    const gate = Promise.withResolvers<void>();
-    const run = () => ++started && gate.promise.then(() => done++);
-    await using _first = queue.work(run, { concurrency: 1_000 });
-    await using _second = queue.work(run, { concurrency: 1_000 });
-    await new Promise((resolve) => setTimeout(resolve, 1_000));
-    gate.resolve();
-    assert.ok(started > 0 && started < 2_000, `${started}`);
-    await eventually("all jobs", () => done === count * SMALL_JOBS);
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      const queue = (await startOne(hosts)).queue("mail", { visibilityTimeoutMs: 600_000 });
+      const { count } = await flood(() => pushSmall(queue));
+      let [started, done] = [0, 0];
+      const gate = Promise.withResolvers<void>();
+      const run = () => ++started && gate.promise.then(() => done++);
+      await using _first = queue.work(run, { concurrency: 1_000 });
+      await using _second = queue.work(run, { concurrency: 1_000 });
+      await new Promise((resolve) => setTimeout(resolve, 1_000));
+      gate.resolve();
+      assert.ok(started > 0 && started < 2_000, `${started}`);
+      await eventually("all jobs", () => done === count * SMALL_JOBS);
+    }),
 );
 
-test.virtual(
-  "the results of children count for the queue of their parent, and leave capacity for other queues",
-  withHosts(async (hosts) => {
+test.virtual("the results of children count for the queue of their parent, and leave capacity for other queues", () =>
+  withNodes({}, async (hosts) => {
     const client = await startOne(hosts, ON_DISK);
     const children = Array.from({ length: 100 }, (_, data) => ({ data, queue: "parts" }));
     await client.queue("whole").push(0, { children });
@@ -253,9 +256,8 @@ test.virtual(
   }),
 );
 
-test.virtual.slow(
-  "a full queue keeps running when the errors of its jobs don't fit, and so do other queues",
-  withHosts(async (hosts) => {
+test.virtual.slow("a full queue keeps running when the errors of its jobs don't fit, and so do other queues", () =>
+  withNodes({}, async (hosts) => {
     const client = await startOne(hosts);
     const queue = client.queue("mail", { defaultJobOptions: { backoff: 3_600_000 } });
     await flood(() => pushSmall(queue));
@@ -276,9 +278,8 @@ test.virtual.slow(
   }),
 );
 
-test.virtual(
-  "a job that its worker can't extend on a full disk stalls, and runs again",
-  withHosts(async (hosts) => {
+test.virtual("a job that its worker can't extend on a full disk stalls, and runs again", () =>
+  withNodes({}, async (hosts) => {
     const disk = new MemoryDisk();
     hosts.disks.set("n1", disk);
     const client = await startOne(hosts);
@@ -298,42 +299,44 @@ test.virtual(
 
 test.virtual.slow(
   "timers count for their machine, and one that grows without end is delayed until there is capacity",
-  withHosts(async (hosts) => {
-    const client = await startOne(hosts);
-    const own = client.machine(notes);
-    await own.add("note");
-    await own.tick();
-    const { error } = await flood((id) => own.remind(id));
-    assert.is(error.details["machine"], "notes");
-    await new Promise((resolve) => setTimeout(resolve, 20_000));
-    assert.ok(hosts.node("n1").status().stateBytes < 0.76 * QUOTA_BYTES);
-    const ticks = await own.ticks();
-    await own.remove("note");
-    await new Promise((resolve) => setTimeout(resolve, 6_000));
-    assert.is(await own.ticks(), ticks + 1);
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      const client = await startOne(hosts);
+      const own = client.machine(notes);
+      await own.add("note");
+      await own.tick();
+      const { error } = await flood((id) => own.remind(id));
+      assert.is(error.details["machine"], "notes");
+      await new Promise((resolve) => setTimeout(resolve, 20_000));
+      assert.ok(hosts.node("n1").status().stateBytes < 0.76 * QUOTA_BYTES);
+      const ticks = await own.ticks();
+      await own.remove("note");
+      await new Promise((resolve) => setTimeout(resolve, 6_000));
+      assert.is(await own.ticks(), ticks + 1);
+    }),
 );
 
 test.virtual(
   "the largest cache evicts its oldest keys, also after a restart, and other data takes the capacity of caches",
-  withHosts(async (hosts) => {
-    const events: NodeEvent[] = [];
-    let client = await startOne(hosts, { onEvent: (event) => events.push(event) });
-    const has = (space: string, ...keys: string[]) => keyvStore(client, { space }).hasMany(keys);
-    await keyvStore(client, { space: "small" }).set("first", LARGE);
-    for (let i = 100; i > 0; i--) await keyvStore(client, { space: "large" }).set(`${i}`, LARGE, i % 2 === 0 ? 0 : 1e9);
-    assert.equal(await has("large", "100", "80", "60", "1"), [false, false, true, true]);
-    assert.equal(quotaEvents(events), ["quota-changed"]);
-    await hosts.stop("n1");
-    client = (await hosts.start("n1")).client;
-    assert.ok((await flood((id) => client.put(id, LARGE))).count > 55);
-    assert.equal([await has("large", "20", "1"), await has("small", "first")], [[false, true], [true]]);
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      const events: NodeEvent[] = [];
+      let client = await startOne(hosts, { onEvent: (event) => events.push(event) });
+      const has = (space: string, ...keys: string[]) => keyvStore(client, { space }).hasMany(keys);
+      await keyvStore(client, { space: "small" }).set("first", LARGE);
+      for (let i = 100; i > 0; i--)
+        await keyvStore(client, { space: "large" }).set(`${i}`, LARGE, i % 2 === 0 ? 0 : 1e9);
+      assert.equal(await has("large", "100", "80", "60", "1"), [false, false, true, true]);
+      assert.equal(quotaEvents(events), ["quota-changed"]);
+      await hosts.stop("n1");
+      client = (await hosts.restart("n1")).client;
+      assert.ok((await flood((id) => client.put(id, LARGE))).count > 55);
+      assert.equal([await has("large", "20", "1"), await has("small", "first")], [[false, true], [true]]);
+    }),
 );
 
-test.virtual(
-  "the quota is that of the member with the least memory, and rises only when all members are known",
-  withHosts(async (hosts) => {
+test.virtual("the quota is that of the member with the least memory, and rises only when all members are known", () =>
+  withNodes({}, async (hosts) => {
     const untilQuota = (quotaMiB: number) =>
       eventually(`a quota of ${quotaMiB} MiB`, () => hosts.node("n1").status().quotaBytes === quotaMiB * MiB);
     hosts.memoryBytes
@@ -347,7 +350,7 @@ test.virtual(
     await untilQuota(10);
     await hosts.untilVoter("n4");
     await hosts.stop("n1", "n2", "n3", "n4");
-    for (const id of ["n1", "n2", "n3"]) await hosts.start(id);
+    for (const id of ["n1", "n2", "n3"]) await hosts.restart(id);
     const { client } = hosts.node("n1");
     await client.put("key", "value");
     assert.is(hosts.node("n1").status().quotaBytes, 10 * MiB, "n4 may come back");
@@ -355,7 +358,7 @@ test.virtual(
     await untilQuota(50);
     await hosts.stop("n3");
     hosts.memoryBytes.set("n3", 1024 * MiB);
-    await hosts.start("n3");
+    await hosts.restart("n3");
     await untilQuota(100);
   }),
 );

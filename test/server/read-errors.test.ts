@@ -7,11 +7,11 @@ import { type Client, saveBackup } from "../../src/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
 import { codeOf } from "../support/network.ts";
+import { withNodes } from "../support/nodes.ts";
 import { failReads } from "../support/read-errors.ts";
 import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarnings } from "../support/warnings.ts";
-import { withHosts } from "./hosts.ts";
 import { damage, dataOf, diskOf, drain, filesOf, fill, find, range, start, THREE } from "./payload-hosts.ts";
 
 const test = suite("read errors");
@@ -21,9 +21,8 @@ const countOf = (events: readonly NodeEvent[], type: NodeEvent["type"]): number 
 const backUp = (client: Client) =>
   saveBackup(client, "/backups/one", { disk: new MemoryDisk(["/backups"]), timeoutMs: 3_000 });
 
-test.virtual(
-  "a read error that passes costs a single node no job and no attempt, and holds up no other query",
-  withHosts(async (hosts) => {
+test.virtual("a read error that passes costs a single node no job and no attempt, and holds up no other query", () =>
+  withNodes({}, async (hosts) => {
     collectWarnings("q");
     const events = await start(hosts, ["n1"]);
     const { client } = hosts.node("n1");
@@ -36,9 +35,8 @@ test.virtual(
   }),
 );
 
-test.virtual(
-  "a parent that can't read the result of its child does not start, and loses no attempt",
-  withHosts(async (hosts) => {
+test.virtual("a parent that can't read the result of its child does not start, and loses no attempt", () =>
+  withNodes({}, async (hosts) => {
     await start(hosts, ["n1"]);
     const { client } = hosts.node("n1");
     const queue = client.queue("flows");
@@ -54,49 +52,51 @@ test.virtual(
   }),
 );
 
-test.virtual(
-  "a node starts although its log and its snapshot can't be read for a moment",
-  withHosts(async (hosts) => {
+test.virtual("a node starts although its log and its snapshot can't be read for a moment", () =>
+  withNodes({}, async (hosts) => {
     await start(hosts, ["n1"]);
     await fill(hosts.node("n1").client, 40);
     await hosts.stop("n1");
     void sleep(1_000).then(failReads(diskOf(hosts, "n1"), { path: ".snap" }));
     void sleep(2_000).then(failReads(diskOf(hosts, "n1"), { path: "wal-", code: "ETIMEDOUT" }));
-    assert.is((await (await hosts.start("n1")).client.queue("q").getJobCounts()).waiting, 40);
+    assert.is((await (await hosts.restart("n1")).client.queue("q").getJobCounts()).waiting, 40);
   }),
 );
 
 test.virtual.slow(
   "thousands of urgent jobs in an unreadable file hold up no other job, and fail once the file is emptied",
-  withHosts(async (hosts) => {
-    collectWarnings("q");
-    const events = await start(hosts, ["n1"], { limits: {} });
-    const [node, disk] = [hosts.node("n1"), diskOf(hosts, "n1")];
-    const queue = node.client.queue<string>("q");
-    await queue.pushBulk(range(2_000).map((i) => ({ data: dataOf(i), priority: 1, removeOnFail: false })));
-    await backUp(node.client);
-    const [path = ""] = filesOf(disk);
-    const heal = failReads(disk, { path });
-    disk.delay = (operation) => (operation === "sync" ? sleep(2) : null);
-    await using _worker = queue.work(() => {}, { onError() {} });
-    await queue.result(await queue.push(dataOf(-1), { priority: 2 }));
-    await sleep(60_000);
-    const { commitIndex } = node.status();
-    await sleep(60_000);
-    assert.ok(node.status().commitIndex - commitIndex < 200 * 60, `${node.status().commitIndex - commitIndex} entries`);
-    assert.ok(countOf(events, "payloads-unreadable") <= 4 && countOf(events, "snapshot-taken") <= 4);
-    assert.equal([(await queue.getJobCounts()).failed, countOf(events, "snapshot-failed")], [0, 0]);
-    disk.putFile(path, new Uint8Array(0));
-    heal();
-    await sleep(70_000);
-    assert.is((await queue.getJobCounts()).failed, 2_000);
-    await backUp(node.client);
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      collectWarnings("q");
+      const events = await start(hosts, ["n1"], { limits: {} });
+      const [node, disk] = [hosts.node("n1"), diskOf(hosts, "n1")];
+      const queue = node.client.queue<string>("q");
+      await queue.pushBulk(range(2_000).map((i) => ({ data: dataOf(i), priority: 1, removeOnFail: false })));
+      await backUp(node.client);
+      const [path = ""] = filesOf(disk);
+      const heal = failReads(disk, { path });
+      disk.delay = (operation) => (operation === "sync" ? sleep(2) : null);
+      await using _worker = queue.work(() => {}, { onError() {} });
+      await queue.result(await queue.push(dataOf(-1), { priority: 2 }));
+      await sleep(60_000);
+      const { commitIndex } = node.status();
+      await sleep(60_000);
+      assert.ok(
+        node.status().commitIndex - commitIndex < 200 * 60,
+        `${node.status().commitIndex - commitIndex} entries`,
+      );
+      assert.ok(countOf(events, "payloads-unreadable") <= 4 && countOf(events, "snapshot-taken") <= 4);
+      assert.equal([(await queue.getJobCounts()).failed, countOf(events, "snapshot-failed")], [0, 0]);
+      disk.putFile(path, new Uint8Array(0));
+      heal();
+      await sleep(70_000);
+      assert.is((await queue.getJobCounts()).failed, 2_000);
+      await backUp(node.client);
+    }),
 );
 
-test.virtual.slow(
-  "a bad sector delays only its own job",
-  withHosts(async (hosts) => {
+test.virtual.slow("a bad sector delays only its own job", () =>
+  withNodes({}, async (hosts) => {
     collectWarnings("q");
     await start(hosts, ["n1"]);
     const [queue, disk] = [await fill(hosts.node("n1").client), diskOf(hosts, "n1")];
@@ -110,31 +110,31 @@ test.virtual.slow(
 
 test.virtual.slow(
   "jobs run although the leader can read no payload file, and each follower has a file that it can't read",
-  withHosts(async (hosts) => {
-    collectWarnings("q");
-    const events = await start(hosts, THREE);
-    const queue = await fill(await hosts.client(...THREE));
-    const [leader, follower, other] = await hosts.byRole();
-    failReads(diskOf(hosts, leader));
-    for (const [host, number] of [
-      [follower, 0],
-      [other, 90],
-    ] as const)
-      failReads(diskOf(hosts, host), { path: find(diskOf(hosts, host), number)?.[0] ?? "none" });
-    await drain(queue, range(100));
-    await sleep(30_000);
-    const count = events.length;
-    await sleep(30_000);
-    assert.ok(events.length - count < 10, `${events.length - count} events`);
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      collectWarnings("q");
+      const events = await start(hosts, THREE);
+      const queue = await fill(await hosts.connectTo(...THREE));
+      const [leader, follower, other] = await hosts.byRole();
+      failReads(diskOf(hosts, leader));
+      for (const [host, number] of [
+        [follower, 0],
+        [other, 90],
+      ] as const)
+        failReads(diskOf(hosts, host), { path: find(diskOf(hosts, host), number)?.[0] ?? "none" });
+      await drain(queue, range(100));
+      await sleep(30_000);
+      const count = events.length;
+      await sleep(30_000);
+      assert.ok(events.length - count < 10, `${events.length - count} events`);
+    }),
 );
 
-test.virtual.slow(
-  "a damaged payload is not lost while the other members can't read their copies",
-  withHosts(async (hosts) => {
+test.virtual.slow("a damaged payload is not lost while the other members can't read their copies", () =>
+  withNodes({}, async (hosts) => {
     collectWarnings("q");
     await start(hosts, THREE);
-    const queue = await fill(await hosts.client(...THREE));
+    const queue = await fill(await hosts.connectTo(...THREE));
     const [leader, ...followers] = await hosts.byRole();
     damage(diskOf(hosts, leader), 0);
     for (const host of followers) void sleep(5_000).then(failReads(diskOf(hosts, host)));
@@ -143,9 +143,8 @@ test.virtual.slow(
 );
 
 for (const kind of ["payloads-", ".snap"]) {
-  test.virtual.slow(
-    `a member catches up although the leader can never read a file "${kind}" of its snapshot`,
-    withHosts(async (hosts) => {
+  test.virtual.slow(`a member catches up although the leader can never read a file "${kind}" of its snapshot`, () =>
+    withNodes({}, async (hosts) => {
       const events = await start(hosts, THREE);
       const [leader, follower] = await hosts.byRole();
       await hosts.stop(follower);
@@ -154,7 +153,7 @@ for (const kind of ["payloads-", ".snap"]) {
       const disk = diskOf(hosts, leader);
       failReads(disk, { path: disk.paths().findLast((path) => path.includes(kind)) ?? "" });
       const { commitIndex } = hosts.node(leader).status();
-      await hosts.start(follower);
+      await hosts.restart(follower);
       await sleep(30_000);
       assert.ok(hosts.node(follower).status().appliedIndex >= commitIndex);
       assert.ok(countOf(events, "snapshot-interrupted") < 10, `${countOf(events, "snapshot-interrupted")} attempts`);

@@ -5,13 +5,13 @@ import { hasCode } from "../../src/platform/errors.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import { codeOf, eventually, turns } from "../support/network.ts";
+import { type Nodes, withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { HangingDisk } from "./hanging-disk.ts";
-import { type InProcessCluster, withNodes } from "./in-process.ts";
 import { ASK } from "./requests.ts";
 
-interface Nodes {
-  readonly cluster: InProcessCluster;
+interface Scene {
+  readonly cluster: Nodes;
   readonly leader: string;
   /** A follower whose disk hangs, so that it receives no new entries. */
   readonly behind: string;
@@ -19,37 +19,33 @@ interface Nodes {
 }
 
 /** The value of "k" is "1" on all nodes. One of them does not receive later writes. */
-const withLaggingNode = (body: (nodes: Nodes) => Promise<void>): Promise<void> =>
-  withNodes(
-    3,
-    async (cluster) => {
-      const disks = new Map(cluster.ids.map((id) => [id, new HangingDisk()]));
-      const starting = [...disks].map(([id, { disk }]) =>
-        cluster.start(id, { environment: { ...realEnvironment, disk } }),
-      );
-      await Promise.all(starting);
-      const client = await cluster.client();
-      await client.put("k", "1");
-      const leader = await cluster.leader();
-      const { commitIndex } = cluster.node(leader).status();
-      const hasAll = (id: string): boolean => cluster.node(id).status().appliedIndex >= commitIndex;
-      await eventually("all nodes to apply the write", () => cluster.ids.every(hasAll));
-      const behind = cluster.ids.find((id) => id !== leader) ?? "";
-      const disk = disks.get(behind) ?? new HangingDisk();
-      disk.hang();
-      try {
-        await body({ cluster, leader, behind, disk });
-      } finally {
-        disk.resume();
-      }
-    },
-    { idle: true },
-  );
+const withLaggingNode = (body: (nodes: Scene) => Promise<void>): Promise<void> =>
+  withNodes({ nodes: 3 }, async (cluster) => {
+    const disks = new Map(cluster.ids.map((id) => [id, new HangingDisk()]));
+    const starting = [...disks].map(([id, { disk }]) =>
+      cluster.startServer(id, { environment: { ...realEnvironment, disk } }),
+    );
+    await Promise.all(starting);
+    const client = await cluster.connect();
+    await client.put("k", "1");
+    const leader = await cluster.leader();
+    const { commitIndex } = cluster.server(leader).status();
+    const hasAll = (id: string): boolean => cluster.server(id).status().appliedIndex >= commitIndex;
+    await eventually("all nodes to apply the write", () => cluster.ids.every(hasAll));
+    const behind = cluster.ids.find((id) => id !== leader) ?? "";
+    const disk = disks.get(behind) ?? new HangingDisk();
+    disk.hang();
+    try {
+      await body({ cluster, leader, behind, disk });
+    } finally {
+      disk.resume();
+    }
+  });
 
 const staleAt = (node: string) => ({ consistency: "stale", node }) as const;
 
 /** Whether a call is still pending after the node has responded to later requests. */
-async function isPending(call: Promise<unknown>, { cluster, behind }: Nodes): Promise<boolean> {
+async function isPending(call: Promise<unknown>, { cluster, behind }: Scene): Promise<boolean> {
   let isOpen = true;
   const onSettled = (): void => {
     isOpen = false;
@@ -66,7 +62,7 @@ const test = virtualSuite("node: session guarantees");
 test("a stale read on a lagging follower waits for the last acknowledged write of its client", () =>
   withLaggingNode(async (nodes) => {
     const { cluster, behind, disk } = nodes;
-    const [writer, other] = [await cluster.client(), await cluster.client()];
+    const [writer, other] = [await cluster.connect(), await cluster.connect()];
     await writer.put("k", "2");
     const own = writer.get("k", staleAt(behind));
     assert.is((await other.get("k", staleAt(behind)))?.value, "1", "a client that has seen nothing does not wait");
@@ -78,7 +74,7 @@ test("a stale read on a lagging follower waits for the last acknowledged write o
 test("stale reads of a client never return an older state after a change of the node", () =>
   withLaggingNode(async (nodes) => {
     const { cluster, leader, behind, disk } = nodes;
-    const [writer, reader] = [await cluster.client(), await cluster.client()];
+    const [writer, reader] = [await cluster.connect(), await cluster.connect()];
     assert.is((await reader.get("k", staleAt(behind)))?.value, "1");
     await writer.put("k", "2");
     assert.is((await reader.get("k", staleAt(leader)))?.value, "2");
@@ -91,7 +87,7 @@ test("stale reads of a client never return an older state after a change of the 
 test("a stale read also waits for what a linearizable read of its client has returned", () =>
   withLaggingNode(async (nodes) => {
     const { cluster, behind, disk } = nodes;
-    const [writer, reader] = [await cluster.client(), await cluster.client()];
+    const [writer, reader] = [await cluster.connect(), await cluster.connect()];
     await writer.put("k", "2");
     assert.is((await reader.get("k"))?.value, "2");
     const again = reader.list("", staleAt(behind));
@@ -102,7 +98,7 @@ test("a stale read also waits for what a linearizable read of its client has ret
 
 test("a stale read waits no longer than its timeout, and on the node for a shorter time", () =>
   withLaggingNode(async ({ cluster, behind }) => {
-    const writer = await cluster.client();
+    const writer = await cluster.connect();
     await writer.put("k", "2");
     const code = await codeOf(writer.get("k", { ...staleAt(behind), timeoutMs: 400 }));
     assert.ok(code === "TIMEOUT" || code === "BUSY", code);
@@ -110,35 +106,37 @@ test("a stale read waits no longer than its timeout, and on the node for a short
     const request = { type: "queries", consistency: "stale", anywhere: true, queries: encodeList([]) } as const;
     const unreachable = { ...request, minIndex: Number.MAX_SAFE_INTEGER };
     const error = await node.ask(unreachable, ASK).catch((thrown: unknown) => thrown);
-    const { appliedIndex } = cluster.node(behind).status();
+    const { appliedIndex } = cluster.server(behind).status();
     assert.ok(hasCode(error, "BUSY") && error.details["appliedIndex"] === appliedIndex, String(error));
   }));
 
 test("a restarted node that knows fewer committed entries than before serves a client once it has caught up", () =>
-  withNodes(3, async (cluster) => {
-    const [client, other] = [await cluster.client(), await cluster.client()];
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
+    const [client, other] = [await cluster.connect(), await cluster.connect()];
     const leader = await cluster.leader();
     const [restarted = "", third = ""] = cluster.ids.filter((id) => id !== leader);
     for (let i = 1; i <= 5; i++) await client.put("k", `${i}`);
     assert.is((await client.get("k", staleAt(restarted)))?.value, "5");
     await cluster.stop(restarted);
     await Promise.all([leader, third].map((id) => cluster.stop(id)));
-    await cluster.start(restarted);
+    await cluster.startServer(restarted);
     const before = await other.get("k", staleAt(restarted));
     assert.is.not(before?.value, "5", "only a leader knows what is committed");
     const again = client.get("k", staleAt(restarted));
-    await Promise.all([leader, third].map((id) => cluster.start(id)));
+    await Promise.all([leader, third].map((id) => cluster.startServer(id)));
     assert.is((await again)?.value, "5");
   }));
 
 test("only a new client uses a new cluster with the same name and URLs", () =>
-  withNodes(3, async (cluster) => {
-    const client = await cluster.client();
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
+    const client = await cluster.connect();
     for (let i = 0; i < 20; i++) await client.put("k", "1");
     await Promise.all(cluster.ids.map((id) => cluster.stop(id)));
     for (const id of cluster.ids) await cluster.wipe(id);
-    await cluster.startAll();
-    assert.is(await (await cluster.client()).get("k", staleAt("n1")), null);
+    await cluster.startServers();
+    assert.is(await (await cluster.connect()).get("k", staleAt("n1")), null);
     const options = { timeoutMs: 500 };
     for (const call of [client.get("k", { ...options, consistency: "stale" }), client.put("k", "2", options)].map(
       codeOf,

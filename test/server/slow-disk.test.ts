@@ -5,9 +5,9 @@
 import * as assert from "uvu/assert";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { withNodes } from "./in-process.ts";
 
 const test = virtualSuite("node: slow disk");
 
@@ -18,30 +18,26 @@ for (const nodes of [3, 5]) {
   for (const flushMs of [1, 100, 400, 2_000]) {
     for (const fastDisks of [0, 1]) {
       test(`${nodes} nodes with flushes of ${flushMs} ms and ${fastDisks} fast disks replace a lost leader`, (host) =>
-        withNodes(
-          nodes,
-          async (cluster) => {
-            const disks = new Map(cluster.ids.map((id) => [id, new MemoryDisk()]));
-            const start = ([id, disk]: [string, MemoryDisk]) =>
-              cluster.start(id, { environment: { ...realEnvironment, disk, network: host.network.at(id) } });
-            await Promise.all([...disks].map(start));
-            const client = await cluster.client();
-            await client.put("k", "1");
-            await sleep(100);
-            const leader = await cluster.leader();
-            disks.delete(leader);
-            for (const disk of [...disks.values()].slice(fastDisks)) {
-              disk.delay = (operation) => (operation === "sync" ? sleep(flushMs) : null);
-            }
+        withNodes({ nodes }, async (cluster) => {
+          const disks = new Map(cluster.ids.map((id) => [id, new MemoryDisk()]));
+          const start = ([id, disk]: [string, MemoryDisk]) =>
+            cluster.startServer(id, { environment: { ...realEnvironment, disk, network: host.network.at(id) } });
+          await Promise.all([...disks].map(start));
+          const client = await cluster.connect();
+          await client.put("k", "1");
+          await sleep(100);
+          const leader = await cluster.leader();
+          disks.delete(leader);
+          for (const disk of [...disks.values()].slice(fastDisks)) {
+            disk.delay = (operation) => (operation === "sync" ? sleep(flushMs) : null);
+          }
 
-            host.network.breakOff(leader);
-            const startMs = performance.now();
-            await client.put("k", "2", { timeoutMs: 60_000 });
-            const tookMs = performance.now() - startMs;
-            assert.ok(tookMs < 300 + MAX_FLUSHES * flushMs, `${tookMs} ms`);
-          },
-          { idle: true },
-        ));
+          host.network.breakOff(leader);
+          const startMs = performance.now();
+          await client.put("k", "2", { timeoutMs: 60_000 });
+          const tookMs = performance.now() - startMs;
+          assert.ok(tookMs < 300 + MAX_FLUSHES * flushMs, `${tookMs} ms`);
+        }));
     }
   }
 }

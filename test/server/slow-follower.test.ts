@@ -4,11 +4,11 @@ import * as assert from "uvu/assert";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import type { Raft } from "../../src/raft/index.ts";
+import { type Nodes, withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { CloggedNetwork } from "./clogged-network.ts";
 import { FakeMember } from "./fake-member.ts";
-import { type InProcessCluster, withNodes } from "./in-process.ts";
 import { openSession, put, sendCommands } from "./requests.ts";
 
 const KiB = 1024;
@@ -25,8 +25,8 @@ const TIMING = { heartbeatMs: 50, electionTimeoutMinMs: 200, electionTimeoutMaxM
 /** How many times the leader has to probe the follower in each test. */
 const PROBES = 6;
 
-interface Nodes {
-  readonly cluster: InProcessCluster;
+interface Scene {
+  readonly cluster: Nodes;
   readonly n2: FakeMember;
   readonly n3: FakeMember;
   readonly clogged: CloggedNetwork;
@@ -38,38 +38,34 @@ interface Nodes {
 }
 
 /** The leader n1 is a real node. The test controls n2 and n3. */
-const withLeader = (body: (nodes: Nodes) => Promise<void>): Promise<void> =>
-  withNodes(
-    3,
-    async (cluster) => {
-      const [n2, n3] = [new FakeMember(cluster, "n2"), new FakeMember(cluster, "n3")];
-      const clogged = new CloggedNetwork();
-      const cores: Raft[] = [];
-      await cluster.start("n1", {
-        environment: { ...realEnvironment, network: clogged.network },
-        onStart: (raft) => cores.push(raft),
-      });
-      await cluster.leader();
-      const [raft] = cores;
-      if (raft === undefined) throw new Error("n1 has no core");
-      const node = cluster.ref(cluster.system("client"), "n1");
-      const commit = async (session: number, bytes: number, from: number): Promise<number> => {
-        let first = from;
-        for (let left = bytes; left > 0; left -= 60 * KiB) {
-          await sendCommands(node, session, [put("k", "x".repeat(60 * KiB))], { first, floor: first });
-          first++;
-        }
-        return first;
-      };
-      await body({ cluster, n2, n3, clogged, raft, node, commit });
-      // Otherwise n1 would try to transfer leadership to them.
-      await Promise.all([n2.system.close(), n3.system.close()]);
-    },
-    { idle: true, limits: LIMITS, timing: TIMING },
-  );
+const withLeader = (body: (nodes: Scene) => Promise<void>): Promise<void> =>
+  withNodes({ nodes: 3, limits: LIMITS, timing: TIMING }, async (cluster) => {
+    const [n2, n3] = [new FakeMember(cluster, "n2"), new FakeMember(cluster, "n3")];
+    const clogged = new CloggedNetwork();
+    const cores: Raft[] = [];
+    await cluster.startServer("n1", {
+      environment: { ...realEnvironment, network: clogged.network },
+      onStart: (raft) => cores.push(raft),
+    });
+    await cluster.leader();
+    const [raft] = cores;
+    if (raft === undefined) throw new Error("n1 has no core");
+    const node = cluster.ref(cluster.system(), "n1");
+    const commit = async (session: number, bytes: number, from: number): Promise<number> => {
+      let first = from;
+      for (let left = bytes; left > 0; left -= 60 * KiB) {
+        await sendCommands(node, session, [put("k", "x".repeat(60 * KiB))], { first, floor: first });
+        first++;
+      }
+      return first;
+    };
+    await body({ cluster, n2, n3, clogged, raft, node, commit });
+    // Otherwise n1 would try to transfer leadership to them.
+    await Promise.all([n2.system.close(), n3.system.close()]);
+  });
 
 /** Continues to commit until the leader has probed the follower several times. */
-async function waitForProbes({ node }: Nodes, session: number, from: number): Promise<void> {
+async function waitForProbes({ node }: Scene, session: number, from: number): Promise<void> {
   const { clock } = realEnvironment;
   const endMs = clock.nowMs() + PROBES * (TIMING.electionTimeoutMaxMs + TIMING.heartbeatMs);
   for (let first = from; clock.nowMs() < endMs; first++) {
@@ -89,8 +85,8 @@ test("a follower that does not read keeps its link, and the data that waits for 
     await waitForProbes(nodes, session, next);
     assert.ok(clogged.heldBytes > 0 && clogged.heldBytes < 64 * KiB, `${clogged.heldBytes} bytes were held`);
     assert.ok(raft.log.cacheBytes <= LIMITS.maxLogCacheBytes, `${raft.log.cacheBytes} bytes in the log`);
-    assert.is(cluster.node("n1").status().links["n2"], true, "the link was not closed");
-    assert.is(cluster.node("n1").status().term, 1);
+    assert.is(cluster.server("n1").status().links["n2"], true, "the link was not closed");
+    assert.is(cluster.server("n1").status().term, 1);
   }));
 
 test.virtual.slow("a follower that reads again receives each missing entry once", () =>

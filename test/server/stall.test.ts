@@ -7,10 +7,10 @@ import * as path from "node:path";
 import { createInterface } from "node:readline";
 import * as assert from "uvu/assert";
 import { Events } from "../support/network.ts";
+import { CLUSTER, type Nodes, withNodes } from "../support/nodes.ts";
 import { block } from "../support/steady-clock.ts";
 import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { CLUSTER, type InProcessCluster, withNodes } from "./in-process.ts";
 
 /** After a stall, a node has two or three heartbeat intervals to read its messages. */
 const TIMING = { heartbeatMs: 500, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 1_800 };
@@ -20,31 +20,27 @@ const STALL_MS = 2_000;
 /** Starts n1 in this process, and its leader in another one, which sends messages of `bytes` bytes. */
 const withRemoteLeader = (
   bytes: number,
-  body: (cluster: InProcessCluster, lines: Events<string>) => Promise<void>,
+  body: (cluster: Nodes, lines: Events<string>) => Promise<void>,
 ): Promise<void> =>
-  withNodes(
-    3,
-    async (cluster) => {
-      await cluster.start("n1", { directories: [] });
-      const file = path.join(import.meta.dirname, "remote-leader.ts");
-      const args = [file, CLUSTER, ...cluster.members.map(({ url }) => url), String(bytes)];
-      const child = spawn(process.execPath, "Deno" in globalThis ? ["run", "--allow-all", ...args] : args, {
-        stdio: ["pipe", "pipe", "inherit"],
-      });
-      try {
-        const lines = new Events<string>();
-        createInterface({ input: child.stdout }).on("line", (line) => lines.add(line));
-        // A node that follows a leader before it is admitted would never start an election.
-        await cluster.eventsOf("n1").when("the admission", ({ type }) => type === "admitted");
-        child.stdin.write("lead\n");
-        await cluster.eventsOf("n1").when("the leader", (event) => event.type === "following" && event.leader === "n2");
-        await body(cluster, lines);
-      } finally {
-        child.kill("SIGKILL");
-      }
-    },
-    { idle: true, timing: TIMING },
-  );
+  withNodes({ nodes: 3, timing: TIMING }, async (cluster) => {
+    await cluster.startServer("n1", { directories: [] });
+    const file = path.join(import.meta.dirname, "remote-leader.ts");
+    const args = [file, CLUSTER, ...cluster.members.map(({ url }) => url), String(bytes)];
+    const child = spawn(process.execPath, "Deno" in globalThis ? ["run", "--allow-all", ...args] : args, {
+      stdio: ["pipe", "pipe", "inherit"],
+    });
+    try {
+      const lines = new Events<string>();
+      createInterface({ input: child.stdout }).on("line", (line) => lines.add(line));
+      // A node that follows a leader before it is admitted would never start an election.
+      await cluster.eventsOf("n1").when("the admission", ({ type }) => type === "admitted");
+      child.stdin.write("lead\n");
+      await cluster.eventsOf("n1").when("the leader", (event) => event.type === "following" && event.leader === "n2");
+      await body(cluster, lines);
+    } finally {
+      child.kill("SIGKILL");
+    }
+  });
 
 const test = suite("node: stall");
 
@@ -66,7 +62,7 @@ for (const [what, bytes] of [
           .slice(before)
           .filter(({ type }) => type === "pre-vote-started" || type === "election-started");
         assert.equal(elections, [], `round ${round}`);
-        assert.is(cluster.node("n1").status().leader, "n2");
+        assert.is(cluster.server("n1").status().leader, "n2");
         await responses;
       }
     }),

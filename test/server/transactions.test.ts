@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { type Change, type Client, hasCode } from "../../src/client.ts";
+import { type Nodes, withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
-import { type InProcessCluster, withNodes } from "./in-process.ts";
 
 const test = virtualSuite("node: transactions");
 
@@ -68,18 +68,19 @@ async function sumsOf(watch: AsyncIterable<Change>): Promise<number[]> {
   return sums;
 }
 
-async function restartLeaders(cluster: InProcessCluster, times: number): Promise<void> {
+async function restartLeaders(cluster: Nodes, times: number): Promise<void> {
   for (let i = 0; i < times; i++) {
     const leader = await cluster.leader();
     await cluster.stop(leader);
     await cluster.leader();
-    await cluster.start(leader);
+    await cluster.startServer(leader);
   }
 }
 
 test("the sum of two accounts is constant for all readers and watchers while leaders change", () =>
-  withNodes(3, async (cluster) => {
-    const [one, other, reader] = [await cluster.client(), await cluster.client(), await cluster.client()];
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
+    const [one, other, reader] = [await cluster.connect(), await cluster.connect(), await cluster.connect()];
     const { revision } = await one.transaction({
       then: [
         { put: "a/1", value: `${TOTAL}` },

@@ -4,8 +4,8 @@ import * as assert from "uvu/assert";
 import { type Change, type Client, hasCode } from "../../src/client.ts";
 import { encodeQuery } from "../../src/features/key-value/commands.ts";
 import { codeOf } from "../support/network.ts";
+import { type Nodes, withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
-import { type InProcessCluster, withNodes } from "./in-process.ts";
 import { ASK } from "./requests.ts";
 
 const test = virtualSuite("node: watches");
@@ -34,18 +34,19 @@ async function writeUntil(isOver: () => boolean, client: Client, prefix: string)
   return acknowledged;
 }
 
-async function restartLeaders(cluster: InProcessCluster, times: number): Promise<void> {
+async function restartLeaders(cluster: Nodes, times: number): Promise<void> {
   for (let i = 0; i < times; i++) {
     const leader = await cluster.leader();
     await cluster.stop(leader);
     await cluster.leader();
-    await cluster.start(leader);
+    await cluster.startServer(leader);
   }
 }
 
 test("all watches see each change once and in order while leaders change, whichever node they read from", () =>
-  withNodes(3, async (cluster) => {
-    const [writer, reader] = [await cluster.client(), await cluster.client()];
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
+    const [writer, reader] = [await cluster.connect(), await cluster.connect()];
     await writer.put("first", "");
     const readers = [
       ...[undefined, ...cluster.ids].map((node) =>
@@ -74,8 +75,9 @@ test("all watches see each change once and in order while leaders change, whiche
   }));
 
 test("a node without a leader ends its polls, and watches continue where they were once there is a leader", () =>
-  withNodes(3, async (cluster) => {
-    const client = await cluster.client();
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
+    const client = await cluster.connect();
     await client.put("a", "1");
     const leader = await cluster.leader();
     const [left = "", other = ""] = cluster.ids.filter((id) => id !== leader);
@@ -85,7 +87,7 @@ test("a node without a leader ends its polls, and watches continue where they we
     const watch = readTo("b", client.watch("", { fromRevision: 1, node: left }));
     await Promise.all([cluster.stop(leader), cluster.stop(other)]);
     assert.is(await pending, "NO_LEADER");
-    await Promise.all([cluster.start(leader), cluster.start(other)]);
+    await Promise.all([cluster.startServer(leader), cluster.startServer(other)]);
     await client.put("b", "2");
     assert.equal(
       (await watch).map(({ key }) => key),
@@ -94,8 +96,9 @@ test("a node without a leader ends its polls, and watches continue where they we
   }));
 
 test("a waiting watch gets the changes of transactions, deleted prefixes, expired keys and ended leases", () =>
-  withNodes(1, async (cluster) => {
-    const client = await cluster.client();
+  withNodes({ nodes: 1 }, async (cluster) => {
+    await cluster.startServers();
+    const client = await cluster.connect();
     const lease = await client.lease();
     await client.put("prefix/key", "");
     await client.put("transaction/key", "");
@@ -114,8 +117,9 @@ test("a waiting watch gets the changes of transactions, deleted prefixes, expire
   }));
 
 test("a quiet watch continues at another node after other keys have replaced the whole history", () =>
-  withNodes(3, async (cluster) => {
-    const client = await cluster.client();
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
+    const client = await cluster.connect();
     const watch = client.watch("quiet");
     // The first poll is short, and would get the latest revision when its time is over.
     await Promise.all([watch.next(), client.put("quiet", "")]);
@@ -128,8 +132,9 @@ test("a quiet watch continues at another node after other keys have replaced the
   }));
 
 test("a poll waits for a change, and returns without one when its time is over", () =>
-  withNodes(1, async (cluster) => {
-    const client = await cluster.client();
+  withNodes({ nodes: 1 }, async (cluster) => {
+    await cluster.startServers();
+    const client = await cluster.connect();
     await client.put("a", "1");
     const node = cluster.ref(cluster.system(), "n1");
     const ask = (id: number, waitMs: number, fromRevision: number) => {
@@ -149,29 +154,26 @@ test("a poll waits for a change, and returns without one when its time is over",
   }));
 
 test("polls that are cancelled or have lost their connection no longer count towards the limit", () =>
-  withNodes(
-    1,
-    async (cluster) => {
-      await (await cluster.client()).put("a", "1");
-      const query = encodeQuery({ op: "changes", prefix: "", fromRevision: 2, limit: 1 });
-      const system = cluster.system();
-      const node = cluster.ref(system, "n1");
-      const poll = (id: number) => codeOf(node.ask({ type: "poll", id, waitMs: 60_000, query }, { timeoutMs: 30_000 }));
-      const [first, second] = [poll(1), poll(2)];
-      assert.is(await poll(3), "BUSY");
-      node.tell({ type: "end-poll", id: 2 });
-      const third = poll(4);
-      assert.is(await poll(5), "BUSY");
-      await system.close();
-      assert.equal(await Promise.all([first, second, third]), ["CLOSED", "CLOSED", "CLOSED"]);
+  withNodes({ nodes: 1, limits: { maxWatches: 4 } }, async (cluster) => {
+    await cluster.startServers();
+    await (await cluster.connect()).put("a", "1");
+    const query = encodeQuery({ op: "changes", prefix: "", fromRevision: 2, limit: 1 });
+    const system = cluster.system();
+    const node = cluster.ref(system, "n1");
+    const poll = (id: number) => codeOf(node.ask({ type: "poll", id, waitMs: 60_000, query }, { timeoutMs: 30_000 }));
+    const [first, second] = [poll(1), poll(2)];
+    assert.is(await poll(3), "BUSY"); // One connection may use half of the watches.
+    node.tell({ type: "end-poll", id: 2 });
+    const third = poll(4);
+    assert.is(await poll(5), "BUSY");
+    await system.close();
+    assert.equal(await Promise.all([first, second, third]), ["CLOSED", "CLOSED", "CLOSED"]);
 
-      const other = cluster.ref(cluster.system(), "n1");
-      const again = () => other.ask({ type: "poll", id: 1, waitMs: 0, query }, ASK).catch((error: unknown) => error);
-      let response = await again();
-      while (hasCode(response, "BUSY")) response = await again(); // The node may not have noticed the lost link yet.
-      assert.equal(response, { type: "polled", result: null });
-    },
-    { limits: { maxWatches: 4 } }, // One connection may use half of them.
-  ));
+    const other = cluster.ref(cluster.system(), "n1");
+    const again = () => other.ask({ type: "poll", id: 1, waitMs: 0, query }, ASK).catch((error: unknown) => error);
+    let response = await again();
+    while (hasCode(response, "BUSY")) response = await again(); // The node may not have noticed the lost link yet.
+    assert.equal(response, { type: "polled", result: null });
+  }));
 
 test.run();

@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { type ConclaveError, hasCode, saveBackup } from "../../src/index.ts";
 import { readFile, replaceFile } from "../../src/storage/files.ts";
 import { inspect } from "../../src/storage/index.ts";
-import { urlOf } from "../server/hosts.ts";
+import { urlOf } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { lead } from "./kills/enumerate.ts";
 import { startCluster, startWithJobs } from "./kills/operations.ts";

@@ -71,17 +71,16 @@ export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<
   const block = (ms: number): void => {
     owner.pausedUntilMs = nowMs() + ms;
   };
-  const host = { network: new MemoryNetwork(), disk: new MemoryDisk(), block };
-  const { listen, fetch } = withPages(host.network.at("host"));
+  const host = { network: new NetworkWithPages(), disk: new MemoryDisk(), block };
   host.disk.delay = (operation) => (operation === "sync" ? sleep(SYNC_MS) : null);
   const restores = [
     replace(standardClock, clock),
     replace(standardRandom, createRandom(new Prng(SEED))),
-    replace(network, { ...host.network.at("host"), listen }),
+    replace(network, host.network.at("host")),
     replace(hostClock, { stepMs: 1, nowMs: () => BOOTED_MS + nowMs() }),
     replace(resolver, { getHostId: async () => null }),
     replace(disk, methodsOf(host.disk)),
-    replace(globalThis, { ...createTimers(clock), Date: createDate(clock), fetch }),
+    replace(globalThis, { ...createTimers(clock), Date: createDate(clock), fetch: host.network.fetch }),
     replace(performance, { now: clock.nowMs }),
     replace(AbortSignal, { timeout: (ms: number) => createTimeoutSignal(clock, ms) }),
   ];
@@ -138,23 +137,29 @@ function methodsOf(memory: Disk): object {
   return Object.fromEntries(names.map((name) => [name, memory[name]?.bind(memory)]));
 }
 
-/** Returns a `fetch` that gets the pages of listeners, such as `/readyz`, without HTTP and without checking rights. */
-function withPages(memory: Network): Pick<Network, "listen"> & { fetch(url: string): Promise<Response> } {
-  const pages = new Map<number, ListenOptions["pages"]>();
-  return {
-    listen: async (options, accept) => {
+class NetworkWithPages extends MemoryNetwork {
+  /** By host and port. */
+  readonly #pages = new Map<string, ListenOptions["pages"]>();
+
+  override at(process: string): Network {
+    const memory = super.at(process);
+    const listen: Network["listen"] = async (options, accept) => {
       const { port, close } = await memory.listen(options, accept);
-      pages.set(port, options.pages);
-      return { port, close: () => close().then(() => void pages.delete(port)) };
-    },
-    fetch: async (url) => {
-      await sleep(1);
-      const { host, port, pathname, searchParams: query } = new URL(url);
-      const page = pages.get(Number(port))?.[pathname];
-      if (page === undefined) throw new TypeError(`No listener serves ${url} in virtual time.`);
-      const { body, status = 200, headers = {} } = await page.respond({ query, host, origin: null, body: "" });
-      return new Response(typeof body === "string" ? body : new Uint8Array(body), { status, headers });
-    },
+      const host = `${options.host}:${port}`;
+      this.#pages.set(host, options.pages);
+      return { port, close: () => close().then(() => void this.#pages.delete(host)) };
+    };
+    return { ...memory, listen };
+  }
+
+  /** Gets a page of a listener, such as `/readyz`, without HTTP and without checking rights. */
+  readonly fetch = async (url: string): Promise<Response> => {
+    await sleep(1);
+    const { host, pathname, searchParams: query } = new URL(url);
+    const page = this.#pages.get(host)?.[pathname];
+    if (page === undefined) throw new TypeError(`No listener serves ${url} in virtual time.`);
+    const { body, status = 200, headers = {} } = await page.respond({ query, host, origin: null, body: "" });
+    return new Response(typeof body === "string" ? body : new Uint8Array(body), { status, headers });
   };
 }
 

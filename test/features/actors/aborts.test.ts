@@ -4,7 +4,8 @@ import * as assert from "uvu/assert";
 import { type ActorContext, defineActor } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";
-import { outcomeOf, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -115,7 +116,7 @@ test("a method fails after `maxRunMs`, and a scheduled one is then repeated", as
 });
 
 test("an operator aborts the methods of an actor", () =>
-  withSecureCluster(1, async ({ start }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start }) => {
     const { stuck } = createStuck();
     const { client } = await start("n1", { actors: [stuck] });
     const one = client.actor(stuck, "1");
@@ -127,7 +128,7 @@ test("an operator aborts the methods of an actor", () =>
   }));
 
 test("a user can cancel a method only until it calls another actor", () =>
-  withSecureCluster(1, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
     const { stuck, reasons } = createStuck({ maxRunMs: 1_000 });
     await start("n1", { actors: [stuck] });
     const eve = await connectPage(tokenFor("eve", { actors: ["stuck/"] }));

@@ -15,7 +15,8 @@ import { createClientEnvironment } from "../../../src/platform/runtime/client-en
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { CALL, type RawCall, RawPage } from "../../pages/raw-page.ts";
 import { eventually } from "../../support/network.ts";
-import { outcomeOf, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -63,7 +64,7 @@ interface Scene {
 
 /** Fails if the user ends another client's stream from the lobby, or makes the lobby run a call that it can't save. */
 const withForger = (allowed: string[], body: (scene: Scene) => Promise<void>): Promise<void> =>
-  withSecureCluster(1, async ({ start, getGateway }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, getGateway }) => {
     const { client: server } = await start("n1");
     const requests: string[] = [];
     const machine = new Proxy(

@@ -7,7 +7,8 @@ import * as assert from "uvu/assert";
 import { defineActor } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { SECRET, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../../support/warnings.ts";
@@ -57,7 +58,7 @@ test("the warning comes again only after a process has run the type in between",
 });
 
 test("a user with a token gets the warning, also for a stream", () =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     const [agent, warnings] = [define("agent"), collect()];
     await cluster.start("n1");
     const user = await cluster.connectPage(tokenFor("ann", { actors: ["agent/ann"] }));

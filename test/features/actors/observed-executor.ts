@@ -20,7 +20,8 @@ import type { Client } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { eventually } from "../../support/network.ts";
-import { tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { SECRET, tokenFor } from "../../support/secrets.ts";
 
 export const QUOTA_BYTES = 64 * 1024 * 1024;
 
@@ -43,7 +44,7 @@ export const withObservedExecutor = (
   definition: AnyActor,
   body: (executor: ObservedExecutor) => Promise<void>,
 ): Promise<void> =>
-  withSecureCluster(1, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
     const { client: program } = await start("n1", { quotaBytes: QUOTA_BYTES });
     const machine = program.machine(actors);
     const replies = new Map<string, (response: ActorResponse) => void>();

@@ -10,7 +10,8 @@ import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { MAX_DEPTH } from "../../../src/platform/codec/plain-value.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { outcomeOf, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { messengerOf } from "./messenger.ts";
@@ -97,7 +98,7 @@ test("a call that has changed nothing keeps its outcome, if its response is lost
 });
 
 test("the calls of a user keep their order beyond its share, and none waits for a method that interleaves", () =>
-  withSecureCluster(1, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
     await start("n1", { actors: [list] });
     const ann = await connectPage(tokenFor("ann", { actors: ["list/"] }));
     const all = ["1", "2"].map((id) => ann.actor<typeof list>("list", id));

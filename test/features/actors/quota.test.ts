@@ -4,7 +4,8 @@ import * as assert from "uvu/assert";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";
 import { defineActor } from "../../../src/index.ts";
-import { outcomeOf, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { outcomeOf, SECRET } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("actors: quota");
@@ -13,7 +14,7 @@ const MiB = 1024 * 1024;
 const ARGS = new Uint8Array(20_000);
 
 test.virtual.slow("a receiver can run the one-way calls that have filled the share of their sender's type", () =>
-  withSecureCluster(1, async ({ start }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start }) => {
     const { client } = await start("n1", { quotaBytes: 8 * MiB });
     const machine = client.machine(actors);
     const lease = await client.lease();
@@ -41,7 +42,7 @@ test.virtual.slow("a receiver can run the one-way calls that have filled the sha
 );
 
 test("calls that a token causes leave the remaining capacity of a type to the program", () =>
-  withSecureCluster(1, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
     const note = defineActor({
       name: "note",
       state: () => ({ count: 0, padding: new Uint8Array(0) }),

@@ -5,14 +5,8 @@ import type { PageClient } from "../../../src/browser.ts";
 import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";
 import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
 import { eventually } from "../../support/network.ts";
-import {
-  outcomeOf,
-  SECRET,
-  type SecureCluster,
-  secretFor,
-  tokenFor,
-  withSecureCluster,
-} from "../../support/secure-cluster.ts";
+import { type Nodes, withNodes } from "../../support/nodes.ts";
+import { outcomeOf, SECRET, secretFor, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -63,7 +57,7 @@ const SECRETS = {
   "a derived secret": secretFor({ right: "write", id: "eve" }),
 };
 
-interface Scene extends Pick<SecureCluster, "connectPage"> {
+interface Scene extends Pick<Nodes, "connectPage"> {
   readonly admin: Client;
   readonly eve: Client | PageClient;
   readonly other: PageClient;
@@ -71,7 +65,7 @@ interface Scene extends Pick<SecureCluster, "connectPage"> {
 
 /** The actors run in a process that is not a node. `other` has another token of the same user. */
 const withExecutor = (nodes: number, secret: string, body: (scene: Scene) => Promise<void>): Promise<void> =>
-  withSecureCluster(nodes, async ({ peers, start, connect, connectPage }) => {
+  withNodes({ nodes, secret: SECRET }, async ({ peers, start, connect, connectPage }) => {
     await Promise.all(Object.keys(peers).map((id) => start(id)));
     await connect({ secret: SECRET, actors: [room] });
     const other = await connectPage(tokenFor("eve", ALLOW, { id: "other" }));

@@ -6,7 +6,8 @@ import { packRows } from "../../../src/features/actors/machine/pages.ts";
 import { type ActorContext, defineActor, defineRows, Rejection } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { outcomeOf, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { outcomeOf, SECRET, secretFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { withObservedExecutor } from "./observed-executor.ts";
@@ -225,7 +226,7 @@ test("a load starts again if the actor is saved between two of its queries", () 
   }));
 
 test("at the quota, a call that adds rows fails and changes nothing, and deleting rows frees capacity", () =>
-  withSecureCluster(1, async ({ start }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start }) => {
     const { client } = await start("n1", { quotaBytes: 4 * KiB * KiB, actors: [store] });
     const { run } = storeOf(client);
     const add = () => outcomeOf(run(({ rows }) => rows.set(`${rows.size}`, new Uint8Array(200 * KiB))));
@@ -242,7 +243,7 @@ test("at the quota, a call that adds rows fails and changes nothing, and deletin
   }));
 
 test("calls that replace rows by as many others can't use up all capacity, so deleting still works", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     const { client } = await start("n1", { quotaBytes: 4 * KiB * KiB, actors: [store] });
     const { run } = storeOf(client);
     const keyOf = (i: number): string => `${100_000 + i}`;

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { defineActor } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
-import { outcomeOf } from "../../support/secure-cluster.ts";
+import { outcomeOf } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { withObservedExecutor } from "./observed-executor.ts";

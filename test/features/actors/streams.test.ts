@@ -4,7 +4,8 @@ import * as assert from "uvu/assert";
 import { WINDOW_ITEMS } from "../../../src/features/actors/stream-messages.ts";
 import { defineActor, Rejection } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { outcomeOf, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -176,7 +177,7 @@ test("a stream ends when its caller is gone", async () => {
 });
 
 test("a user reads streams, but gets no internal errors, and only a share", () =>
-  withSecureCluster(1, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
     const { agent } = createAgent();
     const { client } = await start("n1", { actors: [agent] });
     const one = (await connectPage(tokenFor("ann", { actors: ["agent/"] }))).actor<typeof agent>("agent", "1");

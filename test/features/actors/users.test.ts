@@ -14,8 +14,9 @@ import { createClientEnvironment } from "../../../src/platform/runtime/client-en
 import { type RawCall, RawPage } from "../../pages/raw-page.ts";
 import { HARMLESS_VALUES, POLLUTING_VALUES } from "../../platform/codec/prototype-keys.ts";
 import { eventually } from "../../support/network.ts";
+import { type Nodes, withNodes } from "../../support/nodes.ts";
 import { connectTo } from "../../support/pages.ts";
-import { outcomeOf, type SecureCluster, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { outcomeOf, SECRET, secretFor, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../../support/warnings.ts";
@@ -63,7 +64,7 @@ const room = defineActor({
 });
 
 interface Scene {
-  readonly cluster: SecureCluster;
+  readonly cluster: Nodes;
   readonly server: Client;
   /** Connects a user who may call and subscribe to these actors. */
   user(subject: string, ...names: string[]): Promise<PageClient>;
@@ -72,7 +73,7 @@ interface Scene {
 }
 
 const withRooms = (body: (scene: Scene) => Promise<void>): Promise<void> =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     const { client: server } = await cluster.start("n1", { actors: [room] });
     await server.actor(room, "first").read();
     await body({
@@ -264,7 +265,7 @@ test("a method gets the output of its schema, and does not run if the arguments 
   }));
 
 test("no method or stream starts with a user's arguments that could change a prototype, but a program can pass them", () =>
-  withSecureCluster(1, async ({ start, connect, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect, connectPage }) => {
     let runs = 0;
     const form = defineActor({
       name: "form",
@@ -333,7 +334,7 @@ test("an executor ignores calls with invalid fields, and responds to the next va
   }));
 
 test("a caller ignores invalid responses from an executor, including an invalid status", () =>
-  withSecureCluster(1, async ({ start }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start }) => {
     const { client } = await start("n1");
     const wrong = [null, { response: null }, { response: { type: "failed" } }, { busiest: [null], awake: 1n }];
     const send: Messenger["send"] = async (route, message) => {
@@ -357,7 +358,7 @@ test("a caller ignores invalid responses from an executor, including an invalid 
   }));
 
 test("a derived secret runs actors, whose calls of other actors have its subject", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     const { client } = await start("n1");
     await connect({ secret: secretFor({ right: "write", subject: "worker" }), actors: [room] });
     await client.actor(room, "1").closeOther("2");

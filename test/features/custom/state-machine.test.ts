@@ -3,8 +3,8 @@
 import * as assert from "uvu/assert";
 import { defineActor, type NodeEvent, Rejection, type StateMachine, saveBackup } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { peersOf, withHosts } from "../../server/hosts.ts";
 import { codeOf, eventually } from "../../support/network.ts";
+import { peersOf, withNodes } from "../../support/nodes.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { Tape } from "../../support/tape.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -130,19 +130,19 @@ test("a stale query works before the machine is active, and needs no leader", as
   assert.equal(await (await cluster.connect()).query(NOTHING, { consistency: "stale", node: "n1" }), NOTHING);
 });
 
-test(
-  "commands fail until every node has the option, and until then a deployment can be rolled back",
-  withHosts(async (hosts) => {
+test("commands fail until every node has the option, and until then a deployment can be rolled back", () =>
+  withNodes({}, async (hosts) => {
     const ids = ["a", "b", "c"];
     const agreeing = new Set<string>();
     const start = (id: string, machine?: () => StateMachine) => {
       const onEvent = (event: NodeEvent): void => void (event.type === "states-agree" && agreeing.add(id));
       return hosts.start(id, { peers: peersOf(...ids), machine, onEvent });
     };
-    const untilReady = (id: string) => eventually(`${id} to be ready`, async () => (await hosts.readyz(id)) === "ok");
+    const untilReady = (id: string) =>
+      eventually(`${id} to be ready`, async () => (await hosts.page(id, "/readyz")) === "ok");
     await Promise.all(ids.map((id) => start(id)));
     await Promise.all(ids.map(untilReady));
-    const client = await hosts.client(...ids);
+    const client = await hosts.connectTo(...ids);
     const checkAgreement = async (running: readonly string[]): Promise<void> => {
       agreeing.clear();
       await client.cluster.compareStates();
@@ -173,8 +173,7 @@ test(
     await eventually("a command to succeed", async () => (await errorOf(client.command(ONE))) === "no error");
     for (const node of ids) assert.equal(await client.query(NOTHING, { node }), ONE);
     await checkAgreement(ids);
-  }),
-);
+  }));
 
 test("the option must return a new object with all four methods", async () => {
   const tape = new Tape();
@@ -188,9 +187,8 @@ test("a command for a cluster without a StateMachine fails, and names the option
   assert.match(await errorOf(cluster.client.command(ONE)), /^MACHINE_INACTIVE .*option `machine`/);
 });
 
-test(
-  "a node without the option stops with MACHINE_MISSING, and keeps the data",
-  withHosts(async (hosts) => {
+test("a node without the option stops with MACHINE_MISSING, and keeps the data", () =>
+  withNodes({}, async (hosts) => {
     const options = { peers: peersOf("a"), machine: () => new Tape() };
     await (await hosts.start("a", options)).client.command(ONE);
     await hosts.stop("a");
@@ -198,12 +196,10 @@ test(
     assert.match(await errorOf(stopped), /^MACHINE_MISSING .*option `machine`/);
     await hosts.stopAll();
     assert.equal(await (await hosts.start("a", options)).client.query(NOTHING), ONE);
-  }),
-);
+  }));
 
-test(
-  "a snapshot method that throws is reported, and keys continue",
-  withHosts(async (hosts) => {
+test("a snapshot method that throws is reported, and keys continue", () =>
+  withNodes({}, async (hosts) => {
     const events: NodeEvent[] = [];
     const onEvent = (event: NodeEvent): void => void events.push(event);
     const { client } = await hosts.start("a", { peers: peersOf("a"), machine: tapeWith({ snapshot: fail }), onEvent });
@@ -211,20 +207,17 @@ test(
     assert.is(await codeOf(client.cluster.backup()[Symbol.asyncIterator]().next()), "MACHINE_FAILED");
     assert.ok(events.some((event) => event.type === "machine-failed" && /snapshot\(\): a bug/.test(event.error)));
     await client.put("k", "v");
-  }),
-);
+  }));
 
-test(
-  "a node whose restore method throws does not start, and says why",
-  withHosts(async (hosts) => {
+test("a node whose restore method throws does not start, and says why", () =>
+  withNodes({}, async (hosts) => {
     const { client } = await hosts.start("a", { peers: peersOf("a"), machine: () => new Tape() });
     await client.command(ONE);
     for await (const _ of client.cluster.backup());
     await hosts.stop("a");
     const starting = hosts.start("a", { peers: peersOf("a"), machine: tapeWith({ restore: fail }) });
     assert.match(await errorOf(starting), /^MACHINE_FAILED .*restore\(\): a bug/);
-  }),
-);
+  }));
 
 class RandomState extends Tape {
   override apply(): Uint8Array {

@@ -11,7 +11,8 @@ import {
 } from "../../../src/features/key-value/commands.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { codeOf } from "../../support/network.ts";
-import { SECRET, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { SECRET } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("key-value: size checks");
@@ -75,7 +76,7 @@ test("an invalid command is left to the state machine", () => {
 });
 
 test("a leader rejects commands above its limits, and accepts the others that are sent with them", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     const { client: other } = await start("n1");
     const client = await connect({ secret: SECRET, maxKeyBytes: 1_000_000, maxValueBytes: 4_000_000 });
     await client.put("a", "1");

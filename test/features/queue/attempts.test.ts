@@ -6,7 +6,8 @@ import type { Client, Job, Queue } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { formatStack, MAX_STACK_LENGTH } from "../../../src/platform/stack.ts";
 import { delayResponses } from "../../simulator/workloads/features/slow-worker.ts";
-import { SECRET, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { SECRET } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
 import { LIMITS, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
@@ -23,7 +24,7 @@ interface Tools {
 }
 
 const withQueue = (host: VirtualHost, body: (tools: Tools) => Promise<void>): Promise<void> =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     const warnings: string[] = [];
     const warn = (_: string, text: string, detail = ""): void => void warnings.push(`${text}\n${detail}`);
     const connectAs = (process: string, getDelayMs = () => 0): Promise<Client> => {

@@ -6,7 +6,7 @@ import * as assert from "uvu/assert";
 import type { Job, JobOptions, PushOptions, Queue } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf, eventually } from "../../support/network.ts";
-import { outcomeOf } from "../../support/secure-cluster.ts";
+import { outcomeOf } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { collectWarnings } from "../../support/warnings.ts";

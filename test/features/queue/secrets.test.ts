@@ -2,7 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { eventually } from "../../support/network.ts";
-import { outcomeOf, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { outcomeOf, SECRET, secretFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -11,7 +12,7 @@ const test = virtualSuite("queues: derived secrets");
 const PRODUCER = secretFor({ right: "write" });
 
 test("a producer can't take the id of a scheduled job", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     const { client: server } = await start("n1");
     await server.queue("mail").schedule("report", "real", { cron: "* * * * * *" });
     const job = await server.queue("mail").take();
@@ -25,7 +26,7 @@ test("a producer can't take the id of a scheduled job", () =>
   }));
 
 test("a secret that may only read gets jobs with their errors, and waits for their results", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     const mail = (await start("n1")).client.queue("mail", { maxAttempts: 1 });
     const reader = (await connect({ secret: secretFor({ right: "read" }) })).queue("mail");
     const [good, bad] = [await mail.push(7), await mail.push(0)];
@@ -42,7 +43,7 @@ test("a secret that may only read gets jobs with their errors, and waits for the
   }));
 
 test("a call that waits for a job fails when its secret is revoked", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     const { client: admin } = await start("n1");
     const worker = await connect({ secret: secretFor({ id: "worker", right: "write" }) });
     const outcome = outcomeOf(worker.queue("mail").take());
@@ -52,7 +53,7 @@ test("a call that waits for a job fails when its secret is revoked", () =>
   }));
 
 test("a producer chooses the attempts and the backoff of its job, but can't exceed the worker's maxAttempts", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     const mail = (await start("n1")).client.queue("mail", { maxAttempts: 3 });
     const producer = (await connect({ secret: PRODUCER })).queue("mail");
     mail.work(() => Promise.reject(new Error("no")), { onError() {} });
@@ -65,7 +66,7 @@ test("a producer chooses the attempts and the backoff of its job, but can't exce
   }));
 
 test.slow("a producer can raise the bounds of a queue", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     await start("n1");
     const producer = await connect({ secret: PRODUCER });
     for (let i = 0; i < 3; i++) await producer.queue("mail", { maxBytes: 2 ** 30 }).push(new Uint8Array(1_000));
@@ -74,7 +75,7 @@ test.slow("a producer can raise the bounds of a queue", () =>
 );
 
 test("a producer adds thousands of groups at once", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     await start("n1");
     const mail = (await connect({ secret: PRODUCER })).queue("mail");
     const jobsOf = (call: number) => Array.from({ length: 500 }, (_, i) => ({ data: 0, group: `${call} ${i}` }));

@@ -10,8 +10,8 @@ import { rateLimitClient } from "../../../src/adapters/rate-limiter-flexible.ts"
 import { RATE_LIMITS } from "../../../src/features/key-value/spaces.ts";
 import { Windows } from "../../../src/features/rate-limit/windows.ts";
 import type { Client } from "../../../src/index.ts";
-import { type Hosts, peersOf, withHosts } from "../../server/hosts.ts";
 import { codeOf } from "../../support/network.ts";
+import { type Nodes, peersOf, withNodes } from "../../support/nodes.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -55,9 +55,9 @@ const KINDS = {
   },
 } satisfies Record<string, (client: Client, id: number) => Take>;
 
-const start = async (hosts: Hosts, quotaBytes = QUOTA_BYTES): Promise<Client> =>
+const start = async (hosts: Nodes, quotaBytes = QUOTA_BYTES): Promise<Client> =>
   (await hosts.start("n1", { peers: peersOf("n1"), quotaBytes })).client;
-const bytesOf = (hosts: Hosts): number => hosts.node("n1").status().stateBytes;
+const bytesOf = (hosts: Nodes): number => hosts.node("n1").status().stateBytes;
 
 /** Returns how many of the calls with a key are allowed. */
 async function countAllowed(take: Take, key: unknown, calls = LIMIT + 1): Promise<number> {
@@ -71,9 +71,8 @@ async function flood(take: Take, prefix: string, callsPerKey: number, count = FL
 }
 
 for (const [kind, create] of Object.entries(KINDS)) {
-  test(
-    `a flood of ${kind} takes a small share, resets no limit, spares other limiters, and ends with its windows`,
-    withHosts(async (hosts) => {
+  test(`a flood of ${kind} takes a small share, resets no limit, spares other limiters, and ends with its windows`, () =>
+    withNodes({}, async (hosts) => {
       const client = await start(hosts);
       const [take, other] = [create(client, 1), create(client, 2)];
       assert.is(await countAllowed(take, "victim"), LIMIT);
@@ -93,13 +92,11 @@ for (const [kind, create] of Object.entries(KINDS)) {
       await sleep(WINDOW_MS + 11_000);
       assert.is((await client.space(RATE_LIMITS).list("")).entries.length, 0);
       assert.is(await countAllowed(take, "late victim"), LIMIT);
-    }),
-  );
+    }));
 }
 
-test(
-  "flooded limiters go on in a cluster whose state is above its quota",
-  withHosts(async (hosts) => {
+test("flooded limiters go on in a cluster whose state is above its quota", () =>
+  withNodes({}, async (hosts) => {
     const before = await start(hosts, 2 * QUOTA_BYTES);
     for (let i = 0; i < 10; i++) await before.put(`${i}`, "x".repeat(QUOTA_BYTES / 10));
     await hosts.stop("n1");
@@ -114,12 +111,10 @@ test(
       await flood(take, "twice", 2, 200);
       assert.equal([await countAllowed(take, "victim"), await countAllowed(take, "late victim")], [0, 0]);
     }
-  }),
-);
+  }));
 
-test(
-  "a key cannot lower a shared counter, and keeps its count and window when it gets a counter of its own",
-  withHosts(async (hosts) => {
+test("a key cannot lower a shared counter, and keeps its count and window when it gets a counter of its own", () =>
+  withNodes({}, async (hosts) => {
     const windows = new Windows((await start(hosts)).space(RATE_LIMITS), "logins");
     await flood(async (key) => (await windows.set(key, 1, 10_000)).count > 0, "blocked", 1, 1_000);
     const { count } = await windows.add("victim", 5, 10_000);
@@ -134,12 +129,10 @@ test(
     assert.is((await windows.add("victim", -2, WINDOW_MS)).count, count - 1, "its own counter can be lowered");
     await sleep(WINDOW_MS - 19_000);
     assert.is(await windows.get("victim"), null);
-  }),
-);
+  }));
 
-test(
-  "keys of any type are counted, distinct ones separately, and long ones are stored as short ones",
-  withHosts(async (hosts) => {
+test("keys of any type are counted, distinct ones separately, and long ones are stored as short ones", () =>
+  withNodes({}, async (hosts) => {
     const client = await start(hosts);
     const long = "x".repeat(100_000);
     const strings = ["", "42", "null", "\0", "\0\0", "a\ud83d", "a\ud83e", "a\ufffd", `${long}a`, `${long}b`];
@@ -160,16 +153,13 @@ test(
     }
     const { entries } = await client.space(RATE_LIMITS).list("", { limit: 1_000 });
     assert.ok(entries.every(({ key }) => key.length < 120));
-  }),
-);
+  }));
 
-test(
-  "an update without the name of a limiter is rejected, because it could write outside of that name",
-  withHosts(async (hosts) => {
+test("an update without the name of a limiter is rejected, because it could write outside of that name", () =>
+  withNodes({}, async (hosts) => {
     const space = (await start(hosts)).space(RATE_LIMITS);
     assert.is(await codeOf(space.update("name", { type: "read" })), "INVALID_ARGUMENT");
     assert.is(await space.update("name\0key", { type: "read" }), null);
-  }),
-);
+  }));
 
 test.run();

@@ -7,8 +7,9 @@ import { testCluster } from "../../../src/tools/testing/index.ts";
 import { type Fakes, withFakes } from "../../client/fakes.ts";
 import { startMember } from "../../client/member-process.ts";
 import { codeOf, Events, eventually } from "../../support/network.ts";
+import { withNodes } from "../../support/nodes.ts";
 import { NO_SIGNALS } from "../../support/platform.ts";
-import { secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("client: topics");
@@ -163,7 +164,7 @@ test("a member leaves at a former leader, too, which may lead again when the req
   }));
 
 test.skipIf(NO_SIGNALS)("a subscriber that does not read loses messages, and learns of it when it reads again", () =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     const { client } = await cluster.start("n1");
     const { received } = await record(client, "rooms/7");
     const { child, lines } = await startMember(cluster.peers["n1"] ?? "", secretFor({ right: "write" }));
@@ -187,7 +188,7 @@ test.skipIf(NO_SIGNALS)("a subscriber that does not read loses messages, and lea
 );
 
 test.real("publishing needs a secret that can write, and a subscription ends when its secret is revoked", () =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     const { client } = await cluster.start("n1");
     const reader = await cluster.connect({ secret: secretFor({ right: "read", id: "r1" }) });
     const { received } = await record(reader, "rooms/7");

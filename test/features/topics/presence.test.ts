@@ -11,7 +11,8 @@ import { realEnvironment } from "../../../src/platform/runtime/real-environment.
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { startMember } from "../../client/member-process.ts";
 import { codeOf, Events } from "../../support/network.ts";
-import { secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -122,7 +123,7 @@ test("`presence` asks again within its timeout if the leader is lost before its 
 });
 
 test.real("a member whose process is killed disappears at once, and so do its subscriptions", () =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     let isKilled = false;
     // After the kill, no timeout of the node expires.
     const setTimer: Clock["setTimer"] = (delayMs, fire) =>
@@ -139,7 +140,7 @@ test.real("a member whose process is killed disappears at once, and so do its su
 );
 
 test("a secret with the right to read can watch the members, and not join them", () =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     await cluster.start("n1");
     const reader = await cluster.connect({ secret: secretFor({ right: "read" }) });
     assert.equal((await record(reader)).presence.members, []);

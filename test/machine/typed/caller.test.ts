@@ -4,7 +4,8 @@ import * as assert from "uvu/assert";
 import { defineMachine } from "../../../src/machine/index.ts";
 import { Tables } from "../../../src/machine/typed/tables.ts";
 import { eventually } from "../../support/network.ts";
-import { secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("machines: callers");
@@ -35,7 +36,7 @@ const chat = defineMachine({
 const OWN = { room: "1" };
 
 test("commands get the subject of their caller, on every node, and timers get none", () =>
-  withSecureCluster(2, async ({ start, connect }) => {
+  withNodes({ nodes: 2, secret: SECRET }, async ({ start, connect }) => {
     const [{ client }] = await Promise.all([start("n1", { machines: [chat] }), start("n2", { machines: [chat] })]);
     const ann = (await connect({ secret: secretFor({ right: "write", subject: "ann" }) })).machine(chat);
     const device = await connect({ secret: secretFor({ right: "write", id: "device" }) });

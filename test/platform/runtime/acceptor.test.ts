@@ -25,7 +25,7 @@ import {
   serve,
   typesOf,
 } from "../../support/network.ts";
-import { SECRET } from "../../support/secure-cluster.ts";
+import { SECRET } from "../../support/secrets.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 
 const test = suite("runtime: acceptor");

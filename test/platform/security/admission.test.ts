@@ -18,7 +18,7 @@ import { createSecurity } from "../../../src/platform/security/create-security.t
 import { SECURITY_DEFAULTS } from "../../../src/platform/security/security.ts";
 import { createAuthority, folder, hasOpenSsl } from "../../support/authority.ts";
 import { codeOf, Events } from "../../support/network.ts";
-import { SECRET, secretFor } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: admission");

@@ -14,7 +14,7 @@ import { defineActor } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { MAX_UNSEEDED_KEYS, SeededMap } from "../../../src/platform/runtime/collections/seeded-map.ts";
 import { ALL, callOf, type Scene, withGateway } from "../../pages/raw-page.ts";
-import { tokenFor } from "../../support/secure-cluster.ts";
+import { tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("security: keys that users choose");

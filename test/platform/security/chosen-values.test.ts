@@ -6,13 +6,14 @@ import { locks } from "../../../src/features/lock/machine.ts";
 import type { Client } from "../../../src/index.ts";
 import { MAX_FIRED_PER_ENTRY } from "../../../src/machine/leases.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
-import { outcomeOf, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { outcomeOf, SECRET, secretFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("security: values that clients choose");
 
 const withClient = (body: (client: Client, program: Client) => Promise<void>) => (): Promise<void> =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     const node = await start("n1");
     await body(await connect({ secret: secretFor({ right: "write", id: "eve" }) }), node.client);
   });

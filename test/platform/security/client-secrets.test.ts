@@ -21,7 +21,8 @@ import { encodeMessage } from "../../../src/transport/protocol/raft-codec.ts";
 import { type Target, writeTarget } from "../../../src/transport/protocol/target.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { codeOf } from "../../support/network.ts";
-import { SECRET, secretFor, tokenFor, uncheckedSecurityOf, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { SECRET, secretFor, tokenFor, uncheckedSecurityOf } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: client secrets");
@@ -47,13 +48,13 @@ const MESSAGES_OF_NODES: readonly NodeMessage[] = [
 ];
 
 test("a process with a client secret can't act as a node, whatever it says in its hello", () =>
-  withSecureCluster(2, async (cluster) => {
+  withNodes({ nodes: 2, secret: SECRET }, async (cluster) => {
     const nodes = await Promise.all(["n1", "n2"].map((id) => cluster.start(id)));
     await nodes[0]?.client.put("a", "1");
     const url = cluster.peers["n2"] ?? "";
     for (const right of RIGHTS) {
       for (const hello of [{}, { name: "n2" }, { name: "n2", url }, { name: "n3", url: "ws://127.0.0.9:1" }]) {
-        const system = cluster.system(secretFor({ right }), hello);
+        const system = cluster.system({ secret: secretFor({ right }), ...hello });
         const node = cluster.ref(system, "n1");
         for (const message of MESSAGES_OF_NODES) {
           node.tell(message);
@@ -71,13 +72,13 @@ test("a process with a client secret can't act as a node, whatever it says in it
   }));
 
 test("a node with the secret of a client does not start, and says which secret it needs", () =>
-  withSecureCluster(1, async ({ start }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start }) => {
     const starting = start("n1", { secret: [secretFor({ right: "admin" })] });
     assert.is(await codeOf(starting), "LISTEN_FAILED");
   }));
 
 test("a process with a client secret can't register at a directory, or claim to be the leader", () =>
-  withSecureCluster(1, async ({ system }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ system }) => {
     const [port = 0] = await freePorts(1);
     const url = `ws://127.0.0.1:${port}`;
     const directory = await startDirectory({
@@ -95,7 +96,7 @@ test("a process with a client secret can't register at a directory, or claim to 
       { type: "resign", term: 1, id: "n1" },
     ];
     for (const right of RIGHTS) {
-      const ref = system(secretFor({ right }), { name: "n1", ...own }).ref(
+      const ref = system({ secret: secretFor({ right }), name: "n1", ...own }).ref(
         `${url}/${DIRECTORY_ACTOR}`,
         directoryProtocol,
       );
@@ -118,11 +119,11 @@ const outcomeOf = (response: Promise<NodeResponse>): Promise<string> =>
   );
 
 test("a process with a read secret can't change anything with commands that it sends as queries", () =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     const { client } = await cluster.start("n1");
     await client.put("a", "1");
     const lock = await client.lock("l");
-    const node = cluster.ref(cluster.system(secretFor({ right: "read" })), "n1");
+    const node = cluster.ref(cluster.system({ secret: secretFor({ right: "read" }) }), "n1");
     const batch = encodeBatch({ type: "commands", session: 1, floor: 1, first: 1, commands: [PUT] });
     const release = target({ machine: "locks", name: "release", keys: [""] });
     const calls = [PUT, batch, release, target({ type: "changes" }), new Uint8Array(3)];
@@ -158,11 +159,11 @@ test("the key-value store rejects a command whose rights were checked for anothe
 });
 
 test.virtual("programs leave connections for administrators", () =>
-  withSecureCluster(1, async ({ start, system, ref, peers }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, system, ref, peers }) => {
     const nodes = Object.entries(peers).map(([id, url]) => ({ id, url }));
     const config = { cluster: "conclave", nodes, limits: { maxConnections: 40 } };
-    await (await start("n1", { config, peers: undefined as never })).client.put("a", "1");
-    const connectWith = (secret: string) => outcomeOf(ref(system(secret), "n1").ask({ type: "members" }, ASK));
+    await (await start("n1", { config })).client.put("a", "1");
+    const connectWith = (secret: string) => outcomeOf(ref(system({ secret }), "n1").ask({ type: "members" }, ASK));
     let count = 0;
     while ((await connectWith(secretFor({ right: "write" }))) === "members") count++;
     assert.is(count, 34);
@@ -171,7 +172,7 @@ test.virtual("programs leave connections for administrators", () =>
 );
 
 test.virtual("a node rejects a token in place of a secret, also a token of an administrator", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     await start("n1");
     const admin = await connect({ secret: secretFor({ right: "admin" }) });
     const allow = { keys: [""], topics: [""], actors: [""] };

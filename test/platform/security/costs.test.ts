@@ -8,7 +8,8 @@ import type { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { UNRESTRICTED } from "../../../src/platform/security/rights.ts";
 import { encodeBatch, withPrincipal } from "../../../src/transport/protocol/entry.ts";
 import { NODE_ACTOR, nodeProtocol } from "../../../src/transport/protocol/node.ts";
-import { outcomeOf, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { outcomeOf, SECRET, secretFor } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: costs");
@@ -17,7 +18,7 @@ const ASK = { timeoutMs: 30_000 };
 const numbers = (count: number): Set<number> => new Set(Array.from({ length: count }, (_, i) => i));
 
 test.virtual("a message without its right is denied before it is decoded", () =>
-  withSecureCluster(1, async ({ start, system, peers }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, system, peers }) => {
     await start("n1");
     const bytes = {
       ...nodeProtocol,
@@ -25,7 +26,7 @@ test.virtual("a message without its right is denied before it is decoded", () =>
     };
     const sendWith = (secret: string) =>
       outcomeOf(
-        system(secret)
+        system({ secret })
           .ref(`${peers["n1"]}/${NODE_ACTOR}`, bytes as never)
           .ask({}, ASK),
       );
@@ -37,18 +38,18 @@ test.virtual("a message without its right is denied before it is decoded", () =>
 );
 
 test.virtual("a client can't add a large set of numbers, whose hashes could collide, to a message", () =>
-  withSecureCluster(1, async ({ start, system, ref }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, system, ref }) => {
     await start("n1");
-    const node = ref(system(secretFor({ right: "read" })), "n1");
+    const node = ref(system({ secret: secretFor({ right: "read" }) }), "n1");
     const send = (count: number) => outcomeOf(node.ask({ type: "members", set: numbers(count) } as never, ASK));
     assert.equal([await send(1_000), await send(1_025)], ["done", "BAD_MESSAGE"]);
   }),
 );
 
 test.virtual("a client can't state the sender of its commands", () =>
-  withSecureCluster(1, async ({ start, system, ref }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, system, ref }) => {
     await (await start("n1")).client.put("a", "ready");
-    const node = ref(system(secretFor({ right: "write" })), "n1");
+    const node = ref(system({ secret: secretFor({ right: "write" }) }), "n1");
     const opened = await node.ask({ type: "open-session", secret: "" }, ASK);
     const commands = [encodeCommand({ op: "put", key: "eve/a", value: "1" })];
     const session = opened.type === "session" ? opened.session : 0;

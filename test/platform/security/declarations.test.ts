@@ -37,7 +37,8 @@ import { encodeBatch, encodeList } from "../../../src/transport/protocol/entry.t
 import { encodeLeaseCommand } from "../../../src/transport/protocol/leases.ts";
 import { NODE_ACTOR, NODE_RIGHTS, type NodeMessage, nodeProtocol } from "../../../src/transport/protocol/node.ts";
 import { type Target, writeTarget } from "../../../src/transport/protocol/target.ts";
-import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 import { choosePorts } from "../../support/virtual-time.ts";
 
@@ -189,7 +190,7 @@ test("rights.md lists the rights of every message, command, query and page", () 
 type SendAll = (secret: string) => Promise<{ call: Call; denial: string | null }[]>;
 
 const withReceivers = (body: (sendAll: SendAll) => Promise<void>) => () =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     const { client } = await cluster.start("n1");
     await Promise.all([client.put("a", "ready"), client.queue("has a job").push(null)]);
     const [port = 0] = await choosePorts(1);
@@ -198,7 +199,7 @@ const withReceivers = (body: (sendAll: SendAll) => Promise<void>) => () =>
     const options = { cluster: "conclave", members: [], allowedOrigins: [], limits: DEFAULT_LIMITS, onEvent: () => {} };
     const directory = await startDirectory({ ...options, url, host: "127.0.0.1", port, environment });
     const sendAll: SendAll = async (secret) => {
-      const sender = cluster.system(secret);
+      const sender = cluster.system({ secret });
       // Connects first, because only 1,000 messages can wait for a link.
       await cluster.ref(sender, "n1").ask({ type: "members" }, { timeoutMs: 10_000 });
       const send = async (call: Call, message: unknown) => {

@@ -19,8 +19,9 @@ import { corrupt, variantOf } from "../../server/message-variants.ts";
 import { recordTraffic } from "../../server/recorded-traffic.ts";
 import { Prng } from "../../simulator/engine/prng.ts";
 import { connect, uncaught } from "../../support/network.ts";
+import { type Nodes, withNodes } from "../../support/nodes.ts";
 import { frameOf, type LinkEndEvent } from "../../support/peers.ts";
-import { ask, SECRET, type SecureCluster, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { ask, openLink, SECRET, secretFor } from "../../support/secrets.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { Kind } from "../../support/systems.ts";
 
@@ -55,9 +56,9 @@ function changeContents(message: Uint8Array, prng: Prng): readonly Uint8Array[] 
 }
 
 /** Sends changed messages until the node closes the link. Returns the number of frames that the node has read. */
-async function attackWith(cluster: SecureCluster, secret: string, maxFrames: number, prng: Prng): Promise<number> {
+async function attackWith(cluster: Nodes, secret: string, maxFrames: number, prng: Prng): Promise<number> {
   const hello = secret === SECRET ? { name: "r2", url: "ws://127.0.0.3:1" } : {};
-  const { socket, end } = await cluster.open(secret, prng.pick(Object.keys(cluster.peers)), hello);
+  const { socket, end } = await openLink(cluster.urlOf(prng.pick(cluster.ids)), secret, hello);
   const { all } = end.events;
   let frames = 0;
   while (frames < maxFrames && all.at(-1)?.type !== "close") {
@@ -73,7 +74,7 @@ async function attackWith(cluster: SecureCluster, secret: string, maxFrames: num
 }
 
 /** Sends changed messages of handshakes to a node, without a secret. */
-async function attackHandshake(cluster: SecureCluster, prng: Prng): Promise<number> {
+async function attackHandshake(cluster: Nodes, prng: Prng): Promise<number> {
   const url = cluster.peers[prng.pick(Object.keys(cluster.peers))] ?? "";
   const security = createSecurity({ secret: [secretFor({ right: "read" })] });
   const secured = {
@@ -97,7 +98,7 @@ async function checkServes(client: Client, value: string): Promise<void> {
 test(
   "a cluster continues to serve its clients after random messages, before and after authentication",
   () =>
-    withSecureCluster(2, async (cluster) => {
+    withNodes({ nodes: 2, secret: SECRET }, async (cluster) => {
       const events = new Map<string, number>();
       const onEvent = ({ type }: { readonly type: string }): void => void events.set(type, (events.get(type) ?? 0) + 1);
       const nodes = await Promise.all(Object.keys(cluster.peers).map((id) => cluster.start(id, { onEvent })));

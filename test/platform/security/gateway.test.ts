@@ -21,7 +21,7 @@ import { CloseCode, DEFAULT_LINK_LIMITS, type Hello, Link } from "../../../src/t
 import { ActorSystem, routeTo } from "../../../src/transport/mailbox/index.ts";
 import { connect, eventually, LISTEN, ManualClock, turns, uncaught } from "../../support/network.ts";
 import { closing, type LinkEnd, linkEnd, opened } from "../../support/peers.ts";
-import { SECRET, secretFor } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../../support/warnings.ts";

@@ -7,7 +7,8 @@ import * as assert from "uvu/assert";
 import { createSecret } from "../../../src/index.ts";
 import { hasCode } from "../../../src/platform/errors.ts";
 import { parseSecret } from "../../../src/platform/security/secret.ts";
-import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: secrets");
@@ -24,7 +25,7 @@ const formsOf = (secret: string): readonly string[] => [
 ];
 
 test("events, errors, reports, snapshots and files contain no secret and no secret of one", () =>
-  withSecureCluster(2, async ({ start, connect, system, ref, folder }) => {
+  withNodes({ nodes: 2, secret: SECRET }, async ({ start, connect, system, ref, folder }) => {
     const seen: string[] = [];
     const see = (value: unknown): void => void seen.push(inspect(value, { depth: 10, showHidden: true }));
     const nodes = await Promise.all(["n1", "n2"].map((id) => start(id, { onEvent: see })));
@@ -51,7 +52,7 @@ test("events, errors, reports, snapshots and files contain no secret and no secr
       }
     };
     await Promise.all([...secrets, ...invalid].map((secret) => trySecret(secret, 1_000)));
-    const node = ref(system(admin), "n1");
+    const node = ref(system({ secret: admin }), "n1");
     const snapshot = await node.ask({ type: "take-snapshot" }, options);
     const index = snapshot.type === "snapshot" ? snapshot.index : 0;
     const chunks = await node.ask({ type: "read-snapshot", index, offset: 0 }, options);

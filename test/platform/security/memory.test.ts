@@ -10,14 +10,9 @@ import { join, LinkKind, TrafficClass } from "../../../src/transport/link/frame.
 import { encodeBatch } from "../../../src/transport/protocol/entry.ts";
 import { NODE_ACTOR } from "../../../src/transport/protocol/node.ts";
 import { eventually, runtime } from "../../support/network.ts";
+import { type Nodes, withNodes } from "../../support/nodes.ts";
 import { frameOf } from "../../support/peers.ts";
-import {
-  ask,
-  type OpenedLink,
-  type SecureCluster,
-  secretFor,
-  withSecureCluster,
-} from "../../support/secure-cluster.ts";
+import { ask, type OpenedLink, openLink, SECRET, secretFor } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 import { Kind } from "../../support/systems.ts";
 
@@ -37,13 +32,13 @@ function usedMemory(): number {
 const checkMemory = (
   right: "read" | "write",
   count: number,
-  createMessages: (cluster: SecureCluster) => Promise<(i: number) => Uint8Array>,
+  createMessages: (cluster: Nodes) => Promise<(i: number) => Uint8Array>,
 ): Promise<void> =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     const { client } = await cluster.start("n1");
     await client.put("a", "1");
     const messageAt = await createMessages(cluster);
-    const { socket, end }: OpenedLink = await cluster.open(secretFor({ right }), "n1");
+    const { socket, end }: OpenedLink = await openLink(cluster.urlOf("n1"), secretFor({ right }));
     const before = usedMemory();
     for (let i = 1; i <= count; i++) {
       socket.send(messageAt(i));
@@ -82,7 +77,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
 
   "a small command does not keep the large message in memory with which it came": () =>
     checkMemory("write", 25, async (cluster) => {
-      const system = cluster.system(secretFor({ right: "write" }));
+      const system = cluster.system({ secret: secretFor({ right: "write" }) });
       const secret = "secret";
       const response = await cluster.ref(system, "n1").ask({ type: "open-session", secret }, { timeoutMs: 60_000 });
       const session = response.type === "session" ? response.session : 0;

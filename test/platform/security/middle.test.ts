@@ -18,7 +18,8 @@ import {
 import { CloseCode, type Hello } from "../../../src/transport/link/index.ts";
 import { createAuthority, folder, hasOpenSsl } from "../../support/authority.ts";
 import { closed, codeOf, connect as connectRaw, LISTEN } from "../../support/network.ts";
-import { SECRET, type SecureCluster, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { type Nodes, withNodes } from "../../support/nodes.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: attackers in the middle");
@@ -63,10 +64,10 @@ async function relay(server: net.Server, event: "connection" | "secureConnection
   return { port, close };
 }
 
-const portOf = ({ peers }: SecureCluster): number => Number(new URL(peers["n1"] ?? "").port);
+const portOf = ({ peers }: Nodes): number => Number(new URL(peers["n1"] ?? "").port);
 
 test("a client does not use a connection that another process decrypts on the same host", () =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     await cluster.start("n1");
     const { port, close } = await relay(net.createServer(), "connection", portOf(cluster));
     assert.is(await codeThrough(`ws://127.0.0.1:${port}`), "NO_LEADER");
@@ -176,7 +177,7 @@ async function intercept(target: string, { sender, message, change }: Pick<Chang
 const INSECURE: Partial<JoinOptions> = { insecure: true };
 
 test.slow("a handshake fails if any of its messages was changed, left out, repeated or reordered", () =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     const { client } = await cluster.start("n1", INSECURE);
     const target = cluster.peers["n1"] ?? "";
     const attempts = Object.entries(changes).map(async ([name, change]) => {
@@ -208,7 +209,7 @@ const tlsTests: Readonly<Record<string, () => Promise<void>>> = {
     async () => {
       const create = createAuthority("company");
       const { cert = "", key = "", ca = "" } = create("attacker");
-      await withSecureCluster(1, async (cluster) => {
+      await withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
         await cluster.start("n1", { tls: create("n1") });
         const server = tls.createServer({ cert: readFileSync(cert), key: readFileSync(key) });
         const { port, close } = await relay(server, "secureConnection", portOf(cluster));

@@ -14,7 +14,7 @@ import { createSecurity } from "../../../src/platform/security/create-security.t
 import { readSecrets } from "../../../src/platform/security/secret-variables.ts";
 import { createAuthority, folder, hasOpenSsl } from "../../support/authority.ts";
 import { runtime } from "../../support/network.ts";
-import { SECRET, secretFor, tokenFor } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor, tokenFor } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: options");

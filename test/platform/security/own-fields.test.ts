@@ -18,7 +18,7 @@ import { createSecurity } from "../../../src/platform/security/create-security.t
 import { CERTIFICATE_NAME } from "../../../src/platform/security/encryption.ts";
 import { readSecretVariables } from "../../../src/platform/security/secret-variables.ts";
 import { closed, closeServers, connect, LISTEN, serve, statusOf, upgradeFrom } from "../../support/network.ts";
-import { SECRET, secretFor } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 
 const test = suite("runtime: inherited fields");

@@ -8,7 +8,8 @@ import { findPageDenial } from "../../../src/platform/runtime/network/pages.ts";
 import { admit, IN_PROCESS } from "../../../src/platform/security/admission.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import type { Right } from "../../../src/platform/security/rights.ts";
-import { SECRET, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { SECRET, secretFor, tokenFor } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: rights of pages");
@@ -52,7 +53,7 @@ async function statusOf(url: string, headers: Record<string, string> = {}): Prom
 }
 
 test("/metrics of a node with a secret requires a secret that can read, over TLS", () =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     await (await cluster.start("n1")).client.put("k", "1");
     const address = new URL(cluster.peers["n1"] ?? "").host;
     const authorization = `Bearer ${secretFor({ right: "read" })}`;

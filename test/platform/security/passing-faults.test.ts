@@ -8,7 +8,7 @@ import { WebSocketServer } from "ws";
 import { type Client, type ClusterNode, connect, createSecret, defineActor, join } from "../../../src/index.ts";
 import { CERTIFICATE } from "../../support/certificate.ts";
 import { codeOf, Events } from "../../support/network.ts";
-import { SECRET, secretFor } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 

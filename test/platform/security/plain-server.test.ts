@@ -6,13 +6,8 @@ import * as net from "node:net";
 import * as assert from "uvu/assert";
 import { type ConnectOptions, createSecret, type JoinOptions } from "../../../src/index.ts";
 import { eventually, serve, statusOf } from "../../support/network.ts";
-import {
-  codeAfterRejection,
-  SECRET,
-  type SecureCluster,
-  secretFor,
-  withSecureCluster,
-} from "../../support/secure-cluster.ts";
+import { type Nodes, withNodes } from "../../support/nodes.ts";
+import { codeAfterRejection, SECRET, secretFor } from "../../support/secrets.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 
 const test = suite("security: servers without TLS");
@@ -29,7 +24,7 @@ async function listenOn(server: net.Server, port = 0): Promise<number> {
   return (server.address() as net.AddressInfo).port;
 }
 
-async function startOnServer({ start, peers }: SecureCluster, options: Partial<JoinOptions> = {}) {
+async function startOnServer({ start, peers }: Nodes, options: Partial<JoinOptions> = {}) {
   const server = createServer();
   const port = await listenOn(server, Number(new URL(peers["n1"] ?? "").port));
   const { client } = await start("n1", { server, ...options });
@@ -38,7 +33,7 @@ async function startOnServer({ start, peers }: SecureCluster, options: Partial<J
 
 for (const [name, credentials] of Object.entries(CREDENTIALS)) {
   test(`a client with ${name} opens no WebSocket to another process on the port of its node`, () =>
-    withSecureCluster(1, async ({ connect }) => {
+    withNodes({ nodes: 1, secret: SECRET }, async ({ connect }) => {
       let count = 0;
       const { url, listener } = await serve({}, (socket) => {
         count++;
@@ -52,7 +47,7 @@ for (const [name, credentials] of Object.entries(CREDENTIALS)) {
 }
 
 test("a process that relays connections to a shared server sees neither secrets nor data", () =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     const { client, port } = await startOnServer(cluster);
     const value = "salaries".repeat(100_000);
     await client.put("a", value);
@@ -86,14 +81,14 @@ test("a process that relays connections to a shared server sees neither secrets 
 
 for (const [name, secret] of Object.entries({ "another secret": createSecret(), "no secret": "none" })) {
   test(`a client gets WRONG_SECRET from a node on a shared server that has ${name}`, () =>
-    withSecureCluster(1, async (cluster) => {
+    withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
       await startOnServer(cluster, { secret });
       assert.is(await codeAfterRejection(await cluster.connect({ secret: SECRET })), "WRONG_SECRET");
     }));
 }
 
 test("an upgrade to TLS does not hide a proxy from a node that also accepts processes without a secret", () =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     const { port } = await startOnServer(cluster, { secret: [SECRET, "none"] });
     const upgrade = { connection: "Upgrade", upgrade: "TLS/1.3" };
     assert.is(await statusOf(port, upgrade), 101);

@@ -21,7 +21,7 @@ import { ActorSystem } from "../../../src/transport/mailbox/index.ts";
 import { withGateway } from "../../pages/raw-page.ts";
 import { closed, connect, uncaught, upgradeFrom } from "../../support/network.ts";
 import { helloOf } from "../../support/peers.ts";
-import { SECRET, secretFor } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 import { collectWarningsStartingWith } from "../../support/warnings.ts";
 

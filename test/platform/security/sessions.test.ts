@@ -5,7 +5,8 @@ import { encodeCommand } from "../../../src/features/key-value/commands.ts";
 import { encodeBatch } from "../../../src/transport/protocol/entry.ts";
 import type { NodeMessage, NodeResponse } from "../../../src/transport/protocol/node.ts";
 import { codeOf } from "../../support/network.ts";
-import { secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: sessions");
@@ -29,10 +30,12 @@ const outcomeOf = (response: NodeResponse): string | undefined =>
   response.type === "outcomes" ? response.outcomes[0]?.type : response.type;
 
 test("a client can't use, skip or read anything of the session of another client", () =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     const { client } = await cluster.start("n1");
     await client.put("a", "0");
-    const [owner, thief] = [1, 2].map(() => cluster.ref(cluster.system(secretFor({ right: "write" })), "n1"));
+    const [owner, thief] = [1, 2].map(() =>
+      cluster.ref(cluster.system({ secret: secretFor({ right: "write" }) }), "n1"),
+    );
     if (owner === undefined || thief === undefined) throw new Error("unreachable");
     const secret = "only the owner knows this";
     const opened = await owner.ask({ type: "open-session", secret }, ASK);

@@ -11,8 +11,9 @@ import { network } from "../../../src/platform/runtime/network/network.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { LinkKind } from "../../../src/transport/link/frame.ts";
 import { closed, connect as connectRaw, Events, eventually, serve } from "../../support/network.ts";
+import { withNodes } from "../../support/nodes.ts";
 import { frame, helloMessage, helloOf } from "../../support/peers.ts";
-import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: unauthenticated clients");
@@ -35,7 +36,7 @@ test("a connection that sends its request too slowly is closed, also if it uses 
 });
 
 test("processes without a secret can't fill the log of a node", () =>
-  withSecureCluster(1, async ({ start, peers }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, peers }) => {
     const events: NodeEvent[] = [];
     await start("n1", { insecure: true, onEvent: (event) => void events.push(event) });
     for (let i = 0; i < 200; i++) {
@@ -52,7 +53,7 @@ test("processes without a secret can't fill the log of a node", () =>
   }));
 
 test("a process without a secret can't make its name look like an address in the log, nor hide its address", () =>
-  withSecureCluster(1, async ({ start, peers }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, peers }) => {
     const events = new Events<NodeEvent>();
     await start("n1", { insecure: true, onEvent: (event) => events.add(event) });
     const end = connectRaw(network, peers["n1"] ?? "");
@@ -89,7 +90,7 @@ function flood(ports: readonly number[], count: number): () => void {
 test.slow(
   "a cluster serves its clients, and members reconnect, while thousands of connections stay silent",
   () =>
-    withSecureCluster(3, async ({ start, connect, nodes, peers }) => {
+    withNodes({ nodes: 3, secret: SECRET }, async ({ start, connect, nodes, peers }) => {
       const [first] = await Promise.all(Object.keys(peers).map((id) => start(id)));
       const client = await connect({ secret: secretFor({ right: "write" }), timeoutMs: 60_000 });
       await client.put("a", "0");

@@ -22,9 +22,9 @@ import {
 } from "../../../src/transport/protocol/directory.ts";
 import type { LeaderView } from "../../../src/transport/protocol/leader.ts";
 import { codeOf, Events } from "../../support/network.ts";
+import { withNodes } from "../../support/nodes.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { choosePorts } from "../../support/virtual-time.ts";
-import { withNodes } from "../in-process.ts";
 
 const ASK = { timeoutMs: 5_000 };
 const N1 = { name: "n1", url: "ws://127.0.0.1:7101" };
@@ -292,7 +292,8 @@ test("invalid messages are rejected with BAD_MESSAGE, and the directory continue
   }));
 
 test("only a node itself can register its name, claim to lead, and step down; other names are free", () =>
-  withNodes(3, async (cluster) => {
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
     await cluster.startDirectory();
     const leader = await cluster.leader();
     await cluster.directoryEvents.when("the leader", ({ type }) => type === "leader-announced");
@@ -300,7 +301,7 @@ test("only a node itself can register its name, claim to lead, and step down; ot
     if (own === undefined) throw new Error("the cluster has no nodes");
     const address = `${cluster.directoryUrl}/${DIRECTORY_ACTOR}`;
     for (const name of ["other", own.id]) {
-      const directory = cluster.system(name).ref(address, directoryProtocol);
+      const directory = cluster.system({ name }).ref(address, directoryProtocol);
       const forged = { name: own.id, url: "ws://127.0.0.1:9" };
       assert.is(await codeOf(claim(directory, 2 ** 50, forged)), "FORBIDDEN");
       assert.is(await codeOf(claim(directory, 2 ** 50, { ...forged, name })), "FORBIDDEN");
@@ -312,27 +313,21 @@ test("only a node itself can register its name, claim to lead, and step down; ot
   }));
 
 test("a node at a new address is identified by its incarnation", () =>
-  withNodes(
-    3,
-    async (cluster) => {
-      await cluster.startDirectory();
-      const node = (url: string, incarnation: string): DirectoryRef =>
-        cluster.system("n1", { url, incarnation }).ref(`${cluster.directoryUrl}/${DIRECTORY_ACTOR}`, directoryProtocol);
-      const [before, after] = [cluster.urlOf("n1"), "ws://127.0.0.1:9"];
-      assert.is(
-        await codeOf(register(node(after, "a"), { name: "n1", url: after })),
-        "FORBIDDEN",
-        "unknown incarnation",
-      );
-      await register(node(before, "a"), { name: "n1", url: before });
-      await claim(node(after, "a"), 1, { name: "n1", url: after });
-      const other = node("ws://127.0.0.1:10", "b");
-      assert.is(await codeOf(claim(other, 2, { name: "n1", url: "ws://127.0.0.1:10" })), "FORBIDDEN");
-      assert.is(await codeOf(claim(node(after, "a"), 2, { name: "n1", url: before })), "FORBIDDEN", "not its own URL");
-      assert.equal(await current(other), view(1, { name: "n1", url: after }));
-    },
-    { idle: true },
-  ));
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startDirectory();
+    const node = (url: string, incarnation: string): DirectoryRef =>
+      cluster
+        .system({ name: "n1", url, incarnation })
+        .ref(`${cluster.directoryUrl}/${DIRECTORY_ACTOR}`, directoryProtocol);
+    const [before, after] = [cluster.urlOf("n1"), "ws://127.0.0.1:9"];
+    assert.is(await codeOf(register(node(after, "a"), { name: "n1", url: after })), "FORBIDDEN", "unknown incarnation");
+    await register(node(before, "a"), { name: "n1", url: before });
+    await claim(node(after, "a"), 1, { name: "n1", url: after });
+    const other = node("ws://127.0.0.1:10", "b");
+    assert.is(await codeOf(claim(other, 2, { name: "n1", url: "ws://127.0.0.1:10" })), "FORBIDDEN");
+    assert.is(await codeOf(claim(node(after, "a"), 2, { name: "n1", url: before })), "FORBIDDEN", "not its own URL");
+    assert.equal(await current(other), view(1, { name: "n1", url: after }));
+  }));
 
 test("an invalid address can't be registered", () =>
   withDirectory(async ({ participant }) => {
@@ -369,7 +364,8 @@ test("a name that is not a node's belongs to the link that has registered it", (
   }, onlyN1));
 
 test("nodes register again with a restarted directory", () =>
-  withNodes(3, async (cluster) => {
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
     await cluster.startDirectory();
     const filled = async (from: number): Promise<void> => {
       const reported = (): typeof cluster.directoryEvents.all => cluster.directoryEvents.all.slice(from);
@@ -388,7 +384,8 @@ test("nodes register again with a restarted directory", () =>
   }));
 
 test("the directory follows a change of leader, and its terms never decrease", () =>
-  withNodes(3, async (cluster) => {
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
     await cluster.startDirectory();
     const first = await cluster.leader();
     const announced = (leader: string) => (event: (typeof cluster.directoryEvents.all)[number]) =>
@@ -411,8 +408,9 @@ test("the directory follows a change of leader, and its terms never decrease", (
   }));
 
 test("a node can lead without a directory", () =>
-  withNodes(1, async (cluster) => {
-    const client = await cluster.client();
+  withNodes({ nodes: 1 }, async (cluster) => {
+    await cluster.startServers();
+    const client = await cluster.connect();
     await client.put("k", "v");
     assert.is((await client.get("k"))?.value, "v");
   }));

@@ -1,12 +1,10 @@
 /** Replicas in virtual time. Replica number 3 has the address 10.0.0.3, which the name `app` lists while it runs. */
 
 import { bootstrap, type ClusterNode, type NodeEvent, type ReplicaOptions } from "../../../src/index.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import type { Environment, Network, Page } from "../../../src/platform/runtime/environment.ts";
-import type { MemoryNetwork } from "../../../src/platform/runtime/network/memory-network.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
-import { joinWithMachines, type WithMachines } from "../../support/machines.ts";
-import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
+import type { Environment } from "../../../src/platform/runtime/environment.ts";
+import type { WithMachines } from "../../support/machines.ts";
+import type { Nodes } from "../../support/nodes.ts";
+import { sleep } from "../../support/virtual-time.ts";
 
 const discover = "app:7101";
 
@@ -17,49 +15,30 @@ export async function until(isMet: () => boolean | Promise<boolean>): Promise<vo
   while (!(await isMet())) await sleep(100);
 }
 
+/** Adds a name server to `withNodes`. The host of replica number 3 is `r3`. */
 export class Replicas {
-  /** A replica without one gets an empty disk. */
-  readonly disks = new Map<number, MemoryDisk>();
   readonly listed = new Set<string>();
   lookup = async (_name: string): Promise<string[]> => [...this.listed];
-  readonly #network: MemoryNetwork;
-  readonly #nodes = new Map<number, ClusterNode>();
-  readonly #events = new Map<number, NodeEvent[]>();
-  readonly #pages = new Map<number, Readonly<Record<string, Page>> | undefined>();
+  readonly hosts: Nodes;
 
-  constructor(network: MemoryNetwork) {
-    this.#network = network;
+  constructor(hosts: Nodes) {
+    this.hosts = hosts;
   }
 
   environmentOf(number: number): Environment {
-    const disk = this.disks.get(number) ?? new MemoryDisk();
-    this.disks.set(number, disk);
-    const { connect, listen } = this.#network.at(`r${number}`);
-    const network: Network = {
-      connect,
-      listen: (at, accept) => {
-        this.#pages.set(number, at.pages);
-        return listen(at, accept);
-      },
-    };
     const resolver = {
       lookup: (name: string) => this.lookup(name),
       getOwnAddresses: () => ["127.0.0.1", addressOf(number)],
       getHostName: () => `r${number}`,
       getHostId: async () => null,
     };
-    return { ...realEnvironment, network, disk, resolver };
+    return { ...this.hosts.environmentOf(`r${number}`), resolver };
   }
 
-  async start(number: number, options: WithMachines<Partial<ReplicaOptions>> = {}): Promise<ClusterNode> {
-    const events: NodeEvent[] = [];
-    this.#events.set(number, events);
+  start(number: number, options: WithMachines<Partial<ReplicaOptions>> = {}): Promise<ClusterNode> {
+    this.hosts.eventsOf(`r${number}`).all.length = 0;
     this.listed.add(addressOf(number));
-    const onEvent = (event: NodeEvent): void => void events.push(event);
-    const environment = this.environmentOf(number);
-    const node = await joinWithMachines({ discover, dataDir: "/data", environment, onEvent, ...options });
-    this.#nodes.set(number, node);
-    return node;
+    return this.hosts.join(`r${number}`, { discover, environment: this.environmentOf(number), ...options });
   }
 
   /** Starts the first replica of a cluster. */
@@ -72,19 +51,20 @@ export class Replicas {
   }
 
   async stop(number: number): Promise<void> {
-    await this.#nodes.get(number)?.close();
-    this.#nodes.delete(number);
+    await this.hosts.stop(`r${number}`);
     this.listed.delete(addressOf(number));
   }
 
   /** The process can't start again. */
   kill(number: number): void {
-    this.#network.breakOff(`r${number}`);
+    this.hosts.network.breakOff(`r${number}`);
+    this.hosts.nodes.delete(`r${number}`);
     this.listed.delete(addressOf(number));
   }
 
+  /** Returns events since the last start. */
   eventsOf<Type extends NodeEvent["type"]>(number: number, type: Type): Extract<NodeEvent, { type: Type }>[] {
-    const events = this.#events.get(number) ?? [];
+    const events = this.hosts.eventsOf(`r${number}`).all;
     return events.filter((event): event is Extract<NodeEvent, { type: Type }> => event.type === type);
   }
 
@@ -93,18 +73,13 @@ export class Replicas {
     return this.eventsOf(number, "no-leader").at(-1)?.reason ?? "";
   }
 
-  metricsOf(number: number): Promise<string> {
-    return this.#get(number, "/metrics");
+  async page(number: number, path: string): Promise<string> {
+    return (await fetch(`http://${addressOf(number)}:7101${path}`)).text();
   }
 
   async areReady(...numbers: readonly number[]): Promise<boolean> {
-    const responses = await Promise.all(numbers.map((number) => this.#get(number, "/readyz")));
-    return responses.every((response) => response.trim() === "ok");
-  }
-
-  async #get(number: number, path: string): Promise<string> {
-    const request = { host: addressOf(number), body: "", query: new URLSearchParams(), origin: null };
-    return String((await this.#pages.get(number)?.[path]?.respond(request))?.body);
+    const pages = await Promise.all(numbers.map((number) => this.page(number, "/readyz").catch(String)));
+    return pages.every((page) => page.trim() === "ok");
   }
 }
 
@@ -113,9 +88,3 @@ export async function getVoters({ client }: ClusterNode): Promise<string> {
   const voters = (await client.cluster.members()).filter(({ role }) => role !== "learner");
   return String(voters.map(({ id }) => id.split("-")[0]).sort());
 }
-
-/** Returns the body of a test. Its replicas end with the virtual time. */
-export const withReplicas =
-  (body: (replicas: Replicas) => Promise<void>) =>
-  ({ network }: VirtualHost): Promise<void> =>
-    body(new Replicas(network));

@@ -14,17 +14,17 @@ import { IdentityFile, readIdentity } from "../../../src/storage/index.ts";
 import { CloseCode, type Hello } from "../../../src/transport/link/index.ts";
 import { createClusterId } from "../../../src/transport/protocol/cluster-id.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";
+import { CLUSTER, type Nodes, withNodes } from "../../support/nodes.ts";
 import { helloOf } from "../../support/peers.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { createContext } from "../context.ts";
-import { CLUSTER, type InProcessCluster, withNodes } from "../in-process.ts";
 
 const test = virtualSuite("node: bootstrap");
 
-const folderOf = (cluster: InProcessCluster, id: string): string => path.join(cluster.folder, id);
+const folderOf = (cluster: Nodes, id: string): string => path.join(cluster.folder, id);
 
-const bootstrap = (cluster: InProcessCluster, id: string): Promise<void> =>
+const bootstrap = (cluster: Nodes, id: string): Promise<void> =>
   bootstrapNode({
     environment: realEnvironment,
     machine: new KeyValueMachine(),
@@ -35,10 +35,10 @@ const bootstrap = (cluster: InProcessCluster, id: string): Promise<void> =>
   });
 
 /** Waits until these nodes are the members, and all of them vote, also one that has lost its data. */
-async function waitForVoters(cluster: InProcessCluster, ids: readonly string[]): Promise<void> {
-  const client = await cluster.client();
+async function waitForVoters(cluster: Nodes, ids: readonly string[]): Promise<void> {
+  const client = await cluster.connect();
   for (; ; await sleep(10)) {
-    const haveJoined = ids.every((id) => cluster.node(id).status().role !== "joining");
+    const haveJoined = ids.every((id) => cluster.server(id).status().role !== "joining");
     const members = await client.cluster.members();
     if (!haveJoined) continue;
     const voters = members.flatMap(({ id, role, incarnation }) =>
@@ -49,87 +49,76 @@ async function waitForVoters(cluster: InProcessCluster, ids: readonly string[]):
 }
 
 /** The time in which a node that could lead would have been elected. */
-const waitForElections = (cluster: InProcessCluster): Promise<void> =>
+const waitForElections = (cluster: Nodes): Promise<void> =>
   new Promise((resolve) => void setTimeout(resolve, 3 * cluster.timing.electionTimeoutMaxMs));
 
-const isLeader = (cluster: InProcessCluster, id: string): boolean => cluster.node(id).status().role === "leader";
+const isLeader = (cluster: Nodes, id: string): boolean => cluster.server(id).status().role === "leader";
 
 test("a majority of the configured nodes starts if one of them was bootstrapped, and the others join later", () =>
-  withNodes(
-    3,
-    async (cluster) => {
-      await bootstrap(cluster, "n1");
-      await cluster.start("n1");
-      const { status } = await fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/readyz`);
-      assert.is(status, 503);
-      await waitForElections(cluster);
-      assert.not(isLeader(cluster, "n1"), "one of three nodes is not a majority");
-      await cluster.start("n2");
-      const client = await cluster.client();
-      await client.put("a", "1");
-      await waitForVoters(cluster, ["n1", "n2"]);
-      await cluster.start("n3");
-      await waitForVoters(cluster, ["n1", "n2", "n3"]);
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await bootstrap(cluster, "n1");
+    await cluster.startServer("n1");
+    const { status } = await fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/readyz`);
+    assert.is(status, 503);
+    await waitForElections(cluster);
+    assert.not(isLeader(cluster, "n1"), "one of three nodes is not a majority");
+    await cluster.startServer("n2");
+    const client = await cluster.connect();
+    await client.put("a", "1");
+    await waitForVoters(cluster, ["n1", "n2"]);
+    await cluster.startServer("n3");
+    await waitForVoters(cluster, ["n1", "n2", "n3"]);
 
-      // The options of a start are the same after a disk was lost.
-      await cluster.stop("n1");
-      await cluster.wipe("n1");
-      await cluster.start("n1");
-      await cluster.eventsOf("n1").when("the way back", ({ type }) => type === "joining");
-      await waitForVoters(cluster, ["n1", "n2", "n3"]);
-      await cluster.stop("n2");
-      assert.is((await client.get("a"))?.value, "1");
-      await cluster.stop("n3");
-      await Promise.all(["n2", "n3"].map((id) => cluster.start(id)));
-      assert.is((await client.get("a"))?.value, "1");
-    },
-    { idle: true },
-  ));
+    // The options of a start are the same after a disk was lost.
+    await cluster.stop("n1");
+    await cluster.wipe("n1");
+    await cluster.startServer("n1");
+    await cluster.eventsOf("n1").when("the way back", ({ type }) => type === "joining");
+    await waitForVoters(cluster, ["n1", "n2", "n3"]);
+    await cluster.stop("n2");
+    assert.is((await client.get("a"))?.value, "1");
+    await cluster.stop("n3");
+    await Promise.all(["n2", "n3"].map((id) => cluster.startServer(id)));
+    assert.is((await client.get("a"))?.value, "1");
+  }));
 
 test("nodes that wait in their first start join the one that is bootstrapped, also if it has waited with them", () =>
-  withNodes(
-    4,
-    async (cluster) => {
-      await Promise.all(["n1", "n2", "n3"].map((id) => cluster.start(id)));
-      await waitForElections(cluster);
-      assert.not(["n1", "n2", "n3"].some((id) => isLeader(cluster, id)));
-      await cluster.stop("n1");
-      await bootstrap(cluster, "n1");
-      await cluster.start("n1");
-      await waitForVoters(cluster, ["n1", "n2", "n3"]);
-    },
-    { idle: true },
-  ));
+  withNodes({ nodes: 4 }, async (cluster) => {
+    await Promise.all(["n1", "n2", "n3"].map((id) => cluster.startServer(id)));
+    await waitForElections(cluster);
+    assert.not(["n1", "n2", "n3"].some((id) => isLeader(cluster, id)));
+    await cluster.stop("n1");
+    await bootstrap(cluster, "n1");
+    await cluster.startServer("n1");
+    await waitForVoters(cluster, ["n1", "n2", "n3"]);
+  }));
 
 test("if two nodes were bootstrapped by mistake, one cluster starts, and the other node says what to do", () =>
-  withNodes(
-    3,
-    async (cluster) => {
-      for (const id of ["n1", "n2"]) await bootstrap(cluster, id);
-      await cluster.startAll();
-      const leader = await cluster.leader();
-      const other = leader === "n1" ? "n2" : "n1";
-      await waitForVoters(cluster, [leader, "n3"].sort());
-      const rejected = await cluster.eventsOf(other).when("a rejected link", ({ type }) => type === "link-rejected");
-      assert.match(rejected.type === "link-rejected" ? rejected.reason : "", /stop the wrong cluster/);
-      await waitForElections(cluster);
-      assert.not(isLeader(cluster, other));
-      await cluster.stop(other);
-      await cluster.wipe(other);
-      await cluster.start(other);
-      await waitForVoters(cluster, ["n1", "n2", "n3"]);
-    },
-    { idle: true },
-  ));
+  withNodes({ nodes: 3 }, async (cluster) => {
+    for (const id of ["n1", "n2"]) await bootstrap(cluster, id);
+    await cluster.startServers();
+    const leader = await cluster.leader();
+    const other = leader === "n1" ? "n2" : "n1";
+    await waitForVoters(cluster, [leader, "n3"].sort());
+    const rejected = await cluster.eventsOf(other).when("a rejected link", ({ type }) => type === "link-rejected");
+    assert.match(rejected.type === "link-rejected" ? rejected.reason : "", /stop the wrong cluster/);
+    await waitForElections(cluster);
+    assert.not(isLeader(cluster, other));
+    await cluster.stop(other);
+    await cluster.wipe(other);
+    await cluster.startServer(other);
+    await waitForVoters(cluster, ["n1", "n2", "n3"]);
+  }));
 
 test("a member that has lost its data and is bootstrapped by mistake does not start a second cluster", () =>
-  withNodes(3, async (cluster) => {
-    const client = await cluster.client();
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
+    const client = await cluster.connect();
     await client.put("a", "1");
     await cluster.stop("n1");
     await cluster.wipe("n1");
     await bootstrap(cluster, "n1");
-    await cluster.start("n1");
+    await cluster.startServer("n1");
     await cluster.eventsOf("n1").when("a rejected link", ({ type }) => type === "link-rejected");
     await waitForElections(cluster);
     assert.not(isLeader(cluster, "n1"));
@@ -186,8 +175,9 @@ test("a node stays with a bootstrapped cluster, also if its joinUrls lead to ano
 });
 
 test("a node is not bootstrapped twice, nor if it has been a member or is not configured", () =>
-  withNodes(1, async (cluster) => {
-    await (await cluster.client()).put("a", "1");
+  withNodes({ nodes: 1 }, async (cluster) => {
+    await cluster.startServers();
+    await (await cluster.connect()).put("a", "1");
     assert.is(await codeOf(bootstrap(cluster, "n1")), "DATA_LOCKED");
     await cluster.stop("n1");
     const error = await bootstrap(cluster, "n1").catch((thrown: unknown) => thrown);
@@ -198,8 +188,8 @@ test("a node is not bootstrapped twice, nor if it has been a member or is not co
     assert.is(await codeOf(bootstrap(cluster, "n1")), "INVALID_ARGUMENT");
     assert.equal(await readIdentity(realEnvironment.disk, folderOf(cluster, "n1")), identity);
     assert.is(await codeOf(bootstrap(cluster, "n2")), "CONFIG_INVALID");
-    await cluster.start("n1");
-    await (await cluster.client()).put("a", "1");
+    await cluster.startServer("n1");
+    await (await cluster.connect()).put("a", "1");
   }));
 
 test.run();

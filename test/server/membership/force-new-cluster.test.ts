@@ -32,9 +32,9 @@ import { encodeEntryData } from "../../../src/transport/protocol/entry.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";
 import { walOptions } from "../../storage/plain-log.ts";
 import { eventually } from "../../support/network.ts";
+import { type Nodes, withNodes } from "../../support/nodes.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { type InProcessCluster, withNodes } from "../in-process.ts";
 
 const test = virtualSuite("node: force new cluster");
 
@@ -262,15 +262,16 @@ test("no new cluster is created from a damaged log or snapshot", async () => {
   }
 });
 
-async function getKeys(cluster: InProcessCluster, id: string): Promise<string[]> {
-  const client = await cluster.client({ nodes: [cluster.urlOf(id)] });
+async function getKeys(cluster: Nodes, id: string): Promise<string[]> {
+  const client = await cluster.connect({ nodes: [cluster.urlOf(id)] });
   return (await client.list("", { limit: 1_000 })).entries.map(({ key }) => key);
 }
 
 test("nodes of the old cluster stop when they meet the new one, and can join it once their data is deleted", () =>
-  withNodes(3, async (cluster) => {
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
     await cluster.startDirectory();
-    const client = await cluster.client();
+    const client = await cluster.connect();
     for (let i = 0; i < 5; i++) await client.put(`old${i}`, "1");
     const { revision } = await client.put("last", "1");
     const watch = client.watch("", { fromRevision: revision + 1 });
@@ -278,49 +279,49 @@ test("nodes of the old cluster stop when they meet the new one, and can join it 
     while ((await client.get("last", { node: "n2", consistency: "linearizable" })) === null) await sleep(10);
     await Promise.all(cluster.ids.map((id) => cluster.stop(id)));
 
-    await cluster.start("n2", { forceNewCluster: "n2" });
+    await cluster.startServer("n2", { forceNewCluster: "n2" });
     const forced = await cluster.eventsOf("n2").when("the new cluster", ({ type }) => type === "new-cluster-forced");
     assert.ok(forced.type === "new-cluster-forced" && forced.others.length === 2);
     assert.equal(await getKeys(cluster, "n2"), ["last", "old0", "old1", "old2", "old3", "old4"]);
 
-    await Promise.all(["n1", "n3"].map((id) => cluster.start(id)));
+    await Promise.all(["n1", "n3"].map((id) => cluster.startServer(id)));
     for (const id of ["n1", "n3"]) {
-      await eventually(`the stop of ${id}`, () => cluster.node(id).status().failure?.code === "WRONG_CLUSTER");
-      assert.is(cluster.node(id).status().links["n2"], false);
+      await eventually(`the stop of ${id}`, () => cluster.server(id).status().failure?.code === "WRONG_CLUSTER");
+      assert.is(cluster.server(id).status().links["n2"], false);
     }
-    assert.equal(cluster.node("n2").status().links, {});
-    const { term } = cluster.node("n2").status();
-    assert.is(cluster.node("n2").status().role, "leader");
+    assert.equal(cluster.server("n2").status().links, {});
+    const { term } = cluster.server("n2").status();
+    assert.is(cluster.server("n2").status().role, "leader");
 
     // The directory names the leader of the new cluster, because its term is higher.
-    const newClient = await cluster.client({ nodes: [], directories: [cluster.directoryUrl] });
+    const newClient = await cluster.connect({ nodes: [], directories: [cluster.directoryUrl] });
     await newClient.put("new", "1");
     assert.is(newClient.leader?.id, "n2");
     const watched = codeOf(watch.next());
 
     await cluster.stop("n1");
     await cluster.wipe("n1");
-    await cluster.start("n1", { joinUrls: [cluster.urlOf("n2")] });
-    await cluster.leader((id) => cluster.node(id).status().links["n1"] === true);
+    await cluster.startServer("n1", { joinUrls: [cluster.urlOf("n2")] });
+    await cluster.leader((id) => cluster.server(id).status().links["n1"] === true);
     await waitForVoters(cluster, ["n1", "n2"]);
     await cluster.stop("n3");
     await cluster.wipe("n3");
-    await cluster.start("n3", { joinUrls: [cluster.urlOf("n2")] });
+    await cluster.startServer("n3", { joinUrls: [cluster.urlOf("n2")] });
     await waitForVoters(cluster, ["n1", "n2", "n3"]);
     for (const id of cluster.ids) assert.ok((await getKeys(cluster, id)).includes("new"), id);
-    assert.is(cluster.node("n2").status().term, term, "the old nodes have not started an election");
+    assert.is(cluster.server("n2").status().term, term, "the old nodes have not started an election");
     assert.is(await watched, "COMPACTED", "events that the watch has received may be lost");
 
     await Promise.all(cluster.ids.map((id) => cluster.stop(id)));
-    await cluster.startAll();
+    await cluster.startServers();
     assert.ok((await getKeys(cluster, "n3")).includes("new"));
     await cluster.stop("n2");
-    assert.is(await codeOf(cluster.start("n2", { forceNewCluster: "n2" })), "INVALID_ARGUMENT");
-    await cluster.start("n2");
+    assert.is(await codeOf(cluster.startServer("n2", { forceNewCluster: "n2" })), "INVALID_ARGUMENT");
+    await cluster.startServer("n2");
   }));
 
-async function waitForVoters(cluster: InProcessCluster, ids: readonly string[]): Promise<void> {
-  const client = await cluster.client({ nodes: [cluster.urlOf("n2")] });
+async function waitForVoters(cluster: Nodes, ids: readonly string[]): Promise<void> {
+  const client = await cluster.connect({ nodes: [cluster.urlOf("n2")] });
   for (;;) {
     const members = await client.cluster.members();
     const voting = members.filter(({ role }) => role === "voter").map(({ id }) => id);
@@ -330,9 +331,10 @@ async function waitForVoters(cluster: InProcessCluster, ids: readonly string[]):
 }
 
 test("no new cluster is created from the data of a running node", () =>
-  withNodes(1, async (cluster) => {
-    await (await cluster.client()).put("a", "1");
-    assert.is(await codeOf(cluster.start("n1", { forceNewCluster: "n1" })), "DATA_LOCKED");
+  withNodes({ nodes: 1 }, async (cluster) => {
+    await cluster.startServers();
+    await (await cluster.connect()).put("a", "1");
+    assert.is(await codeOf(cluster.startServer("n1", { forceNewCluster: "n1" })), "DATA_LOCKED");
     assert.equal(await getKeys(cluster, "n1"), ["a"]);
     assert.not(isForced((await readIdentity(realEnvironment.disk, path.join(cluster.folder, "n1")))?.clusterId ?? ""));
   }));

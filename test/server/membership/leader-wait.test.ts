@@ -5,9 +5,9 @@ import { bootstrap, type JoinOptions, type NodeEvent } from "../../../src/index.
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { Events } from "../../support/network.ts";
+import { peersOf, urlOf, withNodes } from "../../support/nodes.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { peersOf, urlOf, withHosts } from "../hosts.ts";
 
 const test = virtualSuite("node: waiting for a leader");
 
@@ -24,9 +24,8 @@ function listen(): { reasons: Events<string>; options: Partial<JoinOptions> } {
   return { reasons, options: { peers, onEvent } };
 }
 
-test(
-  "in a first start, a node names the missing ones in one event, and in the errors of its client",
-  withHosts(async (hosts) => {
+test("in a first start, a node names the missing ones in one event, and in the errors of its client", () =>
+  withNodes({}, async (hosts) => {
     const { reasons, options } = listen();
     const { client } = await hosts.start("a", options);
     await hosts.start("b", { peers });
@@ -38,12 +37,10 @@ test(
     assert.match(await client.get("k", { timeoutMs: 2_000 }).then(String, String), reason);
     await sleep(60_000);
     assert.is(reasons.all.length, 1);
-  }),
-);
+  }));
 
-test(
-  "the election after a late first start is not reported as a failure",
-  withHosts(async (hosts) => {
+test("the election after a late first start is not reported as a failure", () =>
+  withNodes({}, async (hosts) => {
     const { reasons, options } = listen();
     const { client } = await hosts.start("a", options);
     await hosts.start("b", { peers });
@@ -52,12 +49,10 @@ test(
     await hosts.start("c", { peers });
     await client.put("k", "v", { timeoutMs: 60_000 });
     assert.equal(reasons.all.slice(1), []);
-  }),
-);
+  }));
 
-test(
-  "an election is not reported, and the loss of a majority is, each time",
-  withHosts(async (hosts) => {
+test("an election is not reported, and the loss of a majority is, each time", () =>
+  withNodes({}, async (hosts) => {
     const { reasons, options } = listen();
     await hosts.found(IDS, options);
     const [leader, follower, other] = await hosts.byRole();
@@ -72,12 +67,10 @@ test(
       await hosts.start(follower, { peers });
       await hosts.node(other).client.put("k", "v");
     }
-  }),
-);
+  }));
 
-test(
-  "after a majority has lost its disks, the last node names them, and all name the remedy",
-  withHosts(async (hosts) => {
+test("after a majority has lost its disks, the last node names them, and all name the remedy", () =>
+  withNodes({}, async (hosts) => {
     const { reasons, options } = listen();
     await hosts.found(IDS, options);
     await hosts.stop("b", "c");
@@ -86,21 +79,17 @@ test(
     assert.match(a, "waits for b (it runs without its data), c (it runs without its data).");
     assert.match(b, "b has no leader. It has lost its data");
     for (const reason of [a, b]) assert.match(reason, "use --force-new-cluster");
-  }),
-);
+  }));
 
-test(
-  "a node that joins names the URLs that do not respond",
-  withHosts(async (hosts) => {
+test("a node that joins names the URLs that do not respond", () =>
+  withNodes({}, async (hosts) => {
     const { reasons, options } = listen();
     await hosts.start("d", { ...options, url: urlOf("d"), joinUrls: [urlOf("a")] });
     assert.match((await reasons.first(1)).join(), `It has no data, and asks ${urlOf("a")} ${REFUSED} to add it.`);
-  }),
-);
+  }));
 
-test(
-  "a bootstrapped node says that it waits for a majority",
-  withHosts(async (hosts) => {
+test("a bootstrapped node says that it waits for a majority", () =>
+  withNodes({}, async (hosts) => {
     const { reasons, options } = listen();
     const disk = new MemoryDisk();
     await bootstrap({ id: "a", peers, dataDir: "/data", environment: { ...realEnvironment, disk } });
@@ -109,14 +98,12 @@ test(
       (await reasons.first(1)).join(),
       /It was bootstrapped, and waits until a majority .* Start b at .*, c at /,
     );
-  }),
-);
+  }));
 
 for (const before of [["a"], IDS]) {
   for (const order of ["first", "last"]) {
-    test(
-      `a cluster of ${before.length} grows by two names in its peers, if the new nodes start ${order}`,
-      withHosts(async (hosts) => {
+    test(`a cluster of ${before.length} grows by two names in its peers, if the new nodes start ${order}`, () =>
+      withNodes({}, async (hosts) => {
         await hosts.found(before);
         await hosts.node("a").client.put("k", "old");
         await hosts.stopAll();
@@ -128,8 +115,7 @@ for (const before of [["a"], IDS]) {
         }
         for (const id of ids) await hosts.untilVoter(id);
         for (const id of ids) assert.is((await hosts.node(id).client.get("k"))?.value, "old");
-      }),
-    );
+      }));
   }
 }
 

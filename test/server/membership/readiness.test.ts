@@ -7,29 +7,27 @@ import type { NodeEvent } from "../../../src/index.ts";
 import { logIndex, term } from "../../../src/raft/index.ts";
 import { appendEntries } from "../../raft/messages.ts";
 import { eventually } from "../../support/network.ts";
+import { type Nodes, peersOf, urlOf, withNodes } from "../../support/nodes.ts";
 import { suite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { FakeMember } from "../fake-member.ts";
-import { type Hosts, peersOf, urlOf, withHosts } from "../hosts.ts";
-import { withNodes } from "../in-process.ts";
 
 const test = suite("node: readiness");
 
 const ABC = ["a", "b", "c"];
 
-const until = (hosts: Hosts, host: string, text: RegExp): Promise<void> =>
-  eventually(`${text} from ${host}`, async () => text.test(await hosts.readyz(host)));
-const untilReady = (hosts: Hosts, host: string): Promise<void> => until(hosts, host, /^ok$/);
+const until = (hosts: Nodes, host: string, text: RegExp): Promise<void> =>
+  eventually(`${text} from ${host}`, async () => text.test(await hosts.page(host, "/readyz")));
+const untilReady = (hosts: Nodes, host: string): Promise<void> => until(hosts, host, /^ok$/);
 
-async function foundReady(hosts: Hosts): Promise<[leader: string, follower: string, other: string]> {
+async function foundReady(hosts: Nodes): Promise<[leader: string, follower: string, other: string]> {
   await hosts.found(ABC);
   for (const id of ABC) await untilReady(hosts, id);
   return hosts.byRole();
 }
 
-test.virtual(
-  "the failure tolerance of three fixed peers is 1, and 0 while one of them is cut off",
-  withHosts(async (hosts) => {
+test.virtual("the failure tolerance of three fixed peers is 1, and 0 while one of them is cut off", () =>
+  withNodes({}, async (hosts) => {
     const [leader, follower, other] = await foundReady(hosts);
     const untilTolerance = (count: number): Promise<void> =>
       eventually(`a tolerance of ${count}`, () => hosts.node(leader).status().failureTolerance === count);
@@ -43,78 +41,78 @@ test.virtual(
 
 test.virtual(
   "a rollout that replaces each node by one with an empty disk, once the one before is ready, loses no data",
-  withHosts(async (hosts) => {
-    await foundReady(hosts);
-    await hosts.node("a").client.put("k", "old");
-    for (const id of [...ABC, ...ABC]) {
-      const node = await hosts.replaceDisk(id);
-      await untilReady(hosts, id);
-      assert.match(node.status().role, /follower|leader/);
-    }
-    assert.is((await hosts.node("a").client.get("k"))?.value, "old");
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      await foundReady(hosts);
+      await hosts.node("a").client.put("k", "old");
+      for (const id of [...ABC, ...ABC]) {
+        const node = await hosts.replaceDisk(id);
+        await untilReady(hosts, id);
+        assert.match(node.status().role, /follower|leader/);
+      }
+      assert.is((await hosts.node("a").client.get("k"))?.value, "old");
+    }),
 );
 
 test.virtual(
   "a node that cannot reach the others never gets ready: at the first start, with its data, or with an empty disk",
-  withHosts(async (hosts) => {
-    const expectAlone = async (): Promise<void> => {
-      await sleep(10_000);
-      assert.match(await hosts.readyz("a"), "no contact with a leader, and is connected to 0 of 2");
-    };
-    await hosts.start("a", { peers: peersOf(...ABC) });
-    await expectAlone();
-    await hosts.stop("a");
-    await foundReady(hosts);
-    hosts.cut("a", "b", "c");
-    await expectAlone();
-    await hosts.replaceDisk("a");
-    await expectAlone();
-    hosts.network.heal();
-    await untilReady(hosts, "a");
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      const expectAlone = async (): Promise<void> => {
+        await sleep(10_000);
+        assert.match(await hosts.page("a", "/readyz"), "no contact with a leader, and is connected to 0 of 2");
+      };
+      await hosts.start("a", { peers: peersOf(...ABC) });
+      await expectAlone();
+      await hosts.stop("a");
+      await foundReady(hosts);
+      hosts.cut("a", "b", "c");
+      await expectAlone();
+      await hosts.replaceDisk("a");
+      await expectAlone();
+      hosts.network.heal();
+      await untilReady(hosts, "a");
+    }),
 );
 
 test.virtual(
   "a follower that has started is not ready while it reaches only the leader, unless the third node is down",
-  withHosts(async (hosts) => {
-    const [, follower, other] = await foundReady(hosts);
-    await hosts.stop(follower);
-    hosts.cut(follower, other);
-    await hosts.start(follower);
-    await sleep(3_000);
-    assert.match(await hosts.readyz(follower), "cannot reach a voter that the leader reaches");
-    await hosts.stop(other);
-    await untilReady(hosts, follower);
-  }),
+  () =>
+    withNodes({}, async (hosts) => {
+      const [, follower, other] = await foundReady(hosts);
+      await hosts.stop(follower);
+      hosts.cut(follower, other);
+      await hosts.restart(follower);
+      await sleep(3_000);
+      assert.match(await hosts.page(follower, "/readyz"), "cannot reach a voter that the leader reaches");
+      await hosts.stop(other);
+      await untilReady(hosts, follower);
+    }),
 );
 
-test.virtual(
-  "a leader is not ready as soon as it has lost the links to a majority",
-  withHosts(async (hosts) => {
+test.virtual("a leader is not ready as soon as it has lost the links to a majority", () =>
+  withNodes({}, async (hosts) => {
     const [leader, ...followers] = await foundReady(hosts);
     await hosts.stop(...followers);
     await sleep(1);
-    assert.match(await hosts.readyz(leader), "no contact with a majority");
+    assert.match(await hosts.page(leader, "/readyz"), "no contact with a majority");
   }),
 );
 
-test.virtual(
-  "a restarted node is not ready before it has stored and applied what it has missed",
-  withHosts(async (hosts) => {
+test.virtual("a restarted node is not ready before it has stored and applied what it has missed", () =>
+  withNodes({}, async (hosts) => {
     const [leader, follower] = await foundReady(hosts);
     await hosts.stop(follower);
     for (let i = 0; i < 20; i++) await hosts.node(leader).client.put("k", `${i}`);
     const { commitIndex } = hosts.node(leader).status();
-    const node = await hosts.start(follower);
+    const node = await hosts.restart(follower);
     await untilReady(hosts, follower);
     assert.ok(Math.min(node.status().durableIndex, node.status().appliedIndex) >= commitIndex);
   }),
 );
 
-test.virtual(
-  "a node that has installed a snapshot is ready only once it has the entries after it",
-  withHosts(async (hosts) => {
+test.virtual("a node that has installed a snapshot is ready only once it has the entries after it", () =>
+  withNodes({}, async (hosts) => {
     const nodes = ABC.map((id) => ({ id, url: urlOf(id) }));
     const limits = { maxLogBytes: 65_536 };
     let responseAtSnapshot = "";
@@ -122,7 +120,7 @@ test.virtual(
       if (type !== "snapshot-installed") return;
       hosts.cut("c", "a", "b");
       await sleep(100);
-      responseAtSnapshot = await hosts.readyz("c");
+      responseAtSnapshot = await hosts.page("c", "/readyz");
     };
     const options = { config: { cluster: "conclave", nodes, limits } };
     await hosts.found(ABC, options);
@@ -139,14 +137,13 @@ test.virtual(
 );
 
 for (const [position, role] of ["leader", "follower"].entries()) {
-  test.virtual(
-    `a ${role} stays ready under load, but not while its disk hangs`,
-    withHosts(async (hosts) => {
+  test.virtual(`a ${role} stays ready under load, but not while its disk hangs`, () =>
+    withNodes({}, async (hosts) => {
       const id = (await foundReady(hosts))[position] ?? "";
       const { client } = hosts.node(id);
       for (let i = 0; i < 50; i++) {
         const written = client.put("k", `${i}`);
-        assert.is(await hosts.readyz(id), "ok");
+        assert.is(await hosts.page(id, "/readyz"), "ok");
         await written;
       }
       const gate = hosts.disks.get(id)?.hold("sync");
@@ -158,25 +155,23 @@ for (const [position, role] of ["leader", "follower"].entries()) {
   );
 }
 
-test.virtual(
-  "a node with a full disk is not ready, nor one that was removed",
-  withHosts(async (hosts) => {
+test.virtual("a node with a full disk is not ready, nor one that was removed", () =>
+  withNodes({}, async (hosts) => {
     const [leader, follower, other] = await foundReady(hosts);
     const { client } = hosts.node(leader);
     Object.assign(hosts.disks.get(follower) ?? {}, { freeBytes: 0 });
     while (!hosts.node(follower).status().isDiskFull) await client.put("k", "x".repeat(100_000));
-    assert.match(await hosts.readyz(follower), "disk is full");
+    assert.match(await hosts.page(follower, "/readyz"), "disk is full");
     Object.assign(hosts.disks.get(follower) ?? {}, { freeBytes: Number.POSITIVE_INFINITY });
     await untilReady(hosts, follower);
     await client.cluster.change([{ type: "remove", id: other }]);
     await hosts.node(other).stopped;
-    assert.match(await hosts.readyz(other), "stopped with REMOVED");
+    assert.match(await hosts.page(other, "/readyz"), "stopped with REMOVED");
   }),
 );
 
-test.virtual(
-  "a learner is ready if it is to stay one, and a joining node only once it votes",
-  withHosts(async (hosts) => {
+test.virtual("a learner is ready if it is to stay one, and a joining node only once it votes", () =>
+  withNodes({}, async (hosts) => {
     const [leader] = await foundReady(hosts);
     const { cluster } = hosts.node(leader).client;
     await cluster.change([{ type: "add", id: "d", url: urlOf("d"), votes: false, priority: 0 }]);
@@ -190,10 +185,10 @@ test.virtual(
 
 test("a node is not ready while it needs the snapshot of the leader", () =>
   withNodes(
-    3,
+    { nodes: 3, timing: { heartbeatMs: 500, electionTimeoutMinMs: 30_000, electionTimeoutMaxMs: 40_000 } },
     async (cluster) => {
       const [n2, n3] = [new FakeMember(cluster, "n2"), new FakeMember(cluster, "n3")];
-      const node = await cluster.start("n1");
+      const node = await cluster.startServer("n1");
       await cluster.eventsOf("n1").when("the admission", ({ type }) => type === "admitted");
       const lastTerm = term(1_000);
       n2.send({ type: "install-snapshot", term: lastTerm, lastIndex: logIndex(5_000), lastTerm });
@@ -203,15 +198,14 @@ test("a node is not ready while it needs the snapshot of the leader", () =>
       assert.equal([response.status, await response.text()], [503, "not ready: it is 5000 entries behind\n"]);
       await Promise.all([n2.system.close(), n3.system.close()]);
     },
-    { idle: true, timing: { heartbeatMs: 500, electionTimeoutMinMs: 30_000, electionTimeoutMaxMs: 40_000 } },
   ));
 
 test.virtual("a node is not ready with the commit index of a new leader, which may be outdated", () =>
   withNodes(
-    3,
+    { nodes: 3, timing: { heartbeatMs: 500, electionTimeoutMinMs: 30_000, electionTimeoutMaxMs: 40_000 } },
     async (cluster) => {
       const [n2, n3] = [new FakeMember(cluster, "n2"), new FakeMember(cluster, "n3")];
-      await cluster.start("n1");
+      await cluster.startServer("n1");
       await cluster.eventsOf("n1").when("the admission", ({ type }) => type === "admitted");
       n2.send(appendEntries({ term: 9, prev: [0, 0], entries: [1], commit: 0 }));
       await sleep(10);
@@ -223,12 +217,12 @@ test.virtual("a node is not ready with the commit index of a new leader, which m
       assert.is(await response.text(), "not ready: it is 2 entries behind\n");
       await Promise.all([n2.system.close(), n3.system.close()]);
     },
-    { idle: true, timing: { heartbeatMs: 500, electionTimeoutMinMs: 30_000, electionTimeoutMaxMs: 40_000 } },
   ),
 );
 
 test("/livez and /readyz respond on the port of a node", () =>
-  withNodes(1, async (cluster) => {
+  withNodes({ nodes: 1 }, async (cluster) => {
+    await cluster.startServers();
     const get = (page: string): Promise<Response> => fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/${page}`);
     await eventually("readiness", async () => (await get("readyz")).ok);
     for (const page of ["livez", "readyz"]) assert.is(await (await get(page)).text(), "ok\n");

@@ -19,11 +19,11 @@ import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import type { WithMachines } from "../../support/machines.ts";
 import { codeOf, eventually } from "../../support/network.ts";
-import { SECRET, secretFor } from "../../support/secure-cluster.ts";
+import { type Nodes, peersOf, urlOf, withNodes } from "../../support/nodes.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { Tape } from "../../support/tape.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { type Hosts, peersOf, urlOf, withHosts } from "../hosts.ts";
 
 const test = virtualSuite("node: restore");
 
@@ -50,9 +50,9 @@ function diskWith(backup: Uint8Array): MemoryDisk {
 }
 
 /** Starts a cluster, and returns a client of it, and a backup in which the key "k" has the value "saved". */
-async function prepare(hosts: Hosts, ids = ALL): Promise<{ client: Client; backup: Uint8Array }> {
+async function prepare(hosts: Nodes, ids = ALL): Promise<{ client: Client; backup: Uint8Array }> {
   await hosts.found(ids);
-  const client = await hosts.client(...ids);
+  const client = await hosts.connectTo(...ids);
   await client.put("k", "saved");
   const backup = await backUp(client);
   await client.put("k", "lost");
@@ -61,7 +61,7 @@ async function prepare(hosts: Hosts, ids = ALL): Promise<{ client: Client; backu
 
 /** Replaces the disks of all nodes, and starts each with the backup. */
 async function restore(
-  hosts: Hosts,
+  hosts: Nodes,
   backup: Uint8Array,
   ids = ALL,
   options: WithMachines<Partial<JoinOptions>> = {},
@@ -84,9 +84,8 @@ function moveClock(byMs: number): void {
   standardClock.timeMs = () => timeMs() + byMs;
 }
 
-test.virtual.slow(
-  "no token, revision or term is used again, whichever backups are restored in whichever order",
-  withHosts(async (hosts) => {
+test.virtual.slow("no token, revision or term is used again, whichever backups are restored in whichever order", () =>
+  withNodes({}, async (hosts) => {
     const { client, backup: first } = await prepare(hosts);
     // This machine is not in the first backup.
     const options = { peers: peersOf(...ALL), machines: [tickets] };
@@ -115,9 +114,8 @@ test.virtual.slow(
   }),
 );
 
-test(
-  "a running client continues, and what it remembers of the old generation fails",
-  withHosts(async (hosts) => {
+test("a running client continues, and what it remembers of the old generation fails", () =>
+  withNodes({}, async (hosts) => {
     const { client, backup } = await prepare(hosts);
     const { revision } = await client.put("k", "lost");
     const watched = codeOf(client.watch("", { fromRevision: revision + 1 }).next());
@@ -137,13 +135,11 @@ test(
     assert.is((await client.get("k", { consistency: "stale" }))?.value, "saved");
     await client.put("k", "new");
     assert.not((await client.cas("k", { revision }, "based on the lost value")).swapped);
-  }),
-);
+  }));
 
 for (const when of ["before", "after"]) {
-  test(
-    `a lock from ${when} the backup is lost before it is granted again, although its holder does not reach the cluster`,
-    withHosts(async (hosts) => {
+  test(`a lock from ${when} the backup is lost before it is granted again, although its holder does not reach the cluster`, () =>
+    withNodes({}, async (hosts) => {
       let { client, backup } = await prepare(hosts, ["a"]);
       const lock = await client.lock("invoice", { ttlMs: 30_000 });
       if (when === "before") backup = await backUp(client);
@@ -152,13 +148,11 @@ for (const when of ["before", "after"]) {
       await restore(hosts, backup, ["a"]);
       const next = await hosts.node("a").client.lock("invoice", { ttlMs: 30_000 });
       assert.equal([lock.signal.reason?.code, next.fencingToken > lock.fencingToken], ["LOST", true]);
-    }),
-  );
+    }));
 }
 
-test(
-  "a lock from after the backup is lost before it is granted with a shorter time to live",
-  withHosts(async (hosts) => {
+test("a lock from after the backup is lost before it is granted with a shorter time to live", () =>
+  withNodes({}, async (hosts) => {
     const { client } = await prepare(hosts, ["a"]);
     await (await client.lock("invoice", { ttlMs: 30_000 })).release();
     const backup = await backUp(client);
@@ -168,28 +162,24 @@ test(
     await restore(hosts, backup, ["a"]);
     await hosts.node("a").client.lock("invoice", { ttlMs: 1_000 });
     assert.is(lock.signal.reason?.code, "LOST");
-  }),
-);
+  }));
 
-test(
-  "a lease that the old cluster grants while the new one starts is lost when its client moves",
-  withHosts(async (hosts) => {
+test("a lease that the old cluster grants while the new one starts is lost when its client moves", () =>
+  withNodes({}, async (hosts) => {
     const { backup } = await prepare(hosts, ["a"]);
     const [disk, peers] = [diskWith(backup), peersOf("b", "c")];
     await bootstrap({ id: "b", peers, dataDir: "/data", restore: FILE, environment: { ...realEnvironment, disk } });
     await hosts.replaceDisk("b", disk, { peers });
-    const client = await hosts.client("a", "b");
+    const client = await hosts.connectTo("a", "b");
     await sleep(1_000);
     const lease = await client.lease({ ttlMs: 600_000 });
     await hosts.stop("a");
     await hosts.found(["c"], { peers });
     assert.equal([await valueAt(client), lease.signal.reason?.code], ["saved", "LOST"]);
-  }),
-);
+  }));
 
-test(
-  "a running process loads its actors from the backup, and registers again although the backup has an earlier one",
-  withHosts(async (hosts) => {
+test("a running process loads its actors from the backup, and registers again although the backup has an earlier one", () =>
+  withNodes({}, async (hosts) => {
     const counter = defineActor({
       name: "counter",
       state: () => ({ sum: 0 }),
@@ -209,12 +199,10 @@ test(
     await sleep(15_000);
     const addresses = (await client.instances("search")).map(({ address }) => address);
     assert.equal([addresses, registration.signal.aborted], [["new", "after"], false]);
-  }),
-);
+  }));
 
-test(
-  "a delayed job of a backup is ready at its time",
-  withHosts(async (hosts) => {
+test("a delayed job of a backup is ready at its time", () =>
+  withNodes({}, async (hosts) => {
     const { client } = await prepare(hosts, ["a"]);
     const dueMs = Date.now() + 40_000;
     await client.queue("mails").push("reminder", { delayMs: 40_000 });
@@ -224,12 +212,10 @@ test(
     await restore(hosts, backup, ["a"]);
     await using _ = await client.queue("mails").take();
     assert.ok(Date.now() >= dueMs && Date.now() < dueMs + 1_000, `${Date.now() - dueMs} ms late`);
-  }),
-);
+  }));
 
-test(
-  "a secret that was revoked before the backup stays revoked on all nodes",
-  withHosts(async (hosts) => {
+test("a secret that was revoked before the backup stays revoked on all nodes", () =>
+  withNodes({}, async (hosts) => {
     await hosts.found(["a"], { peers: peersOf("a"), secret: [SECRET] });
     const { client } = hosts.node("a");
     await client.cluster.revokeSecret("shop");
@@ -238,13 +224,11 @@ test(
       await using shop = await connect({ nodes: [urlOf(id)], secret: secretFor({ right: "read", id: "shop" }) });
       assert.is(await codeOf(shop.get("k", { consistency: "stale" })), "SECRET_EXPIRED");
     }
-  }),
-);
+  }));
 
 for (const withOption of [["a"], ["c"], ["b", "c"]]) {
-  test(
-    `the backup is restored once if only ${withOption.join(" and ")} of three nodes can restore it`,
-    withHosts(async (hosts) => {
+  test(`the backup is restored once if only ${withOption.join(" and ")} of three nodes can restore it`, () =>
+    withNodes({}, async (hosts) => {
       const { client, backup } = await prepare(hosts);
       await hosts.stopAll();
       const { types, onEvent } = recordEvents();
@@ -254,13 +238,11 @@ for (const withOption of [["a"], ["c"], ["b", "c"]]) {
       }
       for (const id of ALL) await hosts.untilVoter(id);
       assert.equal([await valueAt(client), types], ["saved", ["backup-restored"]]);
-    }),
-  );
+    }));
 }
 
-test(
-  "with the option left in place, a restart or the loss of one disk restores nothing",
-  withHosts(async (hosts) => {
+test("with the option left in place, a restart or the loss of one disk restores nothing", () =>
+  withNodes({}, async (hosts) => {
     const { client, backup } = await prepare(hosts);
     const { types, onEvent } = recordEvents();
     await restore(hosts, backup, ALL, { onEvent });
@@ -269,38 +251,32 @@ test(
     // The node that has restored the backup is the first to return, without its disk.
     await hosts.replaceDisk("a", diskWith(backup));
     await sleep(5_000);
-    await Promise.all([hosts.start("b"), hosts.start("c")]);
+    await Promise.all([hosts.restart("b"), hosts.restart("c")]);
     await hosts.untilVoter("a");
     assert.equal([await valueAt(client), types], ["new", ["backup-restored", "restore-skipped", "restore-skipped"]]);
-  }),
-);
+  }));
 
-test(
-  "a node without data reports that it restores nothing if another one has data",
-  withHosts(async (hosts) => {
+test("a node without data reports that it restores nothing if another one has data", () =>
+  withNodes({}, async (hosts) => {
     const { client, backup } = await prepare(hosts);
     const { types, onEvent } = recordEvents();
     await hosts.replaceDisk("a", diskWith(backup), { peers: peersOf(...ALL), restore: FILE, onEvent });
     await hosts.untilVoter("a");
     assert.equal([await valueAt(client), [...new Set(types)]], ["lost", ["restore-skipped"]]);
-  }),
-);
+  }));
 
-test(
-  "a node that is configured alone, and restores after the loss of its disk, does not stop the cluster that has grown",
-  withHosts(async (hosts) => {
+test("a node that is configured alone, and restores after the loss of its disk, does not stop the cluster that has grown", () =>
+  withNodes({}, async (hosts) => {
     const { client, backup } = await prepare(hosts, ["a"]);
     for (const id of ["b", "c"]) await hosts.add(id, "a");
     await client.cluster.members();
     await hosts.replaceDisk("a", diskWith(backup), { peers: peersOf("a"), restore: FILE });
     await eventually("the stop of a", () => hosts.failureOf("a") === "WRONG_CLUSTER");
     assert.equal([await valueAt(client), hosts.failureOf("b"), hosts.failureOf("c")], ["lost", null, null]);
-  }),
-);
+  }));
 
-test(
-  "nodes that only join each other, and have waited without data, restore a backup",
-  withHosts(async (hosts) => {
+test("nodes that only join each other, and have waited without data, restore a backup", () =>
+  withNodes({}, async (hosts) => {
     const { client, backup } = await prepare(hosts);
     await hosts.stopAll();
     const options = { peers: peersOf(...ALL), joinUrls: [urlOf("a"), urlOf("b")] };
@@ -309,12 +285,10 @@ test(
     await hosts.stopAll();
     await hosts.found(ALL, { ...options, restore: FILE });
     assert.is(await valueAt(client), "saved");
-  }),
-);
+  }));
 
-test(
-  "bootstrap restores a backup without all nodes, and one that returns with its old data stops",
-  withHosts(async (hosts) => {
+test("bootstrap restores a backup without all nodes, and one that returns with its old data stops", () =>
+  withNodes({}, async (hosts) => {
     const { client, backup } = await prepare(hosts);
     await hosts.stopAll();
     const [disk, peers] = [diskWith(backup), peersOf(...ALL)];
@@ -326,15 +300,13 @@ test(
     assert.not(hosts.node("b").isLeader);
     await hosts.replaceDisk("c");
     await hosts.untilVoter("c");
-    await hosts.start("a");
+    await hosts.restart("a");
     await eventually("the stop of a", () => hosts.failureOf("a") === "WRONG_CLUSTER");
     assert.is(await valueAt(client), "saved");
-  }),
-);
+  }));
 
-test.virtual.slow(
-  "a restore can be repeated after a crash at any disk operation",
-  withHosts(async (hosts) => {
+test.virtual.slow("a restore can be repeated after a crash at any disk operation", () =>
+  withNodes({}, async (hosts) => {
     const { backup } = await prepare(hosts, ["a"]);
     const disk = diskWith(backup);
     const crashed: MemoryDisk[] = [];
@@ -348,9 +320,8 @@ test.virtual.slow(
   }),
 );
 
-test(
-  "a node stops without data if the backup is missing or damaged, or has a machine that the program lacks",
-  withHosts(async (hosts) => {
+test("a node stops without data if the backup is missing or damaged, or has a machine that the program lacks", () =>
+  withNodes({}, async (hosts) => {
     const peers = peersOf("a", "b");
     await hosts.found(["a", "b"], { peers, machine: () => new Tape() });
     const { client } = hosts.node("a");
@@ -370,12 +341,10 @@ test(
     }
     const node = await hosts.replaceDisk("a", disk, { peers, restore: FILE, machine: () => new Tape() });
     assert.equal(await node.client.command(Uint8Array.of(1)), Uint8Array.of(2));
-  }),
-);
+  }));
 
-test(
-  "nothing is restored while the clock is earlier than the backup or its numbers, unless the difference is passed",
-  withHosts(async (hosts) => {
+test("nothing is restored while the clock is earlier than the backup or its numbers, unless the difference is passed", () =>
+  withNodes({}, async (hosts) => {
     const { backup: first } = await prepare(hosts, ["a"]);
     const options = { peers: peersOf("a"), restore: FILE };
     await hosts.stop("a");
@@ -392,12 +361,10 @@ test(
     assert.is(await codeOf(hosts.replaceDisk("a", diskWith(second), options)), "CONFIG_INVALID");
     const node = await hosts.replaceDisk("a", diskWith(second), { ...options, clockOffsetMs: DAY_MS });
     assert.ok((await node.client.put("k", "new")).revision > revision);
-  }),
-);
+  }));
 
-test(
-  "all nodes know the time of the last backup, also after a restart, a lost disk and a restore",
-  withHosts(async (hosts) => {
+test("all nodes know the time of the last backup, also after a restart, a lost disk and a restore", () =>
+  withNodes({}, async (hosts) => {
     const timeAt = async (id: string): Promise<number> =>
       Number(/^conclave_backup_last_success_timestamp_seconds (.*)/m.exec(await hosts.page(id, "/metrics"))?.[1]);
     const untilAllShow = (seconds: number): Promise<void> =>
@@ -419,7 +386,6 @@ test(
     await untilAllShow(recordedAt);
     await restore(hosts, backup);
     await untilAllShow(savedAt);
-  }),
-);
+  }));
 
 test.run();

@@ -18,20 +18,20 @@ import type { JoinRequest } from "../../../src/server/membership/membership-chan
 import { NODE_ACTOR, nodeProtocol } from "../../../src/transport/protocol/node.ts";
 import { encodeMessage } from "../../../src/transport/protocol/raft-codec.ts";
 import { Events } from "../../support/network.ts";
+import { type Nodes, withNodes } from "../../support/nodes.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { FakeMember } from "../fake-member.ts";
-import { type InProcessCluster, withNodes } from "../in-process.ts";
 
 const test = virtualSuite("node: wrong messages about membership");
 
-const withIdleNodes = (body: (cluster: InProcessCluster) => Promise<void>) => () => withNodes(2, body, { idle: true });
+const withIdleNodes = (body: (cluster: Nodes) => Promise<void>) => () => withNodes({ nodes: 2 }, body);
 
 /** Starts n1, which joins through a process that responds with these errors, and then never. */
-async function joinWithResponses(cluster: InProcessCluster, errors: ConclaveError[]) {
+async function joinWithResponses(cluster: Nodes, errors: ConclaveError[]) {
   const requests = new Events<JoinRequest>();
   const url = cluster.urlOf("n2");
-  const system = cluster.system("n2", { url, incarnation: "of n2" });
+  const system = cluster.system({ name: "n2", url, incarnation: "of n2" });
   system.spawn(NODE_ACTOR, nodeProtocol, () => (batch) => {
     for (const delivery of batch) {
       if (delivery.type !== "message" || delivery.message.type !== "join") continue;
@@ -41,12 +41,12 @@ async function joinWithResponses(cluster: InProcessCluster, errors: ConclaveErro
     }
   });
   await system.listen({ host: "127.0.0.1", port: Number(new URL(url).port) });
-  await cluster.start("n1", { joinUrls: [url] });
+  await cluster.startServer("n1", { joinUrls: [url] });
   return { requests, n1: cluster.ref(system, "n1") };
 }
 
 /** n2 leads just long enough to send n1 these configurations. It commits all but the last one. */
-async function joinWithLog(cluster: InProcessCluster, getLog: (n1: Member, n2: Member) => Member[][]) {
+async function joinWithLog(cluster: Nodes, getLog: (n1: Member, n2: Member) => Member[][]) {
   const { requests, n1 } = await joinWithResponses(cluster, []);
   const { url, incarnation } = await requests.when("a request", () => true);
   const leader = { ...createMember("n2", cluster.urlOf("n2"), "voter"), incarnation: "of n2" };
@@ -60,12 +60,11 @@ async function joinWithLog(cluster: InProcessCluster, getLog: (n1: Member, n2: M
   const leaderCommit = logIndex(entries.length - 1);
   n1.tell({ type: "raft", packed: encodeMessage({ type: "append-entries", ...head, entries, leaderCommit }) });
   await sleep(100);
-  assert.is(cluster.node("n1").status().lastIndex, entries.length);
+  assert.is(cluster.server("n1").status().lastIndex, entries.length);
   return { requests, n1 };
 }
 
-const getJoinEvents = (cluster: InProcessCluster) =>
-  cluster.eventsOf("n1").all.filter(({ type }) => type.startsWith("join"));
+const getJoinEvents = (cluster: Nodes) => cluster.eventsOf("n1").all.filter(({ type }) => type.startsWith("join"));
 
 const requestVote = (number: number): Message => ({
   type: "request-vote",
@@ -139,7 +138,7 @@ test(
   withIdleNodes(async (cluster) => {
     await joinWithLog(cluster, ({ id, url }) => [[createMember(id, url, "voter")]]);
     await cluster.stop("n1");
-    await cluster.start("n1", { joinUrls: [cluster.urlOf("n2")] });
+    await cluster.startServer("n1", { joinUrls: [cluster.urlOf("n2")] });
     const event = await cluster.eventsOf("n1").when("an explanation", ({ type }) => type === "no-leader");
     assert.match(JSON.stringify(event), "It has lost its data");
   }),
@@ -148,9 +147,9 @@ test(
 test(
   "a process with the name of an initial member, but other data, cannot let a node vote",
   withIdleNodes(async (cluster) => {
-    await cluster.start("n1");
+    await cluster.startServer("n1");
     const sendAs = async (incarnation: string, type: "am-i-a-member" | "recognized"): Promise<void> => {
-      const system = cluster.system("n2", { url: cluster.urlOf("n2"), incarnation });
+      const system = cluster.system({ name: "n2", url: cluster.urlOf("n2"), incarnation });
       cluster.ref(system, "n1").tell({ type });
       await sleep(500);
       await system.close();
@@ -168,7 +167,7 @@ test(
 test(
   "a member cannot raise the term further than elections can",
   withIdleNodes(async (cluster) => {
-    const node = await cluster.start("n1");
+    const node = await cluster.startServer("n1");
     const member = new FakeMember(cluster, "n2");
     await cluster.leader();
     for (const number of [Number.MAX_SAFE_INTEGER, 1_000_000]) member.send(requestVote(number));
@@ -178,13 +177,14 @@ test(
 );
 
 test("an unknown node can request a vote only while no member leads", () =>
-  withNodes(2, async (cluster) => {
-    await (await cluster.client()).put("k", "v");
-    const n1 = cluster.ref(cluster.system("n3", { url: "ws://127.0.0.9:1" }), "n1");
+  withNodes({ nodes: 2 }, async (cluster) => {
+    await cluster.startServers();
+    await (await cluster.connect()).put("k", "v");
+    const n1 = cluster.ref(cluster.system({ name: "n3", url: "ws://127.0.0.9:1" }), "n1");
     const raisesTerm = async (): Promise<boolean> => {
       n1.tell({ type: "raft", packed: encodeMessage(requestVote(50)) });
       await sleep(10);
-      return cluster.node("n1").status().term === 50;
+      return cluster.server("n1").status().term === 50;
     };
     assert.not(await raisesTerm());
     await cluster.stop("n2");
@@ -193,10 +193,11 @@ test("an unknown node can request a vote only while no member leads", () =>
   }));
 
 test("a process with the name of a member, but other data, cannot remove a node that has no leader", () =>
-  withNodes(2, async (cluster) => {
-    await (await cluster.client()).put("k", "v");
+  withNodes({ nodes: 2 }, async (cluster) => {
+    await cluster.startServers();
+    await (await cluster.connect()).put("k", "v");
     await cluster.stop("n2");
-    const n1 = cluster.ref(cluster.system("n2", { url: cluster.urlOf("n2"), incarnation: "another" }), "n1");
+    const n1 = cluster.ref(cluster.system({ name: "n2", url: cluster.urlOf("n2"), incarnation: "another" }), "n1");
     for (let i = 0; i < 5; i++) {
       n1.tell({ type: "not-a-member", index: 1_000 });
       await sleep(1_000);

@@ -7,16 +7,16 @@ import { saveBackup } from "../../../src/index.ts";
 import { VERSION } from "../../../src/server/version.ts";
 import { flipBit, withBacklog } from "../../support/backlog.ts";
 import { codeOf } from "../../support/network.ts";
+import { type Nodes, withNodes } from "../../support/nodes.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { type InProcessCluster, withNodes } from "../in-process.ts";
 
 const test = virtualSuite("node: metrics");
 
 type Metrics = ReadonlyMap<string, number>;
 
 /** Returns the value of each sample, by its name and labels. */
-async function read(cluster: Pick<InProcessCluster, "urlOf">, id: string): Promise<Metrics> {
+async function read(cluster: Pick<Nodes, "urlOf">, id: string): Promise<Metrics> {
   const response = await fetch(`${cluster.urlOf(id).replace(/^ws/, "http")}/metrics`);
   assert.is(response.headers.get("content-type"), "text/plain; version=0.0.4; charset=utf-8");
   const lines = (await response.text()).split("\n").filter((line) => line !== "" && !line.startsWith("#"));
@@ -27,8 +27,9 @@ const growth = (before: Metrics, after: Metrics, name: string): number =>
   (after.get(`conclave_${name}`) ?? Number.NaN) - (before.get(`conclave_${name}`) ?? Number.NaN);
 
 test.real("the metrics of a leader change with a command and a message", () =>
-  withNodes(1, async (cluster) => {
-    const client = await cluster.client();
+  withNodes({ nodes: 1 }, async (cluster) => {
+    await cluster.startServers();
+    const client = await cluster.connect();
     await client.put("a", "1");
     const leader = await cluster.leader();
     const before = await read(cluster, leader);
@@ -45,7 +46,7 @@ test.real("the metrics of a leader change with a command and a message", () =>
     assert.is(after.get("conclave_server_sessions"), 1);
     assert.is(after.get("conclave_server_reads_pending"), 0);
     assert.is(after.get("conclave_disk_snapshot_bytes"), 0);
-    assert.is(after.get(`conclave_info{cluster="test",node="${leader}",version="${VERSION}"}`), 1);
+    assert.is(after.get(`conclave_info{cluster="conclave",node="${leader}",version="${VERSION}"}`), 1);
   }),
 );
 
@@ -70,8 +71,9 @@ test.real("the metrics and the page show the disk quota, and the metrics its rej
 );
 
 test("the metrics of a follower change with an election", () =>
-  withNodes(3, async (cluster) => {
-    const client = await cluster.client();
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
+    const client = await cluster.connect();
     await client.put("a", "1");
     const leader = await cluster.leader();
     const other = cluster.ids.find((id) => id !== leader) ?? "";
@@ -87,7 +89,8 @@ test("the metrics of a follower change with an election", () =>
   }));
 
 test("the leader measures how long each member takes to respond", () =>
-  withNodes(2, async (cluster) => {
+  withNodes({ nodes: 2 }, async (cluster) => {
+    await cluster.startServers();
     const leader = await cluster.leader();
     const other = cluster.ids.find((id) => id !== leader);
     const name = `conclave_network_peer_round_trip_time_seconds_count{To="${other}"}`;

@@ -5,7 +5,7 @@ import { hasCode, saveBackup } from "../../../src/index.ts";
 import { readFile, replaceFile } from "../../../src/storage/files.ts";
 import { verifyBackup } from "../../../src/storage/index.ts";
 import { isPayloadFile } from "../../../src/storage/payload-format.ts";
-import { urlOf } from "../../server/hosts.ts";
+import { urlOf } from "../../support/nodes.ts";
 import { type KillableOperation, lead } from "./enumerate.ts";
 import type { Trial } from "./trial.ts";
 

@@ -17,7 +17,7 @@ import type { Disk, Environment } from "../../../src/platform/runtime/environmen
 import { MemoryNetwork } from "../../../src/platform/runtime/network/memory-network.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
-import { urlOf } from "../../server/hosts.ts";
+import { urlOf } from "../../support/nodes.ts";
 import { KillableProcess } from "./process.ts";
 import type { TestStorage } from "./storages.ts";
 

@@ -7,7 +7,8 @@ import { promisify } from "node:util";
 import * as assert from "uvu/assert";
 import { createSecret } from "../../../src/index.ts";
 import { runtime } from "../../support/network.ts";
-import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("conclave certificate");
@@ -45,7 +46,7 @@ test("the certificate of a secret verifies nodes that start later, and no others
     ],
     [[next], [false, false, true]],
   ] as const) {
-    await withSecureCluster(1, async (cluster) => {
+    await withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
       await cluster.start("n1", { secret: secrets });
       const url = cluster.peers["n1"] ?? "";
       assert.equal(await Promise.all([own, derived, both].map((ca) => isVerified(url, ca))), expected);

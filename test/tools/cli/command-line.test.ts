@@ -11,8 +11,8 @@ import { realEnvironment } from "../../../src/platform/runtime/real-environment.
 import { IdentityFile, Wal } from "../../../src/storage/index.ts";
 import { COMMAND_NAMES } from "../../../src/tools/cli/command-line.ts";
 import { PROJECT, Running, scriptCommand } from "../../end-to-end/cluster.ts";
-import { withNodes } from "../../server/in-process.ts";
 import { batchOf, PlainLog, walOptions } from "../../storage/plain-log.ts";
+import { withNodes } from "../../support/nodes.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("cli: command line");
@@ -163,10 +163,11 @@ test.slow("inspect shows the data of a node", () =>
 );
 
 test.slow("client runs a command in the cluster of a configuration or of a URL", () =>
-  withNodes(3, async (cluster) => {
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
     const config = path.join(cluster.folder, "cluster.config.json");
     const directories = [{ url: cluster.directoryUrl }];
-    writeFileSync(config, JSON.stringify({ cluster: "test", directories, nodes: cluster.members }));
+    writeFileSync(config, JSON.stringify({ cluster: "conclave", directories, nodes: cluster.members }));
     await cluster.startDirectory();
     const client = async (...args: readonly string[]): Promise<Running> => {
       const running = new Running(command, [...script, "client", ...args]);

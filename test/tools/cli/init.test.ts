@@ -12,7 +12,8 @@ import * as assert from "uvu/assert";
 import { freePorts } from "../../../scripts/bench/ports.ts";
 import { createSecret } from "../../../src/index.ts";
 import { PROJECT, Running, scriptCommand } from "../../end-to-end/cluster.ts";
-import { withSecureCluster } from "../../support/secure-cluster.ts";
+import { withNodes } from "../../support/nodes.ts";
+import { SECRET } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("cli: init");
@@ -178,7 +179,7 @@ test.full(
 );
 
 test.slow("the health check of the compose file succeeds only while the node is ready", () =>
-  withSecureCluster(1, async ({ start, peers }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, peers }) => {
     const [line = ""] = /^ *require\("https"\).*\n.*1\)\)$/m.exec(textOf("compose.yaml")) ?? [];
     const program = line.replace("7101", new URL(peers["n1"] ?? "").port);
     const check = (): Promise<{ readonly code: number | null }> => new Running("node", ["--eval", program]).exited;

@@ -9,7 +9,7 @@ import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../../src/features/machines.ts";
 import { Machines } from "../../../src/machine/index.ts";
 import { PROJECT } from "../../end-to-end/cluster.ts";
-import { withNodes } from "../../server/in-process.ts";
+import { withNodes } from "../../support/nodes.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("cli: monitoring");
@@ -27,23 +27,19 @@ interface Panel {
 const queries = JSON.parse(dashboard).panels.flatMap(({ targets }: Panel) => targets.map(({ expr }) => expr));
 
 test("the alert rules and the dashboard use only metrics that a node has", () =>
-  withNodes(
-    1,
-    async (cluster) => {
-      await cluster.start("n1", {
-        machine: new Machines(new KeyValueMachine(), BUILT_IN_MACHINES),
-      });
-      const text = await (await fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/metrics`)).text();
-      const known = new Set([...text.matchAll(/^# TYPE (\w+)/gm)].map(([, name]) => name));
-      const used = [...`${alerts}${queries}`.matchAll(/\bconclave_\w+/g)].map(([name]) => name);
-      assert.ok(used.length > 20);
-      assert.equal(
-        used.filter((name) => !known.has(name.replace(/_bucket$/, ""))),
-        [],
-      );
-    },
-    { idle: true },
-  ));
+  withNodes({ nodes: 1 }, async (cluster) => {
+    await cluster.startServer("n1", {
+      machine: new Machines(new KeyValueMachine(), BUILT_IN_MACHINES),
+    });
+    const text = await (await fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/metrics`)).text();
+    const known = new Set([...text.matchAll(/^# TYPE (\w+)/gm)].map(([, name]) => name));
+    const used = [...`${alerts}${queries}`.matchAll(/\bconclave_\w+/g)].map(([name]) => name);
+    assert.ok(used.length > 20);
+    assert.equal(
+      used.filter((name) => !known.has(name.replace(/_bucket$/, ""))),
+      [],
+    );
+  }));
 
 /** Returns the output of a check. The input is a file, since JSON is valid YAML. */
 function promtool(args: readonly string[], input: object): string {

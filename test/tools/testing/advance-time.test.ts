@@ -10,7 +10,7 @@ import { cronCoordinator } from "../../../src/adapters/node-cron.ts";
 import { type Client, createSecret, defineActor } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
-import { SECRET, secretFor } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor } from "../../support/secrets.ts";
 import { afterTest, virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 

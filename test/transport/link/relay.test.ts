@@ -11,7 +11,7 @@ import { CloseCode, DEFAULT_LINK_LIMITS, type Hello, Link } from "../../../src/t
 import { ActorSystem, type Peer, routeTo } from "../../../src/transport/mailbox/index.ts";
 import { eventually } from "../../support/network.ts";
 import { closing, type LinkEnd, linkEnd, opened } from "../../support/peers.ts";
-import { SECRET, secretFor, tokenFor, uncheckedSecurityOf } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor, tokenFor, uncheckedSecurityOf } from "../../support/secrets.ts";
 import { afterTest, virtualSuite } from "../../support/suite.ts";
 import { ASK, echo, protocol, testActor } from "../../support/systems.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";

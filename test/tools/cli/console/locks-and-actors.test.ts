@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
 import { defineActor, Rejection } from "../../../../src/index.ts";
 import { codeOf } from "../../../support/network.ts";
-import { outcomeOf, secretFor } from "../../../support/secure-cluster.ts";
+import { outcomeOf, secretFor } from "../../../support/secrets.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";
 import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";

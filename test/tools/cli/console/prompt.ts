@@ -6,7 +6,8 @@ import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { complete } from "../../../../src/tools/cli/console/completion.ts";
 import { CLIENT_COMMANDS, jsonText, runCommand, splitLine } from "../../../../src/tools/cli/console/index.ts";
-import { SECRET, withSecureCluster } from "../../../support/secure-cluster.ts";
+import { withNodes } from "../../../support/nodes.ts";
+import { SECRET } from "../../../support/secrets.ts";
 
 export interface Prompt {
   readonly client: Client;
@@ -25,7 +26,7 @@ const THIS_PROCESS = new RegExp(`\\S+( host)?, pid ${process.pid}, [\\w.-]+`, "g
 type Connect = (options?: ConnectOptions) => Promise<Prompt>;
 
 export const withPrompt = (body: (prompt: Prompt, connect: Connect) => Promise<void>): Promise<void> =>
-  withSecureCluster(1, async (cluster) => {
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     await cluster.start("n1");
     const connect: Connect = async (options = {}) => {
       const secret = options.secret ?? SECRET;

@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { type StepInfo, UnrecoverableError } from "../../../../src/client.ts";
-import { secretFor } from "../../../support/secure-cluster.ts";
+import { secretFor } from "../../../support/secrets.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";
 import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";
