@@ -17,7 +17,7 @@ function createJob(pattern: string, options: CronOptions = {}): Cron {
 }
 
 test("a job gets its context, `trigger` runs it at once, and its errors reach `catch`", () =>
-  withClients(async ([client]) => {
+  withClients({ nodes: 1 }, async ([client]) => {
     const errors: unknown[] = [];
     const job = createJob("0 0 1 1 *", { context: "paper" as never, catch: (error) => errors.push(error) });
     runInOneProcess(client, job, (_job, context) => {
@@ -34,7 +34,7 @@ for (const [missed, count] of [
   ["all", 3],
 ] as const) {
   test(`with "${missed}", ${count} of 3 missed runs are made when the first process starts`, () =>
-    withClients(async (clients) => {
+    withClients({ nodes: 1 }, async (clients) => {
       const years: number[] = [];
       const run = (_job: Cron, _context: unknown, { scheduledAt: timeMs }: ScheduledRun): void =>
         void years.push(new Date(timeMs).getUTCFullYear());
@@ -51,7 +51,7 @@ for (const [missed, count] of [
 }
 
 test("a job is rejected if the clocks skip all its times, but not if its times are moved, rare or distant", () =>
-  withClients(async ([client]) => {
+  withClients({ nodes: 1 }, async ([client]) => {
     const schedule = (pattern: string, timezone = "Europe/Berlin"): void =>
       runInOneProcess(client, createJob(pattern, { timezone }), () => {}).stop();
     assert.throws(() => schedule("0 */30 2 * 3 0L"), /"report" never runs, because the clocks skip all its times/);
@@ -60,7 +60,7 @@ test("a job is rejected if the clocks skip all its times, but not if its times a
   }));
 
 test("a job with a minimum interval keeps it in the whole cluster", () =>
-  withClients(async (clients) => {
+  withClients({ nodes: 1 }, async (clients) => {
     const runs: number[] = [];
     const run = (): void => void runs.push(performance.now());
     const jobs = clients.map((client) => runInOneProcess(client, createJob("* * * * * *", { interval: 2 }), run));
@@ -70,7 +70,7 @@ test("a job with a minimum interval keeps it in the whole cluster", () =>
   }));
 
 test("without `onError`, a job whose client is closed causes a warning, but not one for each run", () =>
-  withClients(async ([client]) => {
+  withClients({ nodes: 1 }, async ([client]) => {
     const warnings: string[] = [];
     const { emitWarning } = process;
     process.emitWarning = (text) => void warnings.push(String(text));
@@ -85,7 +85,7 @@ test("without `onError`, a job whose client is closed causes a warning, but not 
   }));
 
 test("a client that is closed while a job looks for missed runs causes no report", () =>
-  withClients(async ([client]) => {
+  withClients({ nodes: 1 }, async ([client]) => {
     const errors: unknown[] = [];
     await client.close();
     const job = runInOneProcess(client, createJob("0 3 1 1 *"), () => {}, {
@@ -98,7 +98,7 @@ test("a client that is closed while a job looks for missed runs causes no report
   }));
 
 test("a job without a name is an error", () =>
-  withClients(async ([client]) => {
+  withClients({ nodes: 1 }, async ([client]) => {
     assert.throws(() => runInOneProcess(client, new Cron("* * * * * *"), () => {}), /needs a name/);
   }));
 

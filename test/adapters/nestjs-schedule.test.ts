@@ -22,7 +22,7 @@ import { decorate, withApplications } from "./nest-applications.ts";
 const test = virtualSuite("adapters: @nestjs/schedule");
 
 test("a method that throws is called again for the next run, and direct calls run at once", () =>
-  withClients(async (clients) => {
+  withClients({ nodes: 1 }, async (clients) => {
     let runs = 0;
     class Reports {
       send(): void {
@@ -41,7 +41,7 @@ test("a method that throws is called again for the next run, and direct calls ru
   }));
 
 test("a method with @Interval runs in one application for each interval", () =>
-  withClients(async (clients) => {
+  withClients({ nodes: 1 }, async (clients) => {
     const runs: number[] = [];
     class Reports {
       send(): void {
@@ -72,7 +72,7 @@ test("advanceTime of a test cluster runs methods with @Cron and @Interval", asyn
 });
 
 test("missed runs are made when the first application starts", () =>
-  withClients(async (clients) => {
+  withClients({ nodes: 1 }, async (clients) => {
     const years: number[] = [];
     class Reports {
       send({ scheduledAt: timeMs }: ScheduledRun): void {
@@ -111,7 +111,7 @@ function start(client: Client, application: string, providers: Provider[], logge
 }
 
 test("applications with equal class names share a job only if they have the same name, which they must have", () =>
-  withClients(async ([client]) => {
+  withClients({ nodes: 1 }, async ([client]) => {
     const runs: string[] = [];
     const applications: INestApplicationContext[] = [];
     for (const name of ["billing", "mail", "mail"]) {
@@ -131,7 +131,7 @@ test("applications with equal class names share a job only if they have the same
   }));
 
 test("each subclass has its own job for an inherited method, which calls its override", () =>
-  withClients(async ([client]) => {
+  withClients({ nodes: 1 }, async ([client]) => {
     const runs = new Set<string>();
     class Base {
       run(): void {
@@ -166,7 +166,7 @@ test("each subclass has its own job for an inherited method, which calls its ove
   }));
 
 test("a provider from a factory, whose method can't run, is reported at the start", () =>
-  withClients(async ([client]) => {
+  withClients({ nodes: 1 }, async ([client]) => {
     class Reports {
       send(): void {}
     }

@@ -17,7 +17,7 @@ const schedule = (client: Client, run: TaskFn, options: TaskOptions & CronCoordi
 };
 
 test("a task runs in only one of the processes that have scheduled it", () =>
-  withClients(async (clients) => {
+  withClients({ nodes: 1 }, async (clients) => {
     const runs = new Map<string, number>();
     const skipped = new Map<string, number>();
     const count = (counts: Map<string, number>) => (context: TaskContext) =>
@@ -40,7 +40,7 @@ test("a task runs in only one of the processes that have scheduled it", () =>
   }));
 
 test("a task does not run while its process can't reach the cluster, and runs later", () =>
-  withClients(async (_, cluster) => {
+  withClients({ nodes: 1 }, async (_, cluster) => {
     const client = await cluster.connect({ timeoutMs: 50 });
     const coordinator = cronCoordinator(client);
     assert.ok(await coordinator.shouldRun("clean-up:2026-12-23T03:00:00.000Z"));
@@ -57,7 +57,7 @@ test("a task does not run while its process can't reach the cluster, and runs la
   }));
 
 test("with `repeat` or `noOverlap`, a run does not start while another process makes the previous one", () =>
-  withClients(async (clients) => {
+  withClients({ nodes: 1 }, async (clients) => {
     for (const options of [{ repeat: true }, { noOverlap: true }]) {
       let running = 0;
       let runs = 0;
@@ -74,7 +74,7 @@ test("with `repeat` or `noOverlap`, a run does not start while another process m
   }));
 
 test("the runs that were missed before the first process started are made as `missed` says", () =>
-  withClients(async (clients) => {
+  withClients({ nodes: 1 }, async (clients) => {
     for (const [missed, count] of [
       ["skip", 0],
       ["last", 1],

@@ -1,4 +1,4 @@
-/** The shared suite with three embedded nodes, in virtual time. */
+/** The shared suite with embedded nodes, in virtual time. */
 
 // @every-runtime @long
 
@@ -9,8 +9,8 @@ import { addSharedTests, EMBEDDED } from "./suite.ts";
 
 const test = suite("backends: embedded nodes");
 
-async function open(setup: Setup): Promise<Store> {
-  const cluster = await testCluster(setup);
+async function open(setup: Setup, hasFailover = true): Promise<Store> {
+  const cluster = await testCluster({ ...setup, nodes: hasFailover ? 3 : 1 });
   return {
     clients: [await cluster.connect(), await cluster.connect(), await cluster.connect()],
     repeatsWrites: true,

@@ -23,7 +23,8 @@ export interface Store extends AsyncDisposable {
   killLeader(): Promise<void>;
 }
 
-export type OpenStore = (setup: Setup) => Promise<Store>;
+/** @param hasFailover false if the test does not call `killLeader`, so that one node is enough */
+export type OpenStore = (setup: Setup, hasFailover?: boolean) => Promise<Store>;
 
 export type Body = (clients: Clients, store: Store, open: OpenStore) => Promise<void>;
 

@@ -52,7 +52,8 @@ export function addSharedTests({ lacks }: Backend, add: (isReal: boolean) => Sui
   for (const feature of FEATURES) {
     const test = (name: string, body: Body, { setup = {}, isReal = false }: TestOptions = {}): void =>
       add(isReal)(`${withoutLinks(feature.title)}: ${name}`, async () => {
-        await using store = await open(setup);
+        // A body that takes only the clients has no `killLeader`.
+        await using store = await open(setup, body.length > 1);
         await body(store.clients, store, open);
       });
     if (!lacks.includes(feature)) feature.addTests(test);

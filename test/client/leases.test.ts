@@ -29,7 +29,7 @@ const club = defineMachine({
   queries: { members: (state) => state.ids },
 });
 
-const createCluster = (): Promise<TestCluster> => clusterWithMachines({ machines: [club] });
+const createCluster = (nodes: number): Promise<TestCluster> => clusterWithMachines({ nodes, machines: [club] });
 const membersOf = (client: Client): Promise<string[]> => client.machine(club).members();
 
 /** Joins with a new handle, as the features do. */
@@ -41,7 +41,7 @@ async function join(client: Client, name: string, ttlMs: number, signal?: AbortS
 }
 
 test("a release ends exactly the attachments of its lease, which then rejects commands", async () => {
-  await using cluster = await createCluster();
+  await using cluster = await createCluster(1);
   const { client } = cluster;
   const [first, second] = await Promise.all([client.lease(), client.lease()]);
   assert.ok(second.fencingToken > first.fencingToken);
@@ -54,7 +54,7 @@ test("a release ends exactly the attachments of its lease, which then rejects co
 });
 
 test("a command that attaches is rejected without a lease, and with that of another client", async () => {
-  await using cluster = await createCluster();
+  await using cluster = await createCluster(1);
   const { join: call } = cluster.client.machine(club);
   const lease = await (await cluster.connect()).lease();
   assert.is(await call("ann").catch(({ code }) => code), "INVALID_ARGUMENT");
@@ -63,7 +63,7 @@ test("a command that attaches is rejected without a lease, and with that of anot
 });
 
 test("acquiring and releasing cost one entry each, and a client that holds nothing writes nothing", async () => {
-  await using cluster = await createCluster();
+  await using cluster = await createCluster(1);
   const { client } = cluster;
   await client.put("session", "open");
   for (let i = 0; i < 3; i++) {
@@ -75,7 +75,7 @@ test("acquiring and releasing cost one entry each, and a client that holds nothi
 });
 
 test("callers that acquire and release in a loop share their entries, and keep one lease", async () => {
-  await using cluster = await createCluster();
+  await using cluster = await createCluster(1);
   const { client } = cluster;
   await (await join(client, "first", 10_000)).release();
   const ids = new Set<string>();
@@ -91,7 +91,7 @@ test("callers that acquire and release in a loop share their entries, and keep o
 });
 
 test("a program that computes its times to live does not collect empty leases", async () => {
-  await using cluster = await createCluster();
+  await using cluster = await createCluster(1);
   const { client } = cluster;
   let held = await join(client, "0", 60_000);
   for (let i = 1; i <= 20; i++) {
@@ -105,7 +105,7 @@ test("a program that computes its times to live does not collect empty leases", 
 });
 
 test("an entry has up to 1,024 commands of the store, and up to 128 of another machine", async () => {
-  await using cluster = await createCluster();
+  await using cluster = await createCluster(1);
   const { client } = cluster;
   const work = () => client.machine(club).work({ ms: 0, padding: new Uint8Array() });
   const entriesOf = (count: number, call: () => Promise<unknown>): Promise<number> =>
@@ -116,7 +116,7 @@ test("an entry has up to 1,024 commands of the store, and up to 128 of another m
 });
 
 test.virtual.slow("a thousand handles cost as many entries as one, and many clients share entries", async () => {
-  await using cluster = await createCluster();
+  await using cluster = await createCluster(3);
   const { client } = cluster;
   await join(client, "ann", 3_000);
   const one = await countEntries(cluster, () => sleep(3_000));
@@ -145,7 +145,7 @@ test("a lease is kept while its client's commands wait for longer than its time 
 });
 
 test("the lease of a disconnected client ends in time, however often the leader changes, and after its signal", async () => {
-  await using cluster = await createCluster();
+  await using cluster = await createCluster(3);
   const observer = cluster.node("n1").client;
   const lease = await join(cluster.client, "ann", 2_000);
   cluster.partition(["client"], cluster.ids);
@@ -158,7 +158,7 @@ test("the lease of a disconnected client ends in time, however often the leader 
 });
 
 test("a call that was aborted after it was sent leaves nothing attached to the lease, which lives on", async () => {
-  await using cluster = await createCluster();
+  await using cluster = await createCluster(1);
   const { client } = cluster;
   const other = await join(client, "ann", 60_000);
   for (let turns = 0; turns < 4; turns++) {
@@ -174,7 +174,7 @@ test("a call that was aborted after it was sent leaves nothing attached to the l
 });
 
 test("a release is repeated until the cluster is back, although its promise has resolved before", async () => {
-  await using cluster = await createCluster();
+  await using cluster = await createCluster(1);
   const { client } = cluster;
   const [kept, released] = [await join(client, "ann", 120_000), await join(client, "bob", 120_000)];
   cluster.partition(["client"], cluster.ids);
@@ -186,7 +186,7 @@ test("a release is repeated until the cluster is back, although its promise has 
 });
 
 test("a client that has lost its lease gets a new one, and ends the old one without waiting for its expiry", async () => {
-  await using cluster = await createCluster();
+  await using cluster = await createCluster(3);
   const { client } = cluster;
   const lost = await join(client, "ann", 30_000);
   for (const id of cluster.ids) cluster.kill(id); // Downtime does not count for the lease in the cluster.

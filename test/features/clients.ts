@@ -5,9 +5,12 @@ import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts"
 
 type Clients = readonly [Client, Client, Client];
 
-/** Runs a test with a cluster of three nodes, and three clients outside of it. */
-export async function withClients(body: (clients: Clients, cluster: TestCluster) => Promise<void>): Promise<void> {
-  await using cluster = await testCluster();
+/** Runs a test with a cluster, and three clients outside of it. */
+export async function withClients(
+  options: { readonly nodes: number },
+  body: (clients: Clients, cluster: TestCluster) => Promise<void>,
+): Promise<void> {
+  await using cluster = await testCluster(options);
   await body([await cluster.connect(), await cluster.connect(), await cluster.connect()], cluster);
 }
 

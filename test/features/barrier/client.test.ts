@@ -16,7 +16,7 @@ async function whenWaiting(client: Client, name: string, count: number): Promise
 }
 
 test("a disconnected client no longer counts at a barrier, until it is connected again", () =>
-  withClients(async ([a, b, c], cluster) => {
+  withClients({ nodes: 3 }, async ([a, b, c], cluster) => {
     const options = { parties: 2, ttlMs: 300 };
     const disconnected = cluster.node("n1").client.barrier("start", options);
     await whenWaiting(c, "start", 1);
@@ -31,7 +31,7 @@ test("a disconnected client no longer counts at a barrier, until it is connected
   }));
 
 test("a client that is closed, or whose signal is aborted, no longer counts at a barrier", () =>
-  withClients(async ([a, b, c]) => {
+  withClients({ nodes: 1 }, async ([a, b, c]) => {
     const options = { parties: 3, ttlMs: 60_000 };
     const end = new AbortController();
     const aborted = codeOf(a.barrier("start", { ...options, signal: end.signal }));

@@ -15,7 +15,7 @@ import { isolate, nextOf, withClients } from "../clients.ts";
 const test = virtualSuite("key-value: expiry");
 
 test("a key expires on time although the leader changes, and reads show the time that it has left", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 3 }, async ([a], cluster) => {
     await a.put("k", "v", { ttlMs: 4_000 });
     const isOver = sleep(4_050);
     await sleep(1_000);
@@ -56,7 +56,7 @@ test("a key is not read that has expired while the event loop of the leader was 
 });
 
 test("the keys of a client that is cut off are deleted after its signal has fired", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 3 }, async ([a], cluster) => {
     const { client } = cluster.node("n1");
     const lease = await client.lease({ ttlMs: 500 });
     const { revision } = await client.put("k", "v", { lease });
@@ -68,7 +68,7 @@ test("the keys of a client that is cut off are deleted after its signal has fire
   }));
 
 test("the features that are built on the store leave its keys, revisions and changes alone", () =>
-  withClients(async ([a]) => {
+  withClients({ nodes: 1 }, async ([a]) => {
     await a.register("api", { address: "x" });
     await a.runOnce("job", () => {});
     await a.rateLimiter("api", { limit: 1, windowMs: 1_000 }).take();

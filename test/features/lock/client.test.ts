@@ -15,7 +15,7 @@ import { isolate, nextOf, whenAborted, withClients } from "../clients.ts";
 const test = virtualSuite("lock: client");
 
 test("a lock has one holder at a time, and each holder has a larger token", () =>
-  withClients(async (clients, cluster) => {
+  withClients({ nodes: 3 }, async (clients, cluster) => {
     let holders = 0;
     const order: number[] = [];
     const tokens: number[] = [];
@@ -47,7 +47,7 @@ test("a lock has one holder at a time, and each holder has a larger token", () =
   }));
 
 test("a lock that is released just before its client is closed is free at once, and a lease ends", () =>
-  withClients(async ([a, b]) => {
+  withClients({ nodes: 1 }, async ([a, b]) => {
     const [lock, lease] = [await a.lock("door"), await a.lease()];
     await a.put("here", "yes", { lease });
     void lock.release();
@@ -58,7 +58,7 @@ test("a lock that is released just before its client is closed is free at once, 
   }));
 
 test("the signal of a disconnected holder is aborted before another client gets the lock", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 3 }, async ([a], cluster) => {
     const first = await cluster.node("n1").client.lock("door", { ttlMs: 300 });
     const aborted = whenAborted(first.signal);
     const request = a.lock("door", { ttlMs: 300 });
@@ -72,7 +72,7 @@ test("the signal of a disconnected holder is aborted before another client gets 
   }));
 
 test("a signal that is first read after its lock was released or lost is aborted, with that reason", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 3 }, async ([a], cluster) => {
     const [released, lost] = [await a.lock("door", { ttlMs: 300 }), await a.lock("gate", { ttlMs: 300 })];
     await released.release();
     for (const id of ["n1", "n2", "n3"]) cluster.kill(id);
@@ -84,7 +84,7 @@ test("a signal that is first read after its lock was released or lost is aborted
   }));
 
 test("a lock that is granted around its timeout is either returned or free, and outlasts the timeout", () =>
-  withClients(async ([a, b]) => {
+  withClients({ nodes: 1 }, async ([a, b]) => {
     const outcomes = new Set<boolean>();
     for (let timeoutMs = 0; outcomes.size < 2; timeoutMs += 0.25) {
       const lock = await a.lock("door", { timeoutMs }).catch(() => null);
@@ -97,7 +97,7 @@ test("a lock that is granted around its timeout is either returned or free, and 
   }));
 
 test("`timeoutMs` also ends a wait for the cluster, and the request is undone when that is back", () =>
-  withClients(async (_, cluster) => {
+  withClients({ nodes: 1 }, async (_, cluster) => {
     const client = await cluster.connect();
     await client.put("connected", "yes");
     cluster.partition(["client"], cluster.ids);
@@ -114,7 +114,7 @@ test("`timeoutMs` also ends a wait for the cluster, and the request is undone wh
   }));
 
 test("a lock is held across changes of the leader", () =>
-  withClients(async ([a, b], cluster) => {
+  withClients({ nodes: 3 }, async ([a, b], cluster) => {
     const lock = await a.lock("door", { ttlMs: 2_000 });
     for (let i = 0; i < 2; i++) {
       const { id } = await cluster.leader();
@@ -127,7 +127,7 @@ test("a lock is held across changes of the leader", () =>
   }));
 
 test("a client that is closed before the response to its request has arrived does not get the lock", () =>
-  withClients(async ([other], cluster) => {
+  withClients({ nodes: 1 }, async ([other], cluster) => {
     for (let turns = 0; turns < 8; turns++) {
       const held = await other.lock("door");
       const client = await cluster.connect();
@@ -144,7 +144,7 @@ test("a client that is closed before the response to its request has arrived doe
   }));
 
 test("a client that is closed while it waits leaves the queue of the lock", () =>
-  withClients(async ([a, b, c], cluster) => {
+  withClients({ nodes: 1 }, async ([a, b, c], cluster) => {
     const lock = await a.lock("door");
     const closed = codeOf(b.lock("door", { ttlMs: 60_000 }));
     while ((await inspect(cluster.client, "door:lock")).waiting < 1) await sleep(10);
@@ -157,7 +157,7 @@ test("a client that is closed while it waits leaves the queue of the lock", () =
   }));
 
 test("aborting one of several reentrant requests does not affect the others, until the last one is aborted", () =>
-  withClients(async ([a, b], cluster) => {
+  withClients({ nodes: 1 }, async ([a, b], cluster) => {
     const lock = await b.lock("door");
     const controllers = [1, 2, 3].map(() => new AbortController());
     const requests = controllers.map(({ signal }) => a.lock("door", { reentrant: true, signal }));
@@ -186,7 +186,7 @@ test("aborting one of several reentrant requests does not affect the others, unt
   }));
 
 test("invalid names of locks are rejected without a request, and with the same code as those of queues", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 1 }, async ([a], cluster) => {
     const expected = await errorOf(a.queue("").push(1));
     cluster.partition(["client"], cluster.ids);
     for (const name of ["", "a\0", 5 as unknown as string, "x".repeat(513)]) {
@@ -206,7 +206,7 @@ test("invalid names of locks are rejected without a request, and with the same c
   }));
 
 test("a watch of an election waits until the cluster is available, longer than the timeout of calls", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 1 }, async ([a], cluster) => {
     const first = await a.elect("chief", { value: "a" });
     const observer = await cluster.connect({ timeoutMs: 100 });
     cluster.partition(["client"], cluster.ids);
@@ -224,7 +224,7 @@ test("a watch of an election waits until the cluster is available, longer than t
   }));
 
 test("runSingleton runs a function in one process, and in another one if that is disconnected", () =>
-  withClients(async ([a, b], cluster) => {
+  withClients({ nodes: 3 }, async ([a, b], cluster) => {
     const started: string[] = [];
     let running = 0;
     const run = (name: string) => async (context: { signal: AbortSignal }) => {
@@ -253,7 +253,7 @@ test("runSingleton runs a function in one process, and in another one if that is
   }));
 
 test("when a client is closed, its function of runSingleton ends before another process runs it, and no call fails", () =>
-  withClients(async ([a, b, c]) => {
+  withClients({ nodes: 1 }, async ([a, b, c]) => {
     const events: string[] = [];
     const run =
       (name: string) =>

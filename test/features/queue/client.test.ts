@@ -20,7 +20,7 @@ async function whenWaiting(queue: Queue<unknown>, count: number): Promise<void> 
 }
 
 test("waiting clients get jobs in the order of their requests", () =>
-  withClients(async ([a, b, c]) => {
+  withClients({ nodes: 1 }, async ([a, b, c]) => {
     const queue = a.queue<string>("work");
     const first = b.queue<string>("work").take();
     await whenWaiting(queue, 1);
@@ -34,7 +34,7 @@ test("waiting clients get jobs in the order of their requests", () =>
   }));
 
 test("the job of a disconnected client is given to another one, after the signal of the job was aborted", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 3 }, async ([a], cluster) => {
     const options = { visibilityTimeoutMs: 400 };
     await a.queue("work").push("data");
     const lost = await cluster.node("n1").client.queue("work", options).take();
@@ -56,7 +56,7 @@ test("the job of a disconnected client is given to another one, after the signal
   }));
 
 test.virtual.slow("a job can be extended several times, also after a change of leader", () =>
-  withClients(async ([a, b], cluster) => {
+  withClients({ nodes: 3 }, async ([a, b], cluster) => {
     await a.queue("work").push("data");
     const job = await a.queue("work", { visibilityTimeoutMs: 2_000 }).take();
     const other = b.queue("work").take();
@@ -75,7 +75,7 @@ test.virtual.slow("a job can be extended several times, also after a change of l
 );
 
 test("a job whose data can't be read fails, and stops no worker", () =>
-  withClients(async ([a, b]) => {
+  withClients({ nodes: 1 }, async ([a, b]) => {
     const queue = a.queue<string>("work", { maxAttempts: 1 });
     const request = { queue: "work", jobs: [{ id: "broken", data: Uint8Array.of(255, 0), delayMs: 0, priority: 0 }] };
     assert.ok(await a.machine(queues).push({ ...request, maxItems: 10, maxBytes: 1_000 }));
@@ -93,7 +93,7 @@ test("a job whose data can't be read fails, and stops no worker", () =>
   }));
 
 test("a queue rejects jobs above its limits, and invalid arguments", () =>
-  withClients(async ([a]) => {
+  withClients({ nodes: 1 }, async ([a]) => {
     const queue = a.queue("work", { maxItems: 2, maxBytes: 10_000 });
     await queue.push("1");
     assert.is(await codeOf(queue.push("x".repeat(10_000))), "BUSY");
@@ -106,7 +106,7 @@ test("a queue rejects jobs above its limits, and invalid arguments", () =>
   }));
 
 test("a disconnected client loses its position with its lease, and waits again when it is back", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 3 }, async ([a], cluster) => {
     const queue = a.queue<string>("work");
     const disconnected = cluster.node("n1").client.queue<string>("work").take();
     await whenWaiting(queue, 1);
@@ -120,7 +120,7 @@ test("a disconnected client loses its position with its lease, and waits again w
   }));
 
 test("a job that is ready costs one entry to take, and is returned if its client no longer waits for the response", () =>
-  withClients(async ([a, b], cluster) => {
+  withClients({ nodes: 1 }, async ([a, b], cluster) => {
     const queue = a.queue<string>("work");
     for (const data of ["a", "b", "c", "d"]) await queue.push(data);
     await (await queue.take()).ack();
@@ -139,7 +139,7 @@ test("a job that is ready costs one entry to take, and is returned if its client
   }));
 
 test("a call that gets a job in place of its id is rejected", () =>
-  withClients(async ([a]) => {
+  withClients({ nodes: 1 }, async ([a]) => {
     const queue = a.queue("work");
     const job = (await queue.getJob(await queue.push("data"))) as never;
     const calls = [queue.cancel(job), queue.retry(job), queue.remove(job), queue.getJob(undefined as never)];
@@ -147,7 +147,7 @@ test("a call that gets a job in place of its id is rejected", () =>
   }));
 
 test("a client can stop waiting for a job", () =>
-  withClients(async ([a]) => {
+  withClients({ nodes: 1 }, async ([a]) => {
     const queue = a.queue("work");
     const end = new AbortController();
     const waiting = codeOf(queue.take({ signal: end.signal }));

@@ -19,7 +19,7 @@ const untilCompleted = (queue: Queue<unknown>, count: number): Promise<unknown> 
 const numbers = (length: number) => Array.from({ length }, (_, data) => ({ data }));
 
 test("a job that waits costs one commit beside its push, which the jobs that end together share", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 1 }, async ([a], cluster) => {
     for (const concurrency of [1, 10]) {
       const queue = a.queue(`${concurrency}`);
       await queue.pushBulk(numbers(20));
@@ -32,7 +32,7 @@ test("a job that waits costs one commit beside its push, which the jobs that end
   }));
 
 test("a job for an idle worker costs three commits, and so do jobs that are added together", () =>
-  withClients(async ([a, b], cluster) => {
+  withClients({ nodes: 1 }, async ([a, b], cluster) => {
     await a.put("opens", "the session");
     for (const [concurrency, count] of [
       [1, 1],
@@ -51,7 +51,7 @@ test("a job for an idle worker costs three commits, and so do jobs that are adde
   }));
 
 test("idle workers get equal shares of a burst, up to their capacity", () =>
-  withClients(async (clients) => {
+  withClients({ nodes: 1 }, async (clients) => {
     const queue = clients[0].queue("q");
     const started = clients.map(() => 0);
     for (const [i, concurrency] of [2, 50, 50].entries()) {
@@ -65,7 +65,7 @@ test("idle workers get equal shares of a burst, up to their capacity", () =>
   }));
 
 test("jobs that were taken for aborted calls return in their order, and the other calls get theirs", () =>
-  withClients(async ([a]) => {
+  withClients({ nodes: 1 }, async ([a]) => {
     const queue = a.queue<number>("q");
     await queue.pushBulk(numbers(4));
     const end = new AbortController();
@@ -87,7 +87,7 @@ test("jobs that were taken for aborted calls return in their order, and the othe
   }));
 
 test("jobs that end together each get their result and their event, also beside a large result", () =>
-  withClients(async ([a, b]) => {
+  withClients({ nodes: 1 }, async ([a, b]) => {
     const queue = a.queue<number>("q");
     const results = ["a", "b", "c".repeat(10_000)];
     const events = new Map<string, unknown>();
@@ -106,7 +106,7 @@ test("jobs that end together each get their result and their event, also beside 
   }));
 
 test.virtual.slow("jobs that end together are completed if their shared command gets no response", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 3 }, async ([a], cluster) => {
     const queue = a.queue("q");
     await queue.pushBulk(numbers(2));
     const isolated = Promise.withResolvers<void>();

@@ -41,7 +41,7 @@ async function runJobs(client: Client, count: number): Promise<number> {
 
 for (const fault of ["killed", "cut off"]) {
   test(`an idle worker that was ${fault} delays the first jobs by one timeout, later ones not at all, and keeps its lock`, () =>
-    withClients(async ([client], cluster) => {
+    withClients({ nodes: 3 }, async ([client], cluster) => {
       const { id: leader } = await cluster.leader();
       const other = cluster.node(cluster.ids.find((id) => id !== leader) ?? "");
       await other.client.lock("door");
@@ -61,7 +61,7 @@ for (const fault of ["killed", "cut off"]) {
 }
 
 test("30 clients that do not respond delay a job by a few timeouts, also after a change of leader", () =>
-  withClients(async ([client], cluster) => {
+  withClients({ nodes: 3 }, async ([client], cluster) => {
     await addSilent(cluster, 30);
     cluster.kill((await cluster.leader()).id);
     await untilIdle(client, 30);
@@ -71,7 +71,7 @@ test("30 clients that do not respond delay a job by a few timeouts, also after a
   }));
 
 test("a client that does not respond delays only one job, however many of its workers wait", () =>
-  withClients(async ([client, frozen]) => {
+  withClients({ nodes: 1 }, async ([client, frozen]) => {
     for (let i = 0; i < 20; i++) void waitSilently(frozen, `${i}`);
     await untilIdle(client, 1);
     await using _worker = client.queue("q").work(() => {});
@@ -85,7 +85,7 @@ for (const [what, leave] of [
   ["closes its client", (client: Client) => client.close()],
 ] as const) {
   test(`if a notified worker ${what}, the next worker is notified at once`, () =>
-    withClients(async ([client, other]) => {
+    withClients({ nodes: 1 }, async ([client, other]) => {
       void waitSilently(other, "t").then(() => leave(other));
       await untilIdle(client, 1);
       await using _worker = client.queue("q").work(() => {});
@@ -95,7 +95,7 @@ for (const [what, leave] of [
 }
 
 test("a worker that is busy with its job does not delay the next job", () =>
-  withClients(async ([client, busy]) => {
+  withClients({ nodes: 1 }, async ([client, busy]) => {
     const taken = busy.queue("q").take();
     await untilIdle(client, 1);
     await using _worker = client.queue("q").work(() => {});
@@ -105,7 +105,7 @@ test("a worker that is busy with its job does not delay the next job", () =>
   }));
 
 test("idle clients get jobs in turn, however many workers each has, and each job wakes only one of them", () =>
-  withClients(async (clients, cluster) => {
+  withClients({ nodes: 1 }, async (clients, cluster) => {
     const order: number[] = [];
     for (const [i, client] of clients.entries()) {
       // Workers with different options do not share their waits.
@@ -117,7 +117,7 @@ test("idle clients get jobs in turn, however many workers each has, and each job
   }));
 
 test("a worker whose request waits for its commit is not replaced", () =>
-  withClients(async ([client, slow, next], cluster) => {
+  withClients({ nodes: 3 }, async ([client, slow, next], cluster) => {
     await slow.queue("q").resume(); // Opens the session.
     const { id: leader } = await cluster.leader();
     const taken = waitSilently(slow, "t").then(() => {
@@ -140,7 +140,7 @@ test("a worker whose request waits for its commit is not replaced", () =>
 
 for (const fault of ["is killed", "is cut off", "steps down"]) {
   test(`an idle worker moves to the next leader without a delay if its leader ${fault}`, () =>
-    withClients(async ([client, other], cluster) => {
+    withClients({ nodes: 3 }, async ([client, other], cluster) => {
       await using _worker = other.queue("q").work(() => {});
       await untilIdle(client, 1);
       const { id } = await cluster.leader();

@@ -113,7 +113,7 @@ test("`advanceTime` no longer waits for a function that was abandoned", () =>
   }));
 
 test("a function that ignores the loss of its job frees its slot, and does not block `close`", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 3 }, async ([a], cluster) => {
     const warnings = collectWarnings("lost");
     const errors: unknown[] = [];
     const run = (): Promise<never> => {

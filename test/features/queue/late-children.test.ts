@@ -210,7 +210,7 @@ test.slow("a flow grows beyond 10,000 jobs, and its parent reads its children in
 });
 
 test.virtual.slow("children are added once, wherever the connection or the leader fails", () =>
-  withClients(async ([client], cluster) => {
+  withClients({ nodes: 3 }, async ([client], cluster) => {
     const queue = client.queue("faults", { visibilityTimeoutMs: 20_000 });
     const outcomes = new Set<string>();
     const cutOff = async (ms: number): Promise<void> => {

@@ -41,7 +41,7 @@ const pushAll = async (queue: Queue<string>, ...items: readonly string[]): Promi
 };
 
 test.virtual.slow("jobs that were taken together, and each block the event loop, run once", ({ block }) =>
-  withClients(async ([a]) => {
+  withClients({ nodes: 1 }, async ([a]) => {
     const queue = a.queue<number>("work");
     const ids = await queue.pushBulk(Array.from({ length: 20 }, (_, data) => ({ data })));
     let runs = 0;
@@ -56,7 +56,7 @@ test.virtual.slow("jobs that were taken together, and each block the event loop,
 );
 
 test("a worker runs a limited number of jobs at once, and waits for them when it is closed", () =>
-  withClients(async ([a, b]) => {
+  withClients({ nodes: 1 }, async ([a, b]) => {
     const queue = a.queue<string>("work");
     await pushAll(queue, "1", "2", "3", "4");
     const calls = new Calls();
@@ -81,7 +81,7 @@ test("a worker runs a limited number of jobs at once, and waits for them when it
   }));
 
 test("a worker keeps a job that takes longer than `visibilityTimeoutMs`, and another one gets it when its process is cut off", () =>
-  withClients(async ([a, b], cluster) => {
+  withClients({ nodes: 3 }, async ([a, b], cluster) => {
     const options = { visibilityTimeoutMs: 1_000 };
     const calls = new Calls();
     await pushAll(a.queue<string>("work"), "long");
@@ -107,7 +107,7 @@ test("a worker keeps a job that takes longer than `visibilityTimeoutMs`, and ano
   }));
 
 test("a worker that is closed with a time limit returns the jobs that still run, and the attempts do not count", () =>
-  withClients(async ([a, b]) => {
+  withClients({ nodes: 1 }, async ([a, b]) => {
     const calls = new Calls();
     const worker = a.queue<string>("work").work(calls.run);
     await pushAll(b.queue<string>("work"), "long");
@@ -121,7 +121,7 @@ test("a worker that is closed with a time limit returns the jobs that still run,
   }));
 
 test("a worker that starts long after the time of a schedule runs its job only if missed runs are not skipped", () =>
-  withClients(async ([client]) => {
+  withClients({ nodes: 1 }, async ([client]) => {
     const queue = client.queue<string>("work");
     const dueMs = (Math.floor(Date.now() / 60_000) + 1) * 60_000;
     const cron = `${new Date(dueMs).getUTCMinutes()} * * * *`;
@@ -137,7 +137,7 @@ test("a worker that starts long after the time of a schedule runs its job only i
   }));
 
 test("a worker ends quietly with its client, and reports why it can't take jobs", () =>
-  withClients(async ([a, b]) => {
+  withClients({ nodes: 1 }, async ([a, b]) => {
     const calls = new Calls();
     const worker = a.queue<string>("work").work(calls.run);
     await pushAll(b.queue<string>("work"), "data");
@@ -157,7 +157,7 @@ test("a worker ends quietly with its client, and reports why it can't take jobs"
   }));
 
 test("a worker returns a job with too many numeric keys undecoded, and runs the next one", () =>
-  withClients(async ([a, b]) => {
+  withClients({ nodes: 1 }, async ([a, b]) => {
     const data = encodeValue([JSON.stringify(["\0Set", ...Array.from({ length: 20_000 }, (_, i) => i)])]);
     await a
       .machine(queues)
@@ -172,7 +172,7 @@ test("a worker returns a job with too many numeric keys undecoded, and runs the 
   }));
 
 test("subscribers of a queue get only its events, and no message that a client publishes", () =>
-  withClients(async ([a, b]) => {
+  withClients({ nodes: 1 }, async ([a, b]) => {
     const { promise: first, resolve } = Promise.withResolvers<QueueEvent>();
     await b.queue("work").subscribe(resolve);
     await a.publish("work", { type: "failed", id: "forged" });
@@ -183,7 +183,7 @@ test("subscribers of a queue get only its events, and no message that a client p
   }));
 
 test("a worker keeps its job through two interruptions, of which the first has delayed an extension", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 3 }, async ([a], cluster) => {
     const { client } = cluster.node("n2");
     const calls = new Calls();
     await using _worker = client.queue<string>("work", { visibilityTimeoutMs: 30_000 }).work(calls.run);
@@ -203,7 +203,7 @@ test("a worker keeps its job through two interruptions, of which the first has d
   }));
 
 test("`onError` gets `LOST` for a job whose function has ended too late", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 3 }, async ([a], cluster) => {
     const { client } = cluster.node("n2");
     const { promise: reported, resolve: onError } = Promise.withResolvers<unknown>();
     const run = async ({ signal }: Job<string>): Promise<void> => {
@@ -216,7 +216,7 @@ test("`onError` gets `LOST` for a job whose function has ended too late", () =>
   }));
 
 test("a job can pause its worker: running jobs continue, and the promise resolves after them or on `resume`", () =>
-  withClients(async ([a]) => {
+  withClients({ nodes: 1 }, async ([a]) => {
     const queue = a.queue<string>("work");
     await pushAll(queue, "1", "2", "3");
     const calls = new Calls();
@@ -242,7 +242,7 @@ test("a job can pause its worker: running jobs continue, and the promise resolve
   }));
 
 test("the concurrency of a worker goes up and down while it runs, and while it is idle", () =>
-  withClients(async ([a]) => {
+  withClients({ nodes: 1 }, async ([a]) => {
     const queue = a.queue<string>("work");
     const calls = new Calls();
     await using worker = queue.work(calls.run, { concurrency: 5 });

@@ -8,7 +8,7 @@ import { isolate, nextOf, whenAborted, withClients } from "../clients.ts";
 const test = virtualSuite("registry: client");
 
 test("an instance that was cut off is registered again, with a new token and its newest meta", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 3 }, async ([a], cluster) => {
     const registration = await cluster.node("n1").client.register("api", { address: "x", ttlMs: 500 });
     const { fencingToken: token } = registration;
     const updates = a.watchInstances("api");
@@ -24,7 +24,7 @@ test("an instance that was cut off is registered again, with a new token and its
   }));
 
 test("an instance that was replaced while it was cut off does not return", () =>
-  withClients(async ([a], cluster) => {
+  withClients({ nodes: 3 }, async ([a], cluster) => {
     const old = await cluster.node("n1").client.register("api", { id: "1", address: "old", ttlMs: 500 });
     const updates = a.watchInstances("api");
     await nextOf(updates);
@@ -38,7 +38,7 @@ test("an instance that was replaced while it was cut off does not return", () =>
   }));
 
 test("an invalid value is not listed, and the instance that it has replaced is registered again", () =>
-  withClients(async ([a, b]) => {
+  withClients({ nodes: 1 }, async ([a, b]) => {
     await a.register("api", { id: "1", address: "x" });
     const updates = b.watchInstances("api");
     await nextOf(updates);

@@ -25,7 +25,7 @@ function scheduleHourly(client: Client, hours: number[], options: Partial<Schedu
 }
 
 test("each run happens in one process, although their clocks differ and processes restart", () =>
-  withClients(async (clients) => {
+  withClients({ nodes: 1 }, async (clients) => {
     const hours: number[] = [];
     for (let i = 1; i <= 3; i++) {
       const jobs = clients.map((client) => scheduleHourly(client, hours));
@@ -35,7 +35,7 @@ test("each run happens in one process, although their clocks differ and processe
   }));
 
 test("a run that is due when the leader dies happens in one process", () =>
-  withClients(async (clients, cluster) => {
+  withClients({ nodes: 3 }, async (clients, cluster) => {
     const hours: number[] = [];
     const jobs = clients.map((client) => scheduleHourly(client, hours));
     await Promise.all(jobs.map((job) => job.runDue(hour(1))));
@@ -46,7 +46,7 @@ test("a run that is due when the leader dies happens in one process", () =>
   }));
 
 test("a process whose clock is ahead waits until the run is due by the leader's clock", () =>
-  withClients(async ([first, second]) => {
+  withClients({ nodes: 1 }, async ([first, second]) => {
     const runs: number[] = [];
     const timeMs = Date.now() + 300;
     const run = (): void => void runs.push(Date.now());
@@ -57,7 +57,7 @@ test("a process whose clock is ahead waits until the run is due by the leader's 
   }));
 
 test("a process whose clock is a year ahead does not stop the job in the others", () =>
-  withClients(async ([first, second]) => {
+  withClients({ nodes: 1 }, async ([first, second]) => {
     const hours: number[] = [];
     const clock = { ...standardClock, setTimer: () => ({ cancel: () => {} }) };
     const ahead = scheduleHourly(first, hours, { clock });
@@ -72,7 +72,7 @@ for (const [missed, expected] of [
   ["all", [1, 2, 3, 4]],
 ] as const) {
   test(`after all processes were down, the runs that they have missed are made as "${missed}" says`, () =>
-    withClients(async (clients) => {
+    withClients({ nodes: 1 }, async (clients) => {
       const hours: number[] = [];
       const start = () => clients.map((client) => scheduleHourly(client, hours, { missed }));
       await Promise.all(start().map((job) => job.runMissed(hour(0))));
@@ -86,7 +86,7 @@ for (const [missed, expected] of [
 }
 
 test("a job that throws passes the error on, and is not run again for the same time", () =>
-  withClients(async ([first, second]) => {
+  withClients({ nodes: 1 }, async ([first, second]) => {
     const hours: number[] = [];
     for (const [i, repeat] of [false, true].entries()) {
       const run = (): void => {
@@ -100,7 +100,7 @@ test("a job that throws passes the error on, and is not run again for the same t
   }));
 
 test("a missed run is not made if another process has made it since, after this one had lost its lock", () =>
-  withClients(async ([first, second]) => {
+  withClients({ nodes: 1 }, async ([first, second]) => {
     const hours: number[] = [];
     await scheduleHourly(first, hours).runDue(hour(0));
     const run = async ({ scheduledAt: timeMs }: { readonly scheduledAt: number }): Promise<void> => {
@@ -112,7 +112,7 @@ test("a missed run is not made if another process has made it since, after this 
   }));
 
 test("the only process continues with the missed runs after it has lost its lock", () =>
-  withClients(async ([first], cluster) => {
+  withClients({ nodes: 1 }, async ([first], cluster) => {
     const hours: number[] = [];
     await scheduleHourly(first, hours).runDue(hour(0));
     const run: ScheduledJobOptions["run"] = async ({ scheduledAt: timeMs, signal }) => {
@@ -126,7 +126,7 @@ test("the only process continues with the missed runs after it has lost its lock
   }));
 
 test("all missed runs are made even if some of them fail", () =>
-  withClients(async ([first]) => {
+  withClients({ nodes: 1 }, async ([first]) => {
     const hours: number[] = [];
     await scheduleHourly(first, hours).runDue(hour(0));
     const run = ({ scheduledAt: timeMs }: { readonly scheduledAt: number }): void => {
@@ -141,7 +141,7 @@ test("all missed runs are made even if some of them fail", () =>
   }));
 
 test("a run whose process is killed is repeated in another one with `repeat`, and otherwise not", () =>
-  withClients(async ([second], cluster) => {
+  withClients({ nodes: 3 }, async ([second], cluster) => {
     for (const [i, repeat] of [false, true].entries()) {
       const hours: number[] = [];
       const { id, client } = cluster.node(cluster.ids[i] ?? "");
@@ -169,7 +169,7 @@ test("a run whose process is killed is repeated in another one with `repeat`, an
   }));
 
 test("with `repeat`, a run that is due while another one lasts starts after it, and does not overlap", () =>
-  withClients(async (clients) => {
+  withClients({ nodes: 1 }, async (clients) => {
     const hours: number[] = [];
     let running = 0;
     const run = async ({ scheduledAt: timeMs }: { readonly scheduledAt: number }): Promise<void> => {
@@ -187,7 +187,7 @@ test("with `repeat`, a run that is due while another one lasts starts after it, 
   }));
 
 test("without overlapping, a run is skipped while another process still makes the previous one", () =>
-  withClients(async ([first, second]) => {
+  withClients({ nodes: 1 }, async ([first, second]) => {
     const hours: number[] = [];
     let finish: (() => void) | null = null;
     const run = (): Promise<void> => new Promise((resolve) => (finish = resolve));
@@ -203,7 +203,7 @@ test("without overlapping, a run is skipped while another process still makes th
   }));
 
 test("a run that is due while the cluster can't be reached is made when it is back, unless the next one is due", () =>
-  withClients(async (_, cluster) => {
+  withClients({ nodes: 1 }, async (_, cluster) => {
     const hours: number[] = [];
     const client = await cluster.connect({ timeoutMs: 50 });
     const job = scheduleHourly(client, hours);
@@ -226,7 +226,7 @@ function recordReports(): { readonly reports: string[]; onError(error: ConclaveE
 }
 
 test("a process reports the runs that it can't make, because of the cluster or its client", () =>
-  withClients(async (_, cluster) => {
+  withClients({ nodes: 1 }, async (_, cluster) => {
     const { reports, onError } = recordReports();
     const client = await cluster.connect({ timeoutMs: 50 });
     const job = scheduleHourly(client, [], { onError });
@@ -248,7 +248,7 @@ test("a process reports the runs that it can't make, because of the cluster or i
   }));
 
 test("the next run reports one that was skipped, has not ended, or belongs to other times, and nothing else", () =>
-  withClients(async ([first, second]) => {
+  withClients({ nodes: 1 }, async ([first, second]) => {
     const { reports, onError } = recordReports();
     const job = scheduleHourly(first, [], { onError });
     for (const count of [1, 2, 4]) await job.runDue(hour(count));
@@ -264,7 +264,7 @@ test("the next run reports one that was skipped, has not ended, or belongs to ot
   }));
 
 test("a run that does not end is reported by those that it holds up, and so are errors while runs keep coming", () =>
-  withClients(async ([client]) => {
+  withClients({ nodes: 1 }, async ([client]) => {
     const { reports, onError } = recordReports();
     for (const options of [{ mayOverlap: false }, { repeat: true }]) {
       const ends: ((error: Error) => void)[] = [];
@@ -282,7 +282,7 @@ test("a run that does not end is reported by those that it holds up, and so are 
   }));
 
 test("the last run of a job is made, although its package knows no further times", () =>
-  withClients(async ([client]) => {
+  withClients({ nodes: 1 }, async ([client]) => {
     const hours: number[] = [];
     await scheduleHourly(client, hours, { missed: "all", next: () => null }).runDue(hour(1));
     assert.equal(hours, [1]);

@@ -25,7 +25,7 @@ async function record(client: Client, topic: string, options: SubscribeOptions =
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, i) => i);
 
 test("a message that is published after subscribe has resolved is received", async () => {
-  await using cluster = await testCluster();
+  await using cluster = await testCluster({ nodes: 1 });
   const [publisher, subscriber] = await Promise.all([cluster.connect(), cluster.connect()]);
   for (const i of numbers(50)) {
     const { received, subscription } = await record(subscriber, `new/${i % 2}`);
@@ -37,7 +37,7 @@ test("a message that is published after subscribe has resolved is received", asy
 });
 
 test("each listener of a client gets its own copy of a message, until its subscription is closed", async () => {
-  await using cluster = await testCluster();
+  await using cluster = await testCluster({ nodes: 1 });
   const client = await cluster.connect();
   const message = { list: [1], map: new Map([["a", new Date(0)]]), bytes: Uint8Array.of(1, 2) };
   const one = await record(client, "copies");
@@ -54,7 +54,7 @@ test("each listener of a client gets its own copy of a message, until its subscr
 });
 
 test("an abort signal ends a subscription, or prevents it", async () => {
-  await using cluster = await testCluster();
+  await using cluster = await testCluster({ nodes: 1 });
   const client = await cluster.connect();
   assert.is(await codeOf(client.subscribe("aborted", () => {}, { signal: AbortSignal.abort() })), "ABORTED");
   const controller = new AbortController();
@@ -65,7 +65,7 @@ test("an abort signal ends a subscription, or prevents it", async () => {
 });
 
 test("topics and messages that are not valid are rejected", async () => {
-  await using cluster = await testCluster();
+  await using cluster = await testCluster({ nodes: 1 });
   const { client } = cluster;
   for (const topic of ["", "x".repeat(513), "\ud800", 7 as never]) {
     assert.is(await codeOf(client.publish(topic, 1)), "INVALID_ARGUMENT");
@@ -78,7 +78,7 @@ test("topics and messages that are not valid are rejected", async () => {
 });
 
 test("closing a client ends its subscriptions", async () => {
-  await using cluster = await testCluster();
+  await using cluster = await testCluster({ nodes: 1 });
   const client = await cluster.connect();
   await record(client, "closed");
   assert.is(await cluster.client.publish("closed", 1), 1);
