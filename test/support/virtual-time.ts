@@ -62,6 +62,7 @@ export const sleep = (ms: number): Promise<void> => new Promise((resolve) => voi
 export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<void>, limitMs: number): Promise<void> {
   await loadCroner();
   const scheduler = new Scheduler();
+  scheduler.microtaskTurns = 0; // The loop below lets all promises continue after each event.
   const owner = { name: "host", isAlive: true, pausedUntilMs: 0, beforeEvent: () => {} };
   const nowMs = (): number => Math.max(scheduler.nowMs, owner.pausedUntilMs);
   const setTimer: Clock["setTimer"] = (delayMs, fire) =>
