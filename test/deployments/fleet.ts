@@ -1,17 +1,15 @@
 /** Like Kubernetes, gives each program a host and an empty disk, lists it under a name, and probes it. */
 
-import { mkdtempSync, readFileSync } from "node:fs";
+import { mkdtempSync } from "node:fs";
 import { request } from "node:http";
 import * as path from "node:path";
 import { json } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
-import * as assert from "uvu/assert";
-import { type Client, ConclaveError, type ConnectOptions, connect, createSecret } from "../../src/index.ts";
+import { type Client, ConclaveError, type ConnectOptions } from "../../src/index.ts";
 import { type Command, type Running, untilMembers } from "../end-to-end/cluster.ts";
-import { isReady } from "../hosts/cluster.ts";
+import { type HostCluster, signal, untilReady } from "../hosts/cluster.ts";
 import { Host } from "../hosts/hosts.ts";
 import { serveName } from "../hosts/name-server.ts";
-import { afterTest } from "../support/suite.ts";
 import { binOf } from "./guide.ts";
 
 const PROBE_MS = 200;
@@ -57,12 +55,7 @@ export interface Replica {
   readonly calls: Set<Promise<unknown>>;
 }
 
-/** Returns the last descendant of a process. */
-function programIn(pid: number): number {
-  const [child] = readFileSync(`/proc/${pid}/task/${pid}/children`, "utf8").split(" ");
-  return child ? programIn(Number(child)) : pid;
-}
-
+/** Adds a name and a load balancer to a `HostCluster` without fixed nodes. */
 export class Fleet {
   /** All that were started. */
   readonly replicas: Replica[] = [];
@@ -71,31 +64,24 @@ export class Fleet {
   /** The replicas that get calls. */
   readonly serving = new Set<Replica>();
   readonly #project: string;
-  readonly #secret = createSecret();
-  readonly #connected: Client[] = [];
+  readonly #cluster: HostCluster;
   #clients = 0;
 
-  private constructor(project: string) {
+  constructor(cluster: HostCluster, project: string) {
+    this.#cluster = cluster;
     this.#project = project;
   }
 
-  /** Runs a test with a fleet that has no replicas yet. */
-  static async run(project: string, body: (fleet: Fleet) => Promise<void>): Promise<void> {
-    const fleet = new Fleet(project);
-    await serveName("app.internal", () => [...fleet.listed].map(({ host }) => host.address));
-    try {
-      await body(fleet);
-    } finally {
-      await Promise.all(fleet.#connected.map((client) => client.close()));
-    }
+  /** Starts the name server. */
+  async serveName(): Promise<void> {
+    await serveName("app.internal", () => [...this.listed].map(({ host }) => host.address));
   }
 
   /** Starts a program on a new host, or in the place of an earlier one. */
   launch(command: Command, place: Partial<Pick<Replica, "host" | "cwd">> = {}): Replica {
     const { host = new Host(`app-${this.replicas.length + 1}`), cwd = mkdtempSync(path.join(this.#project, "disk-")) } =
       place;
-    const running = host.run(command, { CONCLAVE_SECRET: this.#secret, NODE_ENV: "production", NO_COLOR: "1" }, cwd);
-    afterTest(() => void running.kill("SIGKILL"));
+    const running = this.#cluster.runOn(host, command, { NODE_ENV: "production", NO_COLOR: "1" }, cwd);
     const replica = { host, cwd, running, calls: new Set<Promise<unknown>>() };
     this.replicas.push(replica);
     this.listed.add(replica);
@@ -105,10 +91,7 @@ export class Fleet {
   /** Starts a program, and resolves when its readiness probe succeeds. */
   async start(command: Command): Promise<Replica> {
     const replica = this.launch(command);
-    while (!(await isReady(replica.host.address))) {
-      assert.not(replica.running.isOver, replica.running.errors);
-      await sleep(PROBE_MS);
-    }
+    await untilReady(replica.running, replica.host.address);
     return replica;
   }
 
@@ -123,8 +106,7 @@ export class Fleet {
   async signal(replica: Replica, name: NodeJS.Signals): Promise<number | null> {
     this.serving.delete(replica);
     await Promise.allSettled(replica.calls);
-    process.kill(programIn(replica.running.pid), name);
-    const { code } = await replica.running.exited;
+    const code = await signal(replica.running, name);
     this.listed.delete(replica);
     return code;
   }
@@ -137,14 +119,12 @@ export class Fleet {
   /** Runs `conclave` on a host that is not a replica. */
   async conclave(args: readonly string[]): Promise<{ code: number | null; text: string }> {
     const command: Command = [process.execPath, [binOf(this.#project, "conclave"), ...args]];
-    const running = new Host("operator").run(command, { CONCLAVE_SECRET: this.#secret, NO_COLOR: "1" }, this.#project);
+    const running = this.#cluster.runOn(new Host("operator"), command, { NO_COLOR: "1" }, this.#project);
     return { ...(await running.exited), text: running.output + running.errors };
   }
 
-  async connect(options: Partial<ConnectOptions> = {}): Promise<Client> {
-    const client = await connect({ nodes: ["ws://app.internal:7101"], secret: this.#secret, ...options });
-    this.#connected.push(client);
-    return client;
+  connect(options: ConnectOptions = {}): Promise<Client> {
+    return this.#cluster.connect({ nodes: ["ws://app.internal:7101"], secret: this.#cluster.secret, ...options });
   }
 
   /** Waits until the members are the listed replicas, and this many of them vote. @returns the voters */

@@ -10,6 +10,7 @@ import * as assert from "uvu/assert";
 import { saveBackup } from "../../src/index.ts";
 import { type Command, leaderOf, POLL_MS, PROJECT } from "../end-to-end/cluster.ts";
 import { CALLS, checkUnderLoad } from "../end-to-end/recorded-load.ts";
+import { HostCluster } from "../hosts/cluster.ts";
 import { Host, hostSuite } from "../hosts/hosts.ts";
 import { APP, Fleet, type Replica } from "./fleet.ts";
 import { argumentsOf, binOf, DENO_REPLICA, programOf } from "./guide.ts";
@@ -97,7 +98,12 @@ function noteTimes(title: string, { replicas }: Fleet, longestMs: number): void 
 }
 
 const fleetTest = (name: string, body: (fleet: Fleet) => Promise<void>): void =>
-  test.slow(name, () => Fleet.run(project, body));
+  test.slow(name, async () => {
+    await using cluster = new HostCluster(0);
+    const fleet = new Fleet(cluster, project);
+    await fleet.serveName();
+    await body(fleet);
+  });
 
 fleetTest("the program of the guide is founded once, and deployed without a failed call", async (fleet) => {
   const first = await times(3, () => fleet.start(program("replica.js")));

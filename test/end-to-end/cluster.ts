@@ -1,4 +1,7 @@
-/** Clusters of real processes. They run the scripts that users run, on free ports and in a temporary folder. */
+/**
+ * Clusters of real processes. They run the scripts that users run, on free ports and in a temporary folder. program.ts
+ * starts programs in such a cluster, and test/hosts/cluster.ts gives each process a host.
+ */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -7,7 +10,7 @@ import * as path from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { freePorts } from "../../scripts/bench/ports.ts";
-import { type Client, connect, type MemberView } from "../../src/client.ts";
+import { type Client, type ConnectOptions, connect, type MemberView } from "../../src/client.ts";
 
 export const PROJECT = path.join(import.meta.dirname, "..", "..");
 const runtimeArguments = "Deno" in globalThis ? ["run", "--allow-all"] : [];
@@ -136,6 +139,9 @@ export const SHORT_TIMEOUTS = { electionTimeoutMinMs: 300, electionTimeoutMaxMs:
 /** Settings for tests that an unplanned election would fail: longer than a busy host delays heartbeats. */
 export const LONG_TIMEOUTS = { electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 4_000 };
 
+/** Settings that keep the timeouts of the product. */
+export const DEFAULT_TIMEOUTS = { electionTimeoutMinMs: undefined, electionTimeoutMaxMs: undefined };
+
 /** A directory and nodes that tests start and kill separately. */
 export class Cluster {
   readonly folder = mkdtempSync(path.join(os.tmpdir(), "conclave-"));
@@ -146,13 +152,14 @@ export class Cluster {
   readonly urls: ReadonlyMap<string, string>;
   readonly directoryUrl: string;
   directory: Running | null = null;
+  readonly #processes: Running[] = [];
   readonly #clients: Client[] = [];
 
-  private constructor(ports: readonly number[], settings: object) {
-    const [directoryPort = 0, ...nodePorts] = ports;
-    this.ids = nodePorts.map((_, i) => `n${i + 1}`);
-    this.urls = new Map(this.ids.map((id, i) => [id, `ws://127.0.0.1:${nodePorts[i]}`]));
-    this.directoryUrl = `ws://127.0.0.1:${directoryPort}`;
+  /** @param urls those of the nodes n1, n2 and so on */
+  protected constructor(directoryUrl: string, urls: readonly string[], settings: object) {
+    this.urls = new Map(urls.map((url, i) => [`n${i + 1}`, url]));
+    this.ids = [...this.urls.keys()];
+    this.directoryUrl = directoryUrl;
     const nodes = [...this.urls].map(([id, url]) => ({ id, url }));
     const config = {
       cluster: "test",
@@ -166,7 +173,8 @@ export class Cluster {
 
   /** Reserves ports and writes the configuration, but starts nothing. */
   static async prepare(nodes: number, settings: object = {}): Promise<Cluster> {
-    return new Cluster(await freePorts(nodes + 1), settings);
+    const [directoryUrl = "", ...urls] = (await freePorts(nodes + 1)).map((port) => `ws://127.0.0.1:${port}`);
+    return new Cluster(directoryUrl, urls, settings);
   }
 
   /** Resolves when all processes listen. */
@@ -198,7 +206,13 @@ export class Cluster {
   /** Runs a script, or another command, with this cluster's configuration. */
   run(script: string | Command, args: readonly string[]): Running {
     const [runtime, rest] = typeof script === "string" ? scriptCommand(script) : script;
-    return new Running(runtime, [...rest, "--config", this.configFile, ...args]);
+    return this.own(new Running(runtime, [...rest, "--config", this.configFile, ...args]));
+  }
+
+  /** Lets `stop` kill a process. */
+  own<T extends Running>(running: T): T {
+    this.#processes.push(running);
+    return running;
   }
 
   node(id: string): Running {
@@ -207,9 +221,14 @@ export class Cluster {
     return node;
   }
 
-  async client(options: { readonly timeoutMs?: number } = {}): Promise<Client> {
+  client(options: { readonly timeoutMs?: number } = {}): Promise<Client> {
     const urls = { directories: [this.directoryUrl], nodes: [...this.urls.values()] };
-    const client = await connect({ ...urls, timeoutMs: MAX_START_MS, ...options });
+    return this.connect({ ...urls, timeoutMs: MAX_START_MS, ...options });
+  }
+
+  /** Returns a client that `stop` closes. */
+  async connect(options: ConnectOptions): Promise<Client> {
+    const client = await connect(options);
     this.#clients.push(client);
     return client;
   }
@@ -217,9 +236,13 @@ export class Cluster {
   /** Closes all clients, kills all processes, and removes the data. */
   async stop(): Promise<void> {
     await Promise.all(this.#clients.map((client) => client.close()));
-    const all = [...this.nodes.values(), ...(this.directory === null ? [] : [this.directory])];
+    const all = [...this.#processes, ...this.nodes.values()];
     await Promise.all(all.map((running) => running.kill("SIGKILL")));
     rmSync(this.folder, { recursive: true, force: true });
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
   }
 }
 
@@ -263,11 +286,7 @@ export async function withCluster(
   body: (cluster: Cluster) => Promise<void>,
   settings: object = {},
 ): Promise<void> {
-  const cluster = await Cluster.start(nodes, settings);
-  try {
-    if (nodes > 1) await untilAdmitted(cluster);
-    await body(cluster);
-  } finally {
-    await cluster.stop();
-  }
+  await using cluster = await Cluster.start(nodes, settings);
+  if (nodes > 1) await untilAdmitted(cluster);
+  await body(cluster);
 }

@@ -11,8 +11,8 @@ import { freePorts } from "../../scripts/bench/ports.ts";
 import { sharedPostgres } from "../support/postgres.ts";
 import { afterTest, suite } from "../support/suite.ts";
 import { command, POLL_MS, PROJECT, Running } from "./cluster.ts";
-import { Program } from "./embedded-cluster.ts";
 import { NEXT_VERSION, NextRelease, PRESENT_VERSION } from "./next-release.ts";
+import { Program } from "./program.ts";
 import type { Settings } from "./programs/upgraded-program.ts";
 
 const test = suite("end-to-end: deployed releases");

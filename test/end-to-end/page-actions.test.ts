@@ -48,7 +48,7 @@ async function act(url: string, action: PageAction): Promise<string> {
 const heading = (page: Page, name: RegExp | string) => page.getByRole("heading", { level: 1, name }).waitFor();
 
 /** Runs a cluster with a secret. This process, and those that it starts, have it. */
-async function withSecureCluster(body: (cluster: Cluster, secretFor: (grant: SecretGrant) => string) => Promise<void>) {
+async function withSecret(body: (cluster: Cluster, secretFor: (grant: SecretGrant) => string) => Promise<void>) {
   const secret = createSecret();
   process.env["CONCLAVE_SECRET"] = secret;
   try {
@@ -59,7 +59,7 @@ async function withSecureCluster(body: (cluster: Cluster, secretFor: (grant: Sec
 }
 
 inBrowser("the page shows changed keys and held locks, and removes a member after a confirmation", (browser) =>
-  withSecureCluster(async (cluster) => {
+  withSecret(async (cluster) => {
     const client = await cluster.client();
     await client.put("orders/1", "open");
     const lock = await client.lock("invoices");
@@ -96,7 +96,7 @@ inBrowser("the page shows changed keys and held locks, and removes a member afte
 );
 
 inBrowser("a visitor whose secret may only read sees the data, and can't act", (browser) =>
-  withSecureCluster(async (cluster, secretFor) => {
+  withSecret(async (cluster, secretFor) => {
     const client = await cluster.client();
     await client.put("public/1", "shown");
     const secret = secretFor({ right: "read", allow: "all" });
@@ -114,7 +114,7 @@ inBrowser("a visitor whose secret may only read sees the data, and can't act", (
 );
 
 inBrowser("an operator with the secret of a client finds, retries and removes jobs, and pauses a queue", (browser) =>
-  withSecureCluster(async (cluster, secretFor) => {
+  withSecret(async (cluster, secretFor) => {
     const mails = (await cluster.client()).queue("--mails/a@b");
     for (const id of ["<i>1</i>", "2"]) {
       await mails.push({ to: id }, { id, attempts: 1 });
@@ -150,7 +150,7 @@ inBrowser("an operator with the secret of a client finds, retries and removes jo
 );
 
 inBrowser("an operator sees why the jobs of a group wait, a flow and a stack, and empties the group", (browser) =>
-  withSecureCluster(async (cluster) => {
+  withSecret(async (cluster) => {
     const mails = (await cluster.client()).queue("mails");
     const group = "--<b>big</b>";
     await mails.setGroupLimits(group, { concurrency: 0 });
@@ -198,7 +198,7 @@ inBrowser("an operator sees why the jobs of a group wait, a flow and a stack, an
 );
 
 inBrowser("an operator sees the steps of a job and the message that it needs, but not their values", (browser) =>
-  withSecureCluster(async (cluster, secretFor) => {
+  withSecret(async (cluster, secretFor) => {
     const orders = (await cluster.client()).queue("orders");
     await using _worker = orders.work(async (job) => {
       await Promise.all(Array.from({ length: 60 }, (_, i) => job.step(`<b>part ${i + 1}</b>`, () => "private")));

@@ -9,8 +9,8 @@ import * as assert from "uvu/assert";
 import { locks } from "../../src/features/lock/machine.ts";
 import { suite } from "../support/suite.ts";
 import { sharedNowMs } from "./clock.ts";
-import { POLL_MS } from "./cluster.ts";
-import { type Program, withEmbeddedCluster } from "./embedded-cluster.ts";
+import { Cluster, DEFAULT_TIMEOUTS, POLL_MS } from "./cluster.ts";
+import { Program, startMembers } from "./program.ts";
 import type { ElectedWorkerSettings } from "./programs/elected-worker.ts";
 import type { LockHolderSettings } from "./programs/lock-holder.ts";
 
@@ -64,72 +64,72 @@ const sleepUntil = (startMs: number, ms: number): Promise<void> => sleep(Math.ma
 
 test.slow(
   "a lock holder that is paused for three times its lease loses the lock, its signal is aborted, and its late write is rejected",
-  () =>
-    withEmbeddedCluster(3, async (cluster) => {
-      await cluster.startMembers();
-      const timeline = new Timeline();
-      const store = new FencedStore(timeline);
-      const start = (name: string): Program => {
-        const settings: LockHolderSettings = { nodes: [...cluster.urls.values()], ttlMs: TTL_MS };
-        const program = cluster.startProgram(name, "lock-holder.ts", settings);
-        program.onEvent(({ type, token, reason }) => {
-          if (type === "write") store.write(name, Number(token));
-          if (type === "acquired") timeline.add(name, `acquires the lock for ${TTL_MS} ms, and renews it`);
-          if (type === "blocked-before-write") timeline.add(name, "has checked its signal, and is about to write");
-          if (type === "stopped") timeline.add(name, `stops writing, because its signal is aborted (${reason})`);
-        });
-        return program;
-      };
-      const [ann, bob] = [start("ann"), start("bob")];
-      await Promise.all([ann.event("ready"), bob.event("ready")]);
-      /** @returns the first write with the new token */
-      const lock = async (program: Program): Promise<string> => {
-        const token = await program.call<number>("lock");
-        await program.line((line) => line.type === "write" && line["token"] === token);
-        return `${program.name} ${token}`;
-      };
-      /** @returns the time of the pause */
-      const pause = (program: Program): number => {
-        timeline.add(program.name, "is paused by SIGSTOP");
-        program.pause();
-        return performance.now();
-      };
-      /** Resumes a program after three times the lease. @returns the index of its next line */
-      const resume = async (program: Program, pausedMs: number): Promise<number> => {
-        await sleepUntil(pausedMs, 3 * TTL_MS);
-        timeline.add(program.name, "continues after SIGCONT");
-        program.resume();
-        return program.lines.length;
-      };
+  async () => {
+    await using cluster = await Cluster.prepare(3, DEFAULT_TIMEOUTS);
+    await startMembers(cluster);
+    const timeline = new Timeline();
+    const store = new FencedStore(timeline);
+    const start = (name: string): Program => {
+      const settings: LockHolderSettings = { nodes: [...cluster.urls.values()], ttlMs: TTL_MS };
+      const program = cluster.own(new Program(name, "lock-holder.ts", settings));
+      program.onEvent(({ type, token, reason }) => {
+        if (type === "write") store.write(name, Number(token));
+        if (type === "acquired") timeline.add(name, `acquires the lock for ${TTL_MS} ms, and renews it`);
+        if (type === "blocked-before-write") timeline.add(name, "has checked its signal, and is about to write");
+        if (type === "stopped") timeline.add(name, `stops writing, because its signal is aborted (${reason})`);
+      });
+      return program;
+    };
+    const [ann, bob] = [start("ann"), start("bob")];
+    await Promise.all([ann.event("ready"), bob.event("ready")]);
+    /** @returns the first write with the new token */
+    const lock = async (program: Program): Promise<string> => {
+      const token = await program.call<number>("lock");
+      await program.line((line) => line.type === "write" && line["token"] === token);
+      return `${program.name} ${token}`;
+    };
+    /** @returns the time of the pause */
+    const pause = (program: Program): number => {
+      timeline.add(program.name, "is paused by SIGSTOP");
+      program.pause();
+      return performance.now();
+    };
+    /** Resumes a program after three times the lease. @returns the index of its next line */
+    const resume = async (program: Program, pausedMs: number): Promise<number> => {
+      await sleepUntil(pausedMs, 3 * TTL_MS);
+      timeline.add(program.name, "continues after SIGCONT");
+      program.resume();
+      return program.lines.length;
+    };
 
-      const first = await lock(ann);
-      const gate = path.join(cluster.folder, "gate");
-      await ann.call("blockBeforeWrite", gate);
-      await ann.event("blocked-before-write");
-      const annPausedMs = pause(ann);
-      const second = await lock(bob);
-      writeFileSync(gate, "");
-      void ann.call("unknown function").catch(() => {}); // Data on its standard input, which runs the callback of a socket.
-      const annResumedAt = await resume(ann, annPausedMs);
-      assert.is((await ann.event("stopped", annResumedAt))["reason"], "LOST");
-      while (ann.events("signal-read").length < 4) await ann.event("signal-read", ann.lines.length);
-      for (const { callback, isAborted } of ann.events("signal-read")) {
-        assert.ok(isAborted, `the signal is aborted in the callback of ${callback}`);
-      }
-      assert.equal(store.rejected, [first], "the late write is rejected");
+    const first = await lock(ann);
+    const gate = path.join(cluster.folder, "gate");
+    await ann.call("blockBeforeWrite", gate);
+    await ann.event("blocked-before-write");
+    const annPausedMs = pause(ann);
+    const second = await lock(bob);
+    writeFileSync(gate, "");
+    void ann.call("unknown function").catch(() => {}); // Data on its standard input, which runs the callback of a socket.
+    const annResumedAt = await resume(ann, annPausedMs);
+    assert.is((await ann.event("stopped", annResumedAt))["reason"], "LOST");
+    while (ann.events("signal-read").length < 4) await ann.event("signal-read", ann.lines.length);
+    for (const { callback, isAborted } of ann.events("signal-read")) {
+      assert.ok(isAborted, `the signal is aborted in the callback of ${callback}`);
+    }
+    assert.equal(store.rejected, [first], "the late write is rejected");
 
-      await bob.call("pauseWriting");
-      await bob.event("waiting");
-      const bobPausedMs = pause(bob);
-      const third = await lock(ann);
-      void bob.call("resumeWriting").catch(() => {});
-      const bobResumedAt = await resume(bob, bobPausedMs);
-      assert.is((await bob.event("stopped", bobResumedAt))["reason"], "LOST");
-      assert.equal(store.rejected, [first], "a holder that was paused before it checked its signal writes nothing");
-      assert.equal([...new Set(store.accepted)], [first, second, third]);
-      assert.ok(store.accepted.lastIndexOf(first) < store.accepted.indexOf(second));
-      test.note(timeline.lines);
-    }),
+    await bob.call("pauseWriting");
+    await bob.event("waiting");
+    const bobPausedMs = pause(bob);
+    const third = await lock(ann);
+    void bob.call("resumeWriting").catch(() => {});
+    const bobResumedAt = await resume(bob, bobPausedMs);
+    assert.is((await bob.event("stopped", bobResumedAt))["reason"], "LOST");
+    assert.equal(store.rejected, [first], "a holder that was paused before it checked its signal writes nothing");
+    assert.equal([...new Set(store.accepted)], [first, second, third]);
+    assert.ok(store.accepted.lastIndexOf(first) < store.accepted.indexOf(second));
+    test.note(timeline.lines);
+  },
   { timeoutMs: 60_000 },
 );
 
@@ -194,42 +194,42 @@ const WORKERS = 4;
 
 test.slow(
   "each time the elected worker is killed, another one is elected, and two are never elected at the same time",
-  () =>
-    withEmbeddedCluster(3, async (cluster) => {
-      await cluster.startMembers();
-      const settings: ElectedWorkerSettings = { nodes: [...cluster.urls.values()] };
-      const checker = new ElectionChecker();
-      let workers: readonly Program[] = [];
-      const startWorker = (name: string): void => {
-        const worker = cluster.startProgram(name, "elected-worker.ts", settings);
-        checker.observe(worker);
-        workers = [...workers, worker];
-      };
-      for (let i = 1; i <= WORKERS; i++) startWorker(`worker ${i}`);
-      const lockClient = (await cluster.client()).machine(locks);
-      const untilOthersWait = async (): Promise<void> => {
-        while ((await lockClient.inspect({ name: "work:election" })).waiting < WORKERS - 1) await sleep(POLL_MS);
-      };
-      const gapsMs: number[] = [];
-      const killRepeatedly = async (): Promise<void> => {
-        let election = await checker.next(workers, 0);
-        for (let kill = 1; kill <= KILLS; kill++) {
-          await untilOthersWait();
-          const killedMs = sharedNowMs();
-          const { worker: killed, token } = election;
-          await killed.kill("SIGKILL");
-          workers = workers.filter((worker) => worker !== killed);
-          startWorker(`worker ${WORKERS + kill}`);
-          election = await checker.next(workers, token);
-          gapsMs.push(Math.round(election.startMs - killedMs));
-        }
-      };
-      await checker.checkDuring(killRepeatedly());
-      test.note([
-        `killed the elected worker ${KILLS} times: ${checker.elections.length} elections, never two at the same time;`,
-        `from each kill to the next election: ${gapsMs.join(", ")} ms`,
-      ]);
-    }),
+  async () => {
+    await using cluster = await Cluster.prepare(3, DEFAULT_TIMEOUTS);
+    await startMembers(cluster);
+    const settings: ElectedWorkerSettings = { nodes: [...cluster.urls.values()] };
+    const checker = new ElectionChecker();
+    let workers: readonly Program[] = [];
+    const startWorker = (name: string): void => {
+      const worker = cluster.own(new Program(name, "elected-worker.ts", settings));
+      checker.observe(worker);
+      workers = [...workers, worker];
+    };
+    for (let i = 1; i <= WORKERS; i++) startWorker(`worker ${i}`);
+    const lockClient = (await cluster.client()).machine(locks);
+    const untilOthersWait = async (): Promise<void> => {
+      while ((await lockClient.inspect({ name: "work:election" })).waiting < WORKERS - 1) await sleep(POLL_MS);
+    };
+    const gapsMs: number[] = [];
+    const killRepeatedly = async (): Promise<void> => {
+      let election = await checker.next(workers, 0);
+      for (let kill = 1; kill <= KILLS; kill++) {
+        await untilOthersWait();
+        const killedMs = sharedNowMs();
+        const { worker: killed, token } = election;
+        await killed.kill("SIGKILL");
+        workers = workers.filter((worker) => worker !== killed);
+        startWorker(`worker ${WORKERS + kill}`);
+        election = await checker.next(workers, token);
+        gapsMs.push(Math.round(election.startMs - killedMs));
+      }
+    };
+    await checker.checkDuring(killRepeatedly());
+    test.note([
+      `killed the elected worker ${KILLS} times: ${checker.elections.length} elections, never two at the same time;`,
+      `from each kill to the next election: ${gapsMs.join(", ")} ms`,
+    ]);
+  },
   { timeoutMs: 120_000 },
 );
 

@@ -6,7 +6,8 @@ import * as assert from "uvu/assert";
 import type { NodeStatus } from "../../src/transport/protocol/node.ts";
 import { runtime } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
-import { type EmbeddedCluster, type Program, withEmbeddedCluster } from "./embedded-cluster.ts";
+import { Cluster } from "./cluster.ts";
+import { Program } from "./program.ts";
 import type { Flood, Flooded } from "./programs/flooded-node.ts";
 
 const test = suite("small heap");
@@ -18,47 +19,47 @@ const OTHER_FLOODS: readonly Flood[] = ["tiny keys", "two-byte strings", "actors
 const onNode = (name: string, body: () => Promise<void>): void =>
   runtime === "node" ? test.slow(name, body) : test.skip(name, "it sets the heap limit of Node");
 
-async function start(cluster: EmbeddedCluster, id: string, env = SMALL_HEAP): Promise<Program> {
+async function start(cluster: Cluster, id: string, env = SMALL_HEAP): Promise<Program> {
   const settings = { id, peers: Object.fromEntries(cluster.urls), dataDir: cluster.folder };
-  const program = cluster.startProgram(id, "flooded-node.ts", settings, env);
+  const program = cluster.own(new Program(id, "flooded-node.ts", settings, env));
   await program.event("ready");
   return program;
 }
 
 for (const kind of process.env["FLOOD"] === "all" ? (["jobs", ...OTHER_FLOODS] as const) : (["jobs"] as const)) {
-  onNode(`a node that is full of ${kind} restarts, and accepts more with a larger heap`, () =>
-    withEmbeddedCluster(1, async (cluster) => {
-      const expected = kind === "cached values" ? null : "QUOTA_EXCEEDED";
-      let node = await start(cluster, "n1");
-      const { end, code } = await node.call<Flooded>("flood", { kind, from: 0 });
-      assert.equal([code, (await node.call<NodeStatus>("status")).quotaBytes], [expected, QUOTA_BYTES]);
-      test.note([`${kind}: ${end} fit into ${QUOTA_BYTES} bytes`]);
-      const more = { kind, from: 2 * end, to: 2 * end + Math.ceil(end / 5) };
-      await node.kill("SIGKILL");
-      node = await start(cluster, "n1");
-      assert.is((await node.call<Flooded>("flood", more)).code, expected);
-      await node.kill("SIGKILL");
-      node = await start(cluster, "n1", { NODE_OPTIONS: "--max-old-space-size=128" });
-      assert.is((await node.call<Flooded>("flood", more)).code, null);
-    }),
-  );
+  onNode(`a node that is full of ${kind} restarts, and accepts more with a larger heap`, async () => {
+    await using cluster = await Cluster.prepare(1);
+    const expected = kind === "cached values" ? null : "QUOTA_EXCEEDED";
+    let node = await start(cluster, "n1");
+    const { end, code } = await node.call<Flooded>("flood", { kind, from: 0 });
+    assert.equal([code, (await node.call<NodeStatus>("status")).quotaBytes], [expected, QUOTA_BYTES]);
+    test.note([`${kind}: ${end} fit into ${QUOTA_BYTES} bytes`]);
+    const more = { kind, from: 2 * end, to: 2 * end + Math.ceil(end / 5) };
+    await node.kill("SIGKILL");
+    node = await start(cluster, "n1");
+    assert.is((await node.call<Flooded>("flood", more)).code, expected);
+    await node.kill("SIGKILL");
+    node = await start(cluster, "n1", { NODE_OPTIONS: "--max-old-space-size=128" });
+    assert.is((await node.call<Flooded>("flood", more)).code, null);
+  });
 }
 
-onNode("every job of a full queue can fail, and a full follower then installs that state", () =>
-  withEmbeddedCluster(3, async (cluster) => {
-    const [n1, , n3] = await Promise.all([start(cluster, "n1"), start(cluster, "n2"), start(cluster, "n3")]);
-    assert.is((await n1.call<Flooded>("flood", { kind: "due jobs", from: 0 })).code, "QUOTA_EXCEEDED");
-    await n1.call("failJobs");
-    await n3.kill("SIGKILL");
-    const compactions = n1.events("compacted").length;
-    while (n1.events("compacted").length <= compactions + 2)
-      await n1.call("flood", { kind: "large values", from: 0, to: 10 });
-    await (await start(cluster, "n3")).event("snapshot-installed");
-  }),
-);
+onNode("every job of a full queue can fail, and a full follower then installs that state", async () => {
+  await using cluster = await Cluster.prepare(3);
+  const [n1, , n3] = await Promise.all([start(cluster, "n1"), start(cluster, "n2"), start(cluster, "n3")]);
+  assert.is((await n1.call<Flooded>("flood", { kind: "due jobs", from: 0 })).code, "QUOTA_EXCEEDED");
+  await n1.call("failJobs");
+  await n3.kill("SIGKILL");
+  const compactions = n1.events("compacted").length;
+  while (n1.events("compacted").length <= compactions + 2)
+    await n1.call("flood", { kind: "large values", from: 0, to: 10 });
+  await (await start(cluster, "n3")).event("snapshot-installed");
+});
 
-onNode("a full follower installs a snapshot beside its own state, and deleting makes the cluster writable", () =>
-  withEmbeddedCluster(3, async (cluster) => {
+onNode(
+  "a full follower installs a snapshot beside its own state, and deleting makes the cluster writable",
+  async () => {
+    await using cluster = await Cluster.prepare(3);
     const kind = "large values";
     const [n1, , n3] = await Promise.all([start(cluster, "n1"), start(cluster, "n2"), start(cluster, "n3")]);
     const { end, code } = await n1.call<Flooded>("flood", { kind, from: 0 });
@@ -73,7 +74,7 @@ onNode("a full follower installs a snapshot beside its own state, and deleting m
     await (await start(cluster, "n3")).event("snapshot-installed");
     await n1.call("clear");
     assert.is((await n1.call<Flooded>("flood", { kind, from: 2 * end, to: 2 * end + 20 })).code, null);
-  }),
+  },
 );
 
 test.run();

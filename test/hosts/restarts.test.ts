@@ -6,7 +6,7 @@ import * as assert from "uvu/assert";
 import type { MemberView } from "../../src/client.ts";
 import { type LogLine, type Running, untilMembers } from "../end-to-end/cluster.ts";
 import { CALLS, checkUnderLoad } from "../end-to-end/recorded-load.ts";
-import { urlOf, withHosts } from "./cluster.ts";
+import { HostCluster, urlOf } from "./cluster.ts";
 import { cut, heal, hostSuite, TEST_HOST } from "./hosts.ts";
 
 const test = hostSuite("hosts: restarts");
@@ -22,50 +22,52 @@ function hasHandedOver({ lines }: Running): boolean {
 
 test.slow(
   "during a rolling restart as by Kubernetes, leaders hand over before they end, and no call fails",
-  () =>
-    withHosts(3, async (cluster) => {
-      const longestMs = await checkUnderLoad(cluster, async () => {
-        let transfers = 0;
-        for (const id of cluster.ids.toReversed()) {
-          const node = cluster.node(id);
-          assert.is(await cluster.stop(id), 0);
-          if (hasHandedOver(node)) transfers++;
-          cluster.host(id).move(id); // A new pod has a new address.
-          await cluster.start(id);
-        }
-        assert.ok(transfers > 0);
-      });
-      test.note([`the slowest call took ${longestMs.toFixed(0)} ms`]);
-    }),
+  async () => {
+    await using cluster = new HostCluster(3);
+    await cluster.startNodes();
+    const longestMs = await checkUnderLoad(cluster, async () => {
+      let transfers = 0;
+      for (const id of cluster.ids.toReversed()) {
+        const node = cluster.node(id);
+        assert.is(await cluster.terminate(id), 0);
+        if (hasHandedOver(node)) transfers++;
+        cluster.host(id).move(id); // A new pod has a new address.
+        await cluster.startNode(id);
+      }
+      assert.ok(transfers > 0);
+    });
+    test.note([`the slowest call took ${longestMs.toFixed(0)} ms`]);
+  },
   { timeoutMs: 90_000 },
 );
 
 test.slow(
   "no call fails while a leader that has lost its power returns with another address, and another node also with another name",
-  () =>
-    withHosts(3, async (cluster) => {
-      const longestMs = await checkUnderLoad(cluster, async (load) => {
-        const client = await cluster.client();
-        const [n1, n2] = [cluster.host("n1"), cluster.host("n2")];
-        await client.cluster.transferLeadership("n1");
-        await load.untilSuccesses(CALLS);
-        cut([n1], [TEST_HOST, n2, cluster.host("n3")]); // So its connections do not end.
-        await cluster.kill("n1");
-        heal();
-        n1.move("n1");
-        await cluster.start("n1");
-        await client.cluster.transferLeadership("n1");
-        await load.untilSuccesses(CALLS);
+  async () => {
+    await using cluster = new HostCluster(3);
+    await cluster.startNodes();
+    const longestMs = await checkUnderLoad(cluster, async (load) => {
+      const client = await cluster.client();
+      const [n1, n2] = [cluster.host("n1"), cluster.host("n2")];
+      await client.cluster.transferLeadership("n1");
+      await load.untilSuccesses(CALLS);
+      cut([n1], [TEST_HOST, n2, cluster.host("n3")]); // So its connections do not end.
+      await cluster.kill("n1");
+      heal();
+      n1.move("n1");
+      await cluster.startNode("n1");
+      await client.cluster.transferLeadership("n1");
+      await load.untilSuccesses(CALLS);
 
-        assert.is(await cluster.stop("n2"), 0);
-        n2.move("n2-moved");
-        await cluster.start("n2", ["--url", urlOf("n2-moved"), "--host", "0.0.0.0"]);
-        await untilMembers(client, (members) => members.some(({ url }) => url === urlOf("n2-moved")));
-        await client.cluster.transferLeadership("n2");
-        await load.untilSuccesses(CALLS);
-      });
-      test.note([`the slowest call took ${longestMs.toFixed(0)} ms`]);
-    }),
+      assert.is(await cluster.terminate("n2"), 0);
+      n2.move("n2-moved");
+      await cluster.startNode("n2", ["--url", urlOf("n2-moved"), "--host", "0.0.0.0"]);
+      await untilMembers(client, (members) => members.some(({ url }) => url === urlOf("n2-moved")));
+      await client.cluster.transferLeadership("n2");
+      await load.untilSuccesses(CALLS);
+    });
+    test.note([`the slowest call took ${longestMs.toFixed(0)} ms`]);
+  },
   { timeoutMs: 90_000 },
 );
 
@@ -74,30 +76,31 @@ const areVoters = (members: readonly MemberView[], ids: readonly string[]): bool
 
 test.slow(
   "no call fails while a cluster grows from three to five nodes, and shrinks again although a removed node leads",
-  () =>
-    withHosts(3, async (cluster) => {
-      const longestMs = await checkUnderLoad(cluster, async (load) => {
-        const client = await cluster.client();
-        const ids = [...cluster.ids];
-        const join = ["--join", urlOf("n1"), "--join", urlOf("n2"), "--host", "0.0.0.0"];
-        for (const id of ["n4", "n5"]) {
-          await cluster.start(id, [...join, "--url", urlOf(id)]);
-          ids.push(id);
-          await untilMembers(client, (members) => areVoters(members, ids));
-        }
-        await load.untilSuccesses(CALLS);
-        await client.cluster.transferLeadership("n5");
-        for (const id of ["n5", "n4"]) {
-          await client.cluster.change([{ type: "remove", id }], { timeoutMs: 20_000 });
-          ids.pop();
-          await untilMembers(client, (members) => areVoters(members, ids));
-          await cluster.node(id).exited;
-          assert.match(cluster.node(id).errors, "REMOVED");
-        }
-        await load.untilSuccesses(CALLS);
-      });
-      test.note([`the slowest call took ${longestMs.toFixed(0)} ms`]);
-    }),
+  async () => {
+    await using cluster = new HostCluster(3);
+    await cluster.startNodes();
+    const longestMs = await checkUnderLoad(cluster, async (load) => {
+      const client = await cluster.client();
+      const ids = [...cluster.ids];
+      const join = ["--join", urlOf("n1"), "--join", urlOf("n2"), "--host", "0.0.0.0"];
+      for (const id of ["n4", "n5"]) {
+        await cluster.startNode(id, [...join, "--url", urlOf(id)]);
+        ids.push(id);
+        await untilMembers(client, (members) => areVoters(members, ids));
+      }
+      await load.untilSuccesses(CALLS);
+      await client.cluster.transferLeadership("n5");
+      for (const id of ["n5", "n4"]) {
+        await client.cluster.change([{ type: "remove", id }], { timeoutMs: 20_000 });
+        ids.pop();
+        await untilMembers(client, (members) => areVoters(members, ids));
+        await cluster.node(id).exited;
+        assert.match(cluster.node(id).errors, "REMOVED");
+      }
+      await load.untilSuccesses(CALLS);
+    });
+    test.note([`the slowest call took ${longestMs.toFixed(0)} ms`]);
+  },
   { timeoutMs: 90_000 },
 );
 

@@ -4,6 +4,7 @@
 
 import { randomBytes } from "node:crypto";
 import * as assert from "uvu/assert";
+import { DEFAULT_TIMEOUTS } from "../end-to-end/cluster.ts";
 import { HostCluster } from "./cluster.ts";
 import { hostSuite } from "./hosts.ts";
 
@@ -16,34 +17,29 @@ const createValue = (): string => randomBytes(450_000).toString("hex");
 test.slow(
   "with uplinks of 1 Mbit/s, large writes and jobs succeed, the leader stays, and a lock is kept",
   async () => {
-    const cluster = new HostCluster(3, {});
-    try {
-      await Promise.all(cluster.ids.map((id) => cluster.start(id)));
-      await cluster.untilLed();
-      const client = await cluster.client();
-      const lock = await client.lock("import");
-      await client.put("fast", createValue());
-      const countEvents = (): number =>
-        [...cluster.nodes.values()]
-          .flatMap(({ lines }) => lines)
-          .filter(({ type }) => type === "pre-vote-started" || type === "stepped-down" || type === "link-lost").length;
-      const before = countEvents();
+    await using cluster = new HostCluster(3, DEFAULT_TIMEOUTS);
+    await cluster.startNodes();
+    const client = await cluster.client();
+    const lock = await client.lock("import");
+    await client.put("fast", createValue());
+    const countEvents = (): number =>
+      [...cluster.nodes.values()]
+        .flatMap(({ lines }) => lines)
+        .filter(({ type }) => type === "pre-vote-started" || type === "stepped-down" || type === "link-lost").length;
+    const before = countEvents();
 
-      for (const id of cluster.ids) cluster.host(id).limitUplink(MBIT);
-      const startMs = performance.now();
-      const [value, data] = [createValue(), createValue()];
-      const queue = client.queue<string>("scans", { visibilityTimeoutMs: 120_000 });
-      await Promise.all([client.put("slow", value), queue.push(data)]);
-      const [entry, job] = await Promise.all([client.get("slow"), queue.take()]);
-      await job.ack();
+    for (const id of cluster.ids) cluster.host(id).limitUplink(MBIT);
+    const startMs = performance.now();
+    const [value, data] = [createValue(), createValue()];
+    const queue = client.queue<string>("scans", { visibilityTimeoutMs: 120_000 });
+    await Promise.all([client.put("slow", value), queue.push(data)]);
+    const [entry, job] = await Promise.all([client.get("slow"), queue.take()]);
+    await job.ack();
 
-      assert.ok(entry?.value === value && job.data === data, "the data has changed");
-      assert.is(countEvents(), before, "an election has started, or a link was lost");
-      assert.is(lock.signal.aborted, false, "the lock was lost");
-      test.note([`5.4 MB, which need 43 s, have taken ${((performance.now() - startMs) / 1_000).toFixed(0)} s`]);
-    } finally {
-      await cluster.close();
-    }
+    assert.ok(entry?.value === value && job.data === data, "the data has changed");
+    assert.is(countEvents(), before, "an election has started, or a link was lost");
+    assert.is(lock.signal.aborted, false, "the lock was lost");
+    test.note([`5.4 MB, which need 43 s, have taken ${((performance.now() - startMs) / 1_000).toFixed(0)} s`]);
   },
   { timeoutMs: 180_000 },
 );

@@ -9,7 +9,7 @@ import { type Client, connect } from "../../../src/index.ts";
 import { isPayloadFile } from "../../../src/storage/payload-format.ts";
 import type { PostgresServer } from "../../support/postgres.ts";
 import { Cluster, leaderOf, type Running, untilAdmitted, untilMembers } from "../cluster.ts";
-import { Program } from "../embedded-cluster.ts";
+import { Program } from "../program.ts";
 import type { SharedNodeSettings } from "../programs/shared-node.ts";
 import { JOBS, LONG } from "./backlog.ts";
 

@@ -7,7 +7,7 @@ import * as assert from "uvu/assert";
 import { connect } from "../../../src/index.ts";
 import { NO_BROWSER, withBrowser } from "../../support/browser.ts";
 import { suite } from "../../support/suite.ts";
-import type { Program } from "../embedded-cluster.ts";
+import type { Program } from "../program.ts";
 import { errorsOf, openQueue, withShops } from "./shop.ts";
 
 const test = suite("end-to-end: bull-board");

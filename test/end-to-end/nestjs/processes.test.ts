@@ -6,7 +6,7 @@ import * as assert from "uvu/assert";
 import { connect } from "../../../src/index.ts";
 import { suite } from "../../support/suite.ts";
 import { leaderOf, withCluster } from "../cluster.ts";
-import type { Program } from "../embedded-cluster.ts";
+import type { Program } from "../program.ts";
 import { errorsOf, openQueue, withShops } from "./shop.ts";
 
 const test = suite("end-to-end: NestJS with BullMQ");

@@ -6,7 +6,7 @@ import * as path from "node:path";
 import { Queue } from "bullmq";
 import { createBackend } from "../../../src/adapters/bullmq.ts";
 import type { Client } from "../../../src/index.ts";
-import { Program } from "../embedded-cluster.ts";
+import { Program } from "../program.ts";
 import type { ShopSettings } from "../programs/nest-main.ts";
 
 /** Runs a test that starts applications, and kills them afterwards. By default, they share a node in `dataDir`. */

@@ -8,7 +8,7 @@ import { blockUntilExists, codeOf, fail, readSettings, report, serveCalls } from
 
 export interface MemberSettings {
   readonly id: string;
-  readonly config: object;
+  readonly config: string;
   readonly dataDir: string;
   /** Whether the node runs the machine that the calls of this program need. */
   readonly hasLedger: boolean;
