@@ -4,19 +4,28 @@
  */
 
 import * as v from "valibot";
+import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { describeInvalidValue } from "../../platform/codec/program-values.ts";
 import { decodeUntrusted, decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode, isErrorCode, messageOf } from "../../platform/errors.ts";
 import { MAX_RESPONSE_BYTES } from "../../platform/limits.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
 import { BYTES, COUNT } from "../shared/arguments.ts";
 import type { Channel, Route, SubscribeOptions, Subscription } from "../topics/client.ts";
 import type { Presence, PresenceOptions } from "../topics/presence.ts";
 import type { Forwarded } from "../topics/protocol.ts";
+import type { actors } from "./machine/machine.ts";
 import type { CallAttempt } from "./machine/saved-calls.ts";
+
+/** The part of a client with which the machine of actors is called. */
+export interface ActorAccess {
+  readonly environment: ClientEnvironment;
+  machine(): ClientOf<typeof actors>;
+}
 
 export interface Messenger {
   /** See `Topics.transferMs`. */

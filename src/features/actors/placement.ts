@@ -1,11 +1,8 @@
 /** Tracks which process owns which actors, by watching the changes of the state machine. */
 
-import type { ClientOf } from "../../client/machine-client.ts";
 import { type ConclaveError, hasCode } from "../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { watchState } from "../shared/watch-state.ts";
-import type { actors } from "./machine/machine.ts";
 import {
   decodeSlots,
   isKeptSlot,
@@ -16,10 +13,9 @@ import {
   slotOf,
   splitName,
 } from "./machine/state.ts";
+import type { ActorAccess } from "./messages.ts";
 
-export interface PlacementOptions {
-  readonly environment: ClientEnvironment;
-  readonly machine: () => ClientOf<typeof actors>;
+export interface PlacementOptions extends ActorAccess {
   readonly signal: AbortSignal;
   /** Called each time the client's secret is rejected permanently. */
   onForbidden(type: string, error: ConclaveError): void;

@@ -5,7 +5,6 @@
 
 import { type CallStart, Calls, type OpenOptions } from "../../../client/call.ts";
 import { abortedError, closedError, describeTransfer, toConclaveError } from "../../../client/errors.ts";
-import type { ClientOf } from "../../../client/machine-client.ts";
 import type { CallOptions } from "../../../client/options.ts";
 import { nameCaller, nameCallerIfAwaited } from "../../../platform/caller.ts";
 import { convertValue } from "../../../platform/codec/program-values.ts";
@@ -14,16 +13,15 @@ import { ConclaveError, messageOf } from "../../../platform/errors.ts";
 import { Backoff, isRetryable, outcomeOf, retryUntilAvailable } from "../../../platform/retry.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
 import { HANDLED_BYTES_PER_MS, TokenRate } from "../../../platform/security/token-limits.ts";
 import { RESPONSES } from "../../topics/protocol.ts";
 import type { ActorExecutor } from "../executor/executor.ts";
 import type { MethodRun } from "../executor/method-run.ts";
-import type { actors } from "../machine/machine.ts";
 import { GENERATION_MS } from "../machine/saved-calls.ts";
 import { splitName } from "../machine/state.ts";
 import {
+  type ActorAccess,
   type ActorCall,
   type CallMessage,
   DEFAULT_TIMEOUT_MS,
@@ -47,13 +45,11 @@ import { holdBack, Sequences } from "./sequences.ts";
 import { asIterable, StreamReader } from "./stream-reader.ts";
 import type { StreamReceiver } from "./stream-receiver.ts";
 
-export interface ActorCallsOptions {
-  readonly environment: ClientEnvironment;
+export interface ActorCallsOptions extends ActorAccess {
   readonly placement: Placement;
   readonly messenger: Messenger;
   /** Runs actors in this process; null if it runs none. */
   getExecutor(): ActorExecutor | null;
-  machine(): ClientOf<typeof actors>;
 }
 
 interface Method extends Pick<ActorCall, "kind" | "name" | "version" | "method"> {
@@ -109,12 +105,12 @@ export class ActorCalls implements CallOwner {
   readonly #probes = new Map<string, Call>();
 
   constructor(options: ActorCallsOptions) {
-    const { environment, placement, machine } = options;
+    const { environment, placement } = options;
     this.#options = options;
     this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
     this.#alarm = new Alarm(environment.clock, () => this.#sendDue());
     this.#repetitions = new TokenRate(environment.clock);
-    this.#conversations = new Conversations(environment, machine);
+    this.#conversations = new Conversations(options);
     this.#missingExecutors = new MissingExecutors(options, (type) => this.#waitsForOtherExecutor(type));
     placement.onChange((isAfterCrash) => this.#ownersChanged(isAfterCrash));
   }

@@ -3,10 +3,8 @@
  * attempts by these: see `features/actors/machine/saved-calls.ts`.
  */
 
-import type { ClientOf } from "../../../client/machine-client.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
-import type { actors } from "../machine/machine.ts";
 import { type CallAttempt, GENERATION_MS } from "../machine/saved-calls.ts";
+import type { ActorAccess } from "../messages.ts";
 
 /**
  * The generation is read again after this time, so that a call's generation is not deleted before the call times out.
@@ -14,32 +12,30 @@ import { type CallAttempt, GENERATION_MS } from "../machine/saved-calls.ts";
 const READ_AGAIN_MS = GENERATION_MS / 4;
 
 export class Conversations {
-  readonly #environment: ClientEnvironment;
-  readonly #machine: () => ClientOf<typeof actors>;
+  readonly #client: ActorAccess;
   readonly #id: string;
   readonly #free: string[] = [];
   #lastNumber = 0;
   #generation: { readonly sinceMs: number; readonly nowMs: number; readonly timeMs: number } | null = null;
 
-  constructor(environment: ClientEnvironment, machine: () => ClientOf<typeof actors>) {
-    this.#environment = environment;
-    this.#machine = machine;
-    this.#id = environment.random.id();
+  constructor(client: ActorAccess) {
+    this.#client = client;
+    this.#id = client.environment.random.id();
   }
 
   /** The start of a recent generation; null if `readGeneration` has to be called first. */
   get sinceMs(): number | null {
     if (this.#generation === null) return null;
-    const { clock } = this.#environment;
+    const { clock } = this.#client.environment;
     const { sinceMs, nowMs, timeMs } = this.#generation;
     // The monotonic clock might stand still while the computer sleeps, so the time of day is checked too.
     return Math.max(clock.nowMs() - nowMs, clock.timeMs() - timeMs) < READ_AGAIN_MS ? sinceMs : null;
   }
 
   async readGeneration(signal: AbortSignal): Promise<void> {
-    const { clock } = this.#environment;
+    const { clock } = this.#client.environment;
     const [nowMs, timeMs] = [clock.nowMs(), clock.timeMs()];
-    this.#generation = { sinceMs: await this.#machine().generation(undefined, { signal }), nowMs, timeMs };
+    this.#generation = { sinceMs: await this.#client.machine().generation(undefined, { signal }), nowMs, timeMs };
   }
 
   /** Returns the conversation and the number for a new call. */

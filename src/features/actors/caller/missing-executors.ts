@@ -1,16 +1,10 @@
 /** Warns about calls that wait because no process runs their type of actors. */
 
-import type { ClientOf } from "../../../client/machine-client.ts";
 import { sleep } from "../../../platform/runtime/async/abort.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
 import type { actors } from "../machine/machine.ts";
 import { splitName } from "../machine/state.ts";
-
-interface MissingExecutorsOptions {
-  readonly environment: ClientEnvironment;
-  machine(): ClientOf<typeof actors>;
-}
+import type { ActorAccess } from "../messages.ts";
 
 /** The wait before the warning. It is enough for an executor that starts together with the caller. */
 const WARN_AFTER_MS = 3_000;
@@ -20,7 +14,7 @@ export const describeMissingExecutor = (type: string): string =>
   "`actors`, or start the process that does so.";
 
 export class MissingExecutors {
-  readonly #options: MissingExecutorsOptions;
+  readonly #client: ActorAccess;
   readonly #isWaiting: (type: string) => boolean;
   /** The running checks, by type. */
   readonly #checks = new Map<string, AbortController>();
@@ -28,8 +22,8 @@ export class MissingExecutors {
   readonly #reported = new Set<string>();
 
   /** @param isWaiting whether a call waits for a type that this process does not run */
-  constructor(options: MissingExecutorsOptions, isWaiting: (type: string) => boolean) {
-    this.#options = options;
+  constructor(client: ActorAccess, isWaiting: (type: string) => boolean) {
+    this.#client = client;
     this.#isWaiting = isWaiting;
   }
 
@@ -59,7 +53,7 @@ export class MissingExecutors {
   }
 
   async #warnLater(type: string, signal: AbortSignal): Promise<void> {
-    const { environment, machine } = this.#options;
+    const { environment, machine } = this.#client;
     await sleep(environment.clock, WARN_AFTER_MS, signal);
     if (signal.aborted) return;
     // Asks the leader, because a client that is cut off does not know of new executors. Also, an executor with a new

@@ -3,7 +3,6 @@
  * what their actors are doing.
  */
 
-import type { ClientOf } from "../../../client/machine-client.ts";
 import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../../client/options.ts";
 import { decodeUntrusted } from "../../../platform/codec/value-codec.ts";
 import { checkOptions } from "../../../platform/options.ts";
@@ -13,7 +12,13 @@ import { RESPONSES } from "../../topics/protocol.ts";
 import type { AnyActor } from "../definition.ts";
 import type { actors, ExecutorRequest } from "../machine/machine.ts";
 import { SLOTS } from "../machine/state.ts";
-import { type AwakeActorStatus, isStatusResponse, type Messenger, type StatusResponse } from "../messages.ts";
+import {
+  type ActorAccess,
+  type AwakeActorStatus,
+  isStatusResponse,
+  type Messenger,
+  type StatusResponse,
+} from "../messages.ts";
 
 /** A process that runs actors, as `client.actors.status` returns it. */
 export interface ActorProcess {
@@ -72,11 +77,9 @@ export interface ActorsStatus {
   abort(definition: AnyActor, id: string, options?: CallOptions): Promise<number>;
 }
 
-export interface ActorsStatusOptions {
-  readonly environment: ClientEnvironment;
+export interface ActorsStatusOptions extends ActorAccess {
   readonly messenger: Messenger;
   abort(type: string, id: string, options: CallOptions): Promise<number>;
-  machine(): ClientOf<typeof actors>;
 }
 
 /** A process that has not responded within this time counts as unreachable. */

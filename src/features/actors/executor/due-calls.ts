@@ -3,23 +3,20 @@
  * the machine's side.
  */
 
-import type { ClientOf } from "../../../client/machine-client.ts";
 import { Backoff, mayHaveEffect } from "../../../platform/retry.ts";
 import { linkAbort, onAbort, sleep } from "../../../platform/runtime/async/abort.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
 import { nextChange } from "../../shared/watch-state.ts";
 import { dueTopic, MAX_TAKEN_ACTORS } from "../machine/due-actors.ts";
 import type { actors } from "../machine/machine.ts";
 import type { TakenCall } from "../machine/state.ts";
+import type { ActorAccess } from "../messages.ts";
 import type { AwakeActor } from "./awake-actor.ts";
 
-export interface DueCallsOptions {
-  readonly environment: ClientEnvironment;
+export interface DueCallsOptions extends ActorAccess {
   readonly executor: string;
   /** When this lease ends, the cluster takes back all calls that this process has fetched. */
   readonly lease: { readonly signal: AbortSignal; release(): Promise<void> };
-  machine(): ClientOf<typeof actors>;
   /** Returns an actor, or null if this process must not run it. */
   wake(name: string): AwakeActor | null;
 }

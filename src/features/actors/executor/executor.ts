@@ -6,14 +6,12 @@
 import { OWN_REQUEST } from "../../../client/call.ts";
 import type { LeaseHandle } from "../../../client/lease.ts";
 import type { Leases } from "../../../client/leases.ts";
-import type { ClientOf } from "../../../client/machine-client.ts";
 import { encodeValue } from "../../../platform/codec/value-codec.ts";
 import { hasCode, messageOf } from "../../../platform/errors.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../../platform/retry.ts";
 import { onAbort, sleep } from "../../../platform/runtime/async/abort.ts";
 import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { Turns } from "../../shared/turns.ts";
@@ -22,6 +20,7 @@ import type { AnyActor } from "../definition.ts";
 import type { actors } from "../machine/machine.ts";
 import { splitName } from "../machine/state.ts";
 import {
+  type ActorAccess,
   type ActorCall,
   type ActorResponse,
   GAP,
@@ -52,8 +51,7 @@ import { Streams } from "./streams.ts";
 import { hasHooks } from "./user-hooks.ts";
 import { UserWaker } from "./user-waker.ts";
 
-export interface ActorExecutorOptions extends Pick<AwakeActorOptions, "getActor" | "sendProbe"> {
-  readonly environment: ClientEnvironment;
+export interface ActorExecutorOptions extends ActorAccess, Pick<AwakeActorOptions, "getActor" | "sendProbe"> {
   readonly definitions: readonly AnyActor[];
   readonly zone: string | null;
   readonly placement: Placement;
@@ -61,7 +59,6 @@ export interface ActorExecutorOptions extends Pick<AwakeActorOptions, "getActor"
   readonly leases: Pick<Leases, "create">;
   /** The time to live of the executor's lease. The simulator uses shorter times. Default: the `ttlMs` of the client. */
   readonly ttlMs?: number | undefined;
-  machine(): ClientOf<typeof actors>;
 }
 
 const keyOf = (replyTo: string, { call, attempt }: KeepAlive): string => `${replyTo} ${attempt} ${call}`;

@@ -1,24 +1,20 @@
 /** Loads a saved actor into its executor. The rows take several queries, which all have to read the same save. */
 
 import { OWN_REQUEST } from "../../../client/call.ts";
-import type { ClientOf } from "../../../client/machine-client.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import type { AnyActor } from "../definition.ts";
-import type { actors } from "../machine/machine.ts";
 import { MAX_LOADED_BYTES } from "../machine/pages.ts";
 import type { SavedActor } from "../machine/state.ts";
+import type { ActorAccess } from "../messages.ts";
 import { RowSet } from "./row-set.ts";
 import { readState } from "./saved-state.ts";
 
-export interface LoadOptions {
-  readonly environment: ClientEnvironment;
+export interface LoadOptions extends ActorAccess {
   readonly definition: AnyActor;
   /** The type and the id, as in `room/lobby`. */
   readonly name: string;
   /** Aborted before another process can run the actor. */
   readonly lease: AbortSignal;
-  machine(): ClientOf<typeof actors>;
 }
 
 export interface LoadedActor {

@@ -7,18 +7,13 @@
  * response, so the machine also checks each save.
  */
 
-import type { ClientOf } from "../../../client/machine-client.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { RevokedIds } from "../../../platform/security/revoked-ids.ts";
-import type { actors } from "../machine/machine.ts";
-import type { ActorCall } from "../messages.ts";
+import type { ActorAccess, ActorCall } from "../messages.ts";
 
-export interface RevocationsOptions {
-  readonly environment: ClientEnvironment;
+export interface RevocationsOptions extends ActorAccess {
   /** The executor's lease. Releasing it stops all actors of the executor. */
   readonly lease: { readonly signal: AbortSignal; release(): Promise<void> };
-  machine(): ClientOf<typeof actors>;
 }
 
 /** All methods that start within this time share one query. */

@@ -7,24 +7,20 @@
  */
 
 import { type LeaseHandle, waitAtMost } from "../../../client/lease.ts";
-import type { ClientOf } from "../../../client/machine-client.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import type { AnyActor } from "../definition.ts";
 import type { actors } from "../machine/machine.ts";
 import { isKeptSlot, keptSlotOf, MAX_KEPT, type OwnedSlot, splitName } from "../machine/state.ts";
-import { KEEP_ALIVE_MS } from "../messages.ts";
+import { type ActorAccess, KEEP_ALIVE_MS } from "../messages.ts";
 import type { Placement } from "../placement.ts";
 import type { AwakeActor } from "./awake-actor.ts";
 
-export interface RunningSlotsOptions {
-  readonly environment: ClientEnvironment;
+export interface RunningSlotsOptions extends ActorAccess {
   readonly executor: string;
   readonly definitions: readonly AnyActor[];
   readonly placement: Placement;
   readonly lease: LeaseHandle;
-  machine(): ClientOf<typeof actors>;
 }
 
 export interface RunningSlot extends OwnedSlot {

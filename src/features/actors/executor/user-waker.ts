@@ -4,19 +4,15 @@
  */
 
 import { OWN_REQUEST } from "../../../client/call.ts";
-import type { ClientOf } from "../../../client/machine-client.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { sleep } from "../../../platform/runtime/async/abort.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
-import type { actors } from "../machine/machine.ts";
+import type { ActorAccess } from "../messages.ts";
 import type { AwakeActor, AwakeActorOptions } from "./awake-actor.ts";
 
-export interface UserWakerOptions {
-  readonly environment: ClientEnvironment;
+export interface UserWakerOptions extends ActorAccess {
   /** The types that have hooks. */
   readonly types: readonly Pick<AwakeActorOptions, "definition" | "presentUsers">[];
   readonly signal: AbortSignal;
-  machine(): ClientOf<typeof actors>;
   /** Returns an actor, or null if this process must not run it. */
   wake(name: string): AwakeActor | null;
 }
