@@ -16,7 +16,7 @@ import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
 import { HANDLED_BYTES_PER_MS, TokenRate } from "../../../platform/security/token-limits.ts";
 import { RESPONSES } from "../../topics/protocol.ts";
-import type { ActorExecutor } from "../executor/executor.ts";
+import type { ActorExecutor, ExecutorRegistration } from "../executor/executor.ts";
 import type { MethodRun } from "../executor/method-run.ts";
 import { GENERATION_MS } from "../machine/saved-calls.ts";
 import { splitName } from "../machine/state.ts";
@@ -165,10 +165,6 @@ export class ActorCalls implements CallOwner {
     this.#alarm.cancel();
   }
 
-  sendCancel(call: Call): void {
-    this.#restart(call);
-  }
-
   remove(call: Call): void {
     this.#open.delete(call.id);
     if (call.forPage === null) this.removeFromSequence(call);
@@ -232,8 +228,7 @@ export class ActorCalls implements CallOwner {
 
   /** Sends a call to the owner of the actor. If the actor has no owner, the call waits until the placement changes. */
   #sendAttempt(call: Call): void {
-    const { environment, placement, getExecutor } = this.#options;
-    const executor = getExecutor();
+    const { environment, placement } = this.#options;
     const { id, fields } = call;
     const { owner, token } = placement.find(fields.name) ?? { owner: null, token: 0 };
     call.withdraw?.();
@@ -245,13 +240,12 @@ export class ActorCalls implements CallOwner {
     if (owner === null || this.#isClosed || !call.canBeSent || this.#sequences.mustWait(call)) return;
     // As long as no attempt could have reached an actor, the call may switch to a newer generation.
     if (call.sent === 0) call.sinceMs = call.from?.sinceMs ?? this.#conversations.sinceMs;
-    // The calls of users always go through the leader, which adds what the executor needs for their limits.
-    const isLocal = executor?.id === owner && call.forPage === null;
+    const local = this.#findLocal(call, owner);
     if (call.sinceMs === null) {
       void this.#prepare("generation", call, (signal) => this.#conversations.readGeneration(signal));
       return;
     }
-    if (!isLocal && !this.#isSubscribed) {
+    if (local === null && !this.#isSubscribed) {
       void this.#prepare("responses", call, (signal) => this.#subscribe(signal));
       return;
     }
@@ -269,13 +263,22 @@ export class ActorCalls implements CallOwner {
     const place = this.#sequences.placeOf(call);
     const timeoutMs = call.deadlineMs - nowMs;
     const message = { ...stated, place, attempt, sinceMs: call.sinceMs, token, timeoutMs };
-    if (isLocal) {
+    if (local !== null) {
       call.sent++;
       this.#markReceived(call, token);
       this.#keepAliveLater(call, attempt, 1);
       const request = { ...message, name, caller: environment.security?.caller ?? null, ...FROM_THIS_PROCESS };
-      void executor.handle(request).then((response) => this.#receive({ call: id, attempt, response }));
+      void local.handle(request).then((response) => this.#receive({ call: id, attempt, response }));
     } else void this.#sendToExecutor(call, owner, message);
+  }
+
+  /**
+   * Returns the executor with this id if it is in this process, and can get the call directly. The calls of users always
+   * go through the leader, which adds what the executor needs for their limits.
+   */
+  #findLocal(call: Call, id: string): ExecutorRegistration | null {
+    const local = this.#options.getExecutor()?.registration;
+    return local?.id === id && call.forPage === null ? local : null;
   }
 
   /**
@@ -309,7 +312,7 @@ export class ActorCalls implements CallOwner {
     };
     const onGap = (): void => {
       for (const reader of this.#readers.values()) reader.repeat();
-      for (const call of [...this.#open.values()]) if (!call.isWaiting) this.#restart(call);
+      for (const call of [...this.#open.values()]) if (!call.isWaiting) this.restart(call);
     };
     const pending = new AbortController();
     const removeListener = onAbort(signal, () => pending.abort());
@@ -422,10 +425,10 @@ export class ActorCalls implements CallOwner {
 
   /** Resolves the call of a streaming method with a reader for its items. */
   #read(call: Call): void {
-    const { environment, placement, messenger, getExecutor } = this.#options;
+    const { environment, placement, messenger } = this.#options;
     const { id, executor, from, forPage, timeoutMs } = call;
     const { name, method } = call.fields;
-    const local = getExecutor()?.id === executor && forPage === null ? getExecutor()?.streams : null;
+    const local = this.#findLocal(call, executor)?.streams;
     const send = (request: StreamRequest): Promise<unknown> | undefined => {
       if (!local) return messenger.send({ type: "signal", topic: name, id: executor }, request);
       return void local.read(name, request, (items) => void this.#readers.get(id)?.receive(items));
@@ -462,11 +465,12 @@ export class ActorCalls implements CallOwner {
         call.receivedBy = null;
         if (isAfterCrash && !call.countCrash()) continue;
       }
-      if (current !== null && current.owner !== null && current.token !== call.token) this.#restart(call);
+      if (current !== null && current.owner !== null && current.token !== call.token) this.restart(call);
     }
   }
 
-  #restart(call: Call): void {
+  /** Sends a call again at once, and resets its back-off. */
+  restart(call: Call): void {
     call.backoff = null;
     this.#send(call);
   }
@@ -489,11 +493,12 @@ export class ActorCalls implements CallOwner {
 
   /** Plans the next keep-alive only when the leader has this one, so that they do not pile up on a slow link. */
   async #sendKeepAlive(call: Call, number: number): Promise<void> {
-    const { messenger, getExecutor } = this.#options;
+    const { messenger } = this.#options;
     const { id, attempt, executor, fields } = call;
     call.dueMs = Number.POSITIVE_INFINITY;
     if (!call.canBeSent) return;
-    if (getExecutor()?.id === executor && call.forPage === null) getExecutor()?.keepAlive(id);
+    const local = this.#findLocal(call, executor);
+    if (local !== null) local.keepAlive(id);
     else {
       const message: KeepAlive = { call: id, attempt };
       const count = await messenger

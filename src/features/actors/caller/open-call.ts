@@ -43,7 +43,7 @@ export interface CallOwner {
   timeoutError(call: Call): ConclaveError;
   /** See `describeTransfer`. */
   describeTransfer(): string | null;
-  sendCancel(call: Call): void;
+  restart(call: Call): void;
   remove(call: Call): void;
 }
 
@@ -195,7 +195,7 @@ export class Call extends OpenCall<unknown> {
 
   protected onEnd(): void {
     this.from?.openCalls?.delete(this.id);
-    if (this.fields.kind === "cancel" && !this.isReleased) this.#owner.sendCancel(this);
+    if (this.fields.kind === "cancel" && !this.isReleased) this.#owner.restart(this);
     else this.release();
   }
 

@@ -80,29 +80,9 @@ export class ActorExecutor {
     this.#start();
   }
 
-  /** The current id of this process as an executor. It changes with each new lease. */
-  get id(): string | null {
-    return this.#registration?.id ?? null;
-  }
-
-  /** The streams of the actors that this process runs now. */
-  get streams(): Streams | null {
-    return this.#registration?.streams ?? null;
-  }
-
-  /** Runs a method of an actor. Never rejects. */
-  handle(call: ActorCall): Promise<ActorResponse> {
-    return this.#registration?.handle(call) ?? Promise.resolve(MOVED);
-  }
-
-  /** Notes that a caller in this process still waits for its call. */
-  keepAlive(id: string): void {
-    this.#registration?.keepAlive(id);
-  }
-
-  /** Passes a deadlock probe to an actor, if the actor is awake. */
-  receiveProbe(name: string, probe: Probe): void {
-    this.#registration?.receiveProbe(name, probe);
+  /** The current registration of this process as an executor. It changes with each new lease. */
+  get registration(): ExecutorRegistration | null {
+    return this.#registration;
   }
 
   /**
@@ -162,7 +142,7 @@ export class ActorExecutor {
  * One registration of this process as an executor, from the command `join` until its lease ends. Each registration has
  * a new id, so it owns none of the slots of an earlier registration.
  */
-class ExecutorRegistration {
+export class ExecutorRegistration {
   readonly id: string;
   readonly streams: Streams;
   readonly #options: ActorExecutorOptions;
@@ -286,6 +266,7 @@ class ExecutorRegistration {
     for (const { presentUsers } of this.#types.values()) presentUsers.stop();
   }
 
+  /** Runs a method of an actor. Never rejects. */
   handle(call: ActorCall): Promise<ActorResponse> {
     return withoutContext(() => this.#slots.keepUntil(call.name, this.#attempts.handle(call).then(this.#markLost)));
   }
@@ -307,11 +288,13 @@ class ExecutorRegistration {
     return { type: "done", result: encodeValue(this.#findAwake(name)?.abort() ?? 0), isSaved: false };
   }
 
+  /** Notes that a caller still waits for its call. */
   keepAlive(id: string): void {
     this.#attempts.keepAlive(id);
     this.streams.keepAlive(id);
   }
 
+  /** Passes a deadlock probe to an actor, if the actor is awake. */
   receiveProbe(name: string, probe: Probe | null): void {
     if (probe !== null) this.#findAwake(name)?.deadlocks.receive(probe);
   }
