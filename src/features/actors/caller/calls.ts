@@ -532,7 +532,7 @@ const userOf = ({ fields }: Call): string => fields.onBehalfOf?.subject ?? "";
 const methodOf = ({ fields: { name, method } }: Call): string => `${splitName(name)[0]}/${method}`;
 
 /**
- * Whether a call has a conversation from `Conversations`. Otherwise its conversation is from `CallingMethod.placeOf`,
+ * Whether a call has a conversation from `Conversations`. Otherwise its conversation is from `MethodRun.placeOf`,
  * and has only this call, with the number 0.
  */
 const isOwnConversation = ({ number }: Pick<ActorCall, "number">): boolean => number !== 0;

@@ -17,7 +17,7 @@ import type { ClientEnvironment } from "../../../platform/runtime/environment.ts
 import { COUNT } from "../../shared/arguments.ts";
 import type { Forwarded } from "../../topics/protocol.ts";
 import { type ActorCall, idOf, KEEP_ALIVE_MS, readBody } from "../messages.ts";
-import type { CallingMethod } from "./calling-method.ts";
+import type { MethodRun } from "./method-run.ts";
 
 export interface Probe {
   /** The `Marks.id` of the method that has started the probe. */
@@ -35,7 +35,7 @@ export interface Probe {
 export interface DetectorOwner {
   readonly environment: ClientEnvironment;
   /** All running methods, including the methods that interleave. */
-  readonly runs: Iterable<CallingMethod>;
+  readonly runs: Iterable<MethodRun>;
   /** Returns the running call that does not interleave. The waiting calls of the actor wait for this call. */
   getRunning(): ActorCall | null;
   /** Ends a call that waits. */
@@ -58,7 +58,7 @@ const FIRST_PROBE_MS = 10;
 const PATH_MAX = 8;
 const MAX_ORIGINS = 10_000;
 
-const marks = new WeakMap<CallingMethod, Marks>();
+const marks = new WeakMap<MethodRun, Marks>();
 
 export class DeadlockDetector {
   readonly #owner: DetectorOwner;
@@ -101,12 +101,12 @@ export class DeadlockDetector {
     }
   }
 
-  get #running(): CallingMethod | undefined {
+  get #running(): MethodRun | undefined {
     const running = this.#owner.getRunning();
     return this.#findRun((call) => call === running);
   }
 
-  #findRun(test: (call: ActorCall) => boolean): CallingMethod | undefined {
+  #findRun(test: (call: ActorCall) => boolean): MethodRun | undefined {
     for (const run of this.#owner.runs) if (test(run.call)) return run;
     return undefined;
   }
@@ -133,7 +133,7 @@ export class DeadlockDetector {
     this.#probeSoon(Math.min(FIRST_PROBE_MS * 2 ** own.rounds, KEEP_ALIVE_MS));
   }
 
-  #marksOf(method: CallingMethod): Marks {
+  #marksOf(method: MethodRun): Marks {
     const found = marks.get(method) ?? { id: this.#owner.environment.random.id(), rounds: 0, passed: new Map() };
     marks.set(method, found);
     return found;

@@ -3,12 +3,19 @@
  * abandoned: the actor no longer waits for the method, and ignores everything that the method still does.
  */
 
+import { sha256 } from "../../../platform/codec/sha256.ts";
+import { encodeValue } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { exposeSignal } from "../../../platform/runtime/async/abort.ts";
 import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
 import type { AnyActor } from "../definition.ts";
-import { type ActorCall, type ActorResponse, DEFAULT_TIMEOUT_MS, InvalidCall } from "../messages.ts";
-import { CallingMethod } from "./calling-method.ts";
+import type { CallAttempt, CallingTimer } from "../machine/saved-calls.ts";
+import { type ActorCall, type ActorResponse, DEFAULT_TIMEOUT_MS, InvalidCall, idOf } from "../messages.ts";
+
+/** 40 hex digits are 160 bits, so that a user can't find two calls with the same hash. */
+const HASH_LENGTH = 40;
+
+const hashOf = (...parts: readonly unknown[]): string => sha256(encodeValue(parts)).slice(0, HASH_LENGTH);
 
 /** The parts of the actor that a run needs. */
 export interface RunOwner {
@@ -28,7 +35,13 @@ const MAX_USER_RUN_MS = 300_000;
 export const givenUpError = ({ name, method }: ActorCall): ConclaveError =>
   new InvalidCall("UNKNOWN_OUTCOME", `${name}.${method} was ended, because its caller has cancelled it or timed out.`);
 
-export class MethodRun extends CallingMethod {
+/**
+ * A running method, which is also the caller of other actors. The method might run again, for example because its
+ * process has crashed before the save. If it then makes the same calls, they get the same ids, so that each call takes
+ * effect once.
+ */
+export class MethodRun {
+  readonly call: ActorCall;
   readonly #owner: RunOwner;
   /** The longest time that the method may run. A streaming method has this time for each item. */
   readonly limitMs: number;
@@ -46,9 +59,47 @@ export class MethodRun extends CallingMethod {
   /** Null unless the method streams to a caller. */
   stream: { readonly hasLeft: boolean; readonly end: (response: ActorResponse) => void } | null = null;
 
+  // The remaining fields are for the calls that the method makes.
+  /** The `chain` for the calls that this method makes: the chain of its own call, and then the id of its own call. */
+  readonly chain: readonly string[];
+  /** The number of the attempt that runs this method. Above 1, the method might have run before. */
+  attempt: number;
+  /**
+   * The `sinceMs` for the calls that this method makes. Null for a scheduled or one-way method, whose calls the cluster
+   * keeps in `timerCalls`, and for a stream.
+   */
+  sinceMs: number | null;
+  timer: CallingTimer | null;
+  root: string | undefined;
+  /** Returns the signal that is aborted before another process can run this method again, and repeat its calls. */
+  readonly getLostSignal: () => AbortSignal;
+  /**
+   * The names of the actors whose responses the method awaits, keyed by call id. Null until the method makes its first
+   * call.
+   */
+  openCalls: Map<string, string> | null = null;
+  /** Whether the method has begun to stream. */
+  isStreaming = false;
+  hasCalled = false;
+  /**
+   * A hash of the method's own call. It includes the arguments, because a user can send other arguments with the same
+   * id.
+   */
+  #hash: string | null = null;
+  /** How often this method has made each call, by the hash of the call's actor, method and arguments. */
+  readonly #counts = new Map<string, number>();
+
   /** @param expiresAtMs when the caller no longer waits; infinite if there is no caller */
   constructor(owner: RunOwner, call: ActorCall, expiresAtMs: number, sinceMs: number | null) {
-    super(call, sinceMs, owner.getLostSignal);
+    this.call = call;
+    this.chain = [...call.chain, idOf(call)];
+    // A user with an access token can send any number as `attempt`, so it is reduced to 1 for a first attempt, or 2
+    // for any other.
+    this.attempt = call.user === null || call.attempt === 1 ? call.attempt : 2;
+    this.sinceMs = sinceMs;
+    this.timer = call.timer;
+    this.root = call.root;
+    this.getLostSignal = owner.getLostSignal;
     this.#owner = owner;
     this.#expiresAtMs = expiresAtMs;
     const requestedMs = call.user === null ? call.timeoutMs : Math.min(call.timeoutMs, MAX_USER_RUN_MS);
@@ -76,9 +127,33 @@ export class MethodRun extends CallingMethod {
     });
   }
 
-  override startStreaming(): void {
-    super.startStreaming();
+  /**
+   * From now on, the method's calls are treated like those of a client, because a stream never runs again, and may be
+   * endless.
+   */
+  startStreaming(): void {
+    this.isStreaming = true;
+    this.attempt = 1;
+    this.sinceMs = null;
+    this.timer = null;
+    this.root = undefined;
     this.#expiresAtMs = Number.POSITIVE_INFINITY;
+  }
+
+  /**
+   * Returns the conversation (see `saved-calls.ts`) for a call that this method makes, or null if the method streams.
+   * Each call has a conversation of its own, because a conversation keeps only its most recent result, and a second run
+   * of the method needs all results.
+   */
+  placeOf(name: string, method: string, args: Uint8Array): Pick<CallAttempt, "conversation" | "number"> | null {
+    this.hasCalled = true;
+    if (this.isStreaming) return null;
+    const call = this.call;
+    this.#hash ??= hashOf(idOf(call), call.name, call.method, call.args);
+    const hash = hashOf(this.#hash, name, method, args);
+    const count = (this.#counts.get(hash) ?? 0) + 1;
+    this.#counts.set(hash, count);
+    return { conversation: `${hash}-${count}`, number: 0 };
   }
 
   restartDeadline(): void {
