@@ -428,7 +428,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/executor/actor-streams.ts",
+        file: "features/actors/executor/streams.ts",
         find: "resolve: stream.add }, accepted);",
         replace: "resolve: () => {} }, accepted);\n      stream.add(response);",
       },

@@ -73,7 +73,7 @@ export const ROW_MUTANTS: readonly Mutant[] = [
   mutantOf(
     "only-first-pages-loaded",
     "An actor runs no method until it has loaded all pages.",
-    "executor/load-actor.ts",
+    "executor/saved-state.ts",
     "start = part.next;",
     "start = null;",
   ),

@@ -37,9 +37,8 @@ import {
 import type { CallEffects } from "./call-context.ts";
 import type { MethodOutcome } from "./call-method.ts";
 import type { AcceptedCalls } from "./call-sequencer.ts";
-import { type LoadOptions, loadActor } from "./load-actor.ts";
 import { RowSet } from "./row-set.ts";
-import { encodeState, writeState } from "./saved-state.ts";
+import { encodeState, type LoadOptions, loadActor, writeState } from "./saved-state.ts";
 
 export interface ActorStoreOptions extends LoadOptions {
   /** The fencing token of the actor's slot, see `machine.ts`. */

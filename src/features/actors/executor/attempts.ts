@@ -6,15 +6,14 @@
  */
 
 import type { ClientOf } from "../../../client/machine-client.ts";
-import { decodeValue } from "../../../platform/codec/value-codec.ts";
+import { decodeValue, encodeValue } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
 import type { actors } from "../machine/machine.ts";
 import { type CallStatus, GENERATION_MS, isCausedByUser } from "../machine/saved-calls.ts";
-import { type ActorCall, type ActorResponse, attemptOf, failed, idOf, MOVED } from "../messages.ts";
+import { type ActorCall, type ActorResponse, attemptOf, failed, idOf, MAX_KEEP_ALIVE_MS, MOVED } from "../messages.ts";
 import { givenUpError } from "./method-run.ts";
-import { RecentResponses } from "./recent-responses.ts";
 
 export interface AttemptsOptions {
   readonly clock: Clock;
@@ -199,4 +198,101 @@ function responseOf({ name, method }: ActorCall, status: CallStatus | null): Act
   if (status.type === "saved") return { type: "done", result: status.result, isSaved: true };
   const why = "it is so old that the cluster no longer knows whether it has taken effect";
   return failed(new ConclaveError("UNKNOWN_OUTCOME", `${name}.${method} was rejected, because ${why}.`));
+}
+
+interface RecentResponse {
+  readonly response: ActorResponse;
+  readonly number: number;
+  readonly attempt: number;
+  readonly bytes: number;
+  readonly endMs: number;
+}
+
+/**
+ * How long a response is kept. It covers the longest delay before a caller repeats a call, plus a pause of either
+ * process.
+ */
+const KEPT_MS = 4 * MAX_KEEP_ALIVE_MS;
+const MAX_BYTES = 16 * 1024 * 1024;
+/** The approximate memory of a response, excluding its result. */
+const RESPONSE_BYTES = 500;
+
+const sizeOf = (response: ActorResponse): number =>
+  RESPONSE_BYTES + (response.type === "done" ? response.result : encodeValue(response)).byteLength;
+
+/**
+ * If a scheduled or one-way method has made the call, the key includes how often that method has failed. Its next run
+ * must not get the responses of the failed run.
+ */
+const keyOf = ({ conversation, timer }: ActorCall): string =>
+  timer === null ? conversation : `${conversation}.${timer.failures}`;
+
+/**
+ * The recent responses to calls that have changed nothing, and that are therefore not saved. If such a response is late
+ * or lost, the caller sends its call again. The executor then repeats the response, instead of running the method a
+ * second time.
+ */
+class RecentResponses {
+  readonly #clock: Clock;
+  /**
+   * The most recent response of each conversation (see `saved-calls.ts`), oldest first. Older responses are never
+   * requested again, because a caller reuses a conversation only after it has the response.
+   */
+  readonly #responses = new SeededMap<RecentResponse>();
+  #bytes = 0;
+  #timer: Timer | null = null;
+  #hasStopped = false;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /**
+   * Returns the response to an earlier attempt of this call, or null. An attempt whose number is not higher than that
+   * of the cached response comes from a second run of the calling method, and needs a new response.
+   */
+  get(call: ActorCall): ActorResponse | null {
+    const recent = this.#responses.get(keyOf(call));
+    return recent?.number === call.number && call.attempt > recent.attempt ? recent.response : null;
+  }
+
+  add(call: ActorCall, response: ActorResponse): void {
+    const id = keyOf(call);
+    if (this.#hasStopped || (this.#responses.get(id)?.number ?? 0) > call.number) return;
+    this.#remove(id);
+    const bytes = sizeOf(response);
+    this.#responses.set(id, {
+      response,
+      bytes,
+      number: call.number,
+      attempt: call.attempt,
+      endMs: this.#clock.nowMs() + KEPT_MS,
+    });
+    this.#bytes += bytes;
+    this.#removeOld();
+    this.#timer ??= this.#clock.setTimer(KEPT_MS, () => this.#expire());
+  }
+
+  stop(): void {
+    this.#hasStopped = true;
+    this.#timer?.cancel();
+  }
+
+  #expire(): void {
+    this.#removeOld();
+    this.#timer = this.#responses.size === 0 ? null : this.#clock.setTimer(KEPT_MS, () => this.#expire());
+  }
+
+  #removeOld(): void {
+    const nowMs = this.#clock.nowMs();
+    for (const [id, { endMs }] of this.#responses) {
+      if (endMs > nowMs && this.#bytes <= MAX_BYTES) return;
+      this.#remove(id);
+    }
+  }
+
+  #remove(id: string): void {
+    this.#bytes -= this.#responses.get(id)?.bytes ?? 0;
+    this.#responses.delete(id);
+  }
 }

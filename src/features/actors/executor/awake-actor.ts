@@ -26,7 +26,6 @@ import {
   MOVED,
 } from "../messages.ts";
 import { ActorStore, type ActorStoreOptions, type PendingResponse } from "./actor-store.ts";
-import { ActorStreams } from "./actor-streams.ts";
 import { CallContext, type CallContextOptions } from "./call-context.ts";
 import { callMethod, warnOfFailure } from "./call-method.ts";
 import type { AcceptedCalls, CallSequencer } from "./call-sequencer.ts";
@@ -35,7 +34,7 @@ import { IdleTimer } from "./idle-timer.ts";
 import { givenUpError, MethodRun, type RunOwner } from "./method-run.ts";
 import type { PresentUsers } from "./present-users.ts";
 import type { Revocations } from "./revocations.ts";
-import type { Streams } from "./streams.ts";
+import { ActorStreams, type Streams } from "./streams.ts";
 import { hasHooks, UserHooks } from "./user-hooks.ts";
 
 export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner, "sendProbe"> {

@@ -1,20 +1,92 @@
-/** Encodes the state of an actor, and converts it between the versions of its type. */
+/**
+ * Loads a saved actor into its executor, and converts its state between the versions of its type. The rows take several
+ * queries, which all have to read the same save.
+ */
 
+import { OWN_REQUEST } from "../../../client/call.ts";
+import type { CallOptions } from "../../../client/options.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../../platform/errors.ts";
+import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
 import { formatStack } from "../../../platform/stack.ts";
 import type { AnyActor } from "../definition.ts";
-import { type ActorContent, MAX_STATE_BYTES } from "../machine/state.ts";
+import { MAX_LOADED_BYTES } from "../machine/pages.ts";
+import { type ActorContent, MAX_STATE_BYTES, type SavedActor } from "../machine/state.ts";
+import type { ActorAccess } from "../messages.ts";
 import { encode } from "./encode.ts";
+import { RowSet } from "./row-set.ts";
 
 type SavedState = Omit<ActorContent, "timers" | "rowCount">;
+
+export interface LoadOptions extends ActorAccess {
+  readonly definition: AnyActor;
+  /** The type and the id, as in `room/lobby`. */
+  readonly name: string;
+  /** Aborted before another process can run the actor. */
+  readonly lease: AbortSignal;
+}
+
+export interface LoadedActor {
+  /** Null if the actor has saved nothing. */
+  readonly actor: SavedActor | null;
+  /** Its encoded state for the version of this process. */
+  readonly state: Uint8Array | null;
+  readonly revision: number;
+  readonly rows: RowSet;
+  /** The users whose joins are saved. */
+  readonly joins: readonly string[];
+}
+
+/**
+ * Starts again if the actor is saved during the load. That is rare, because only an earlier `AwakeActor` of this
+ * process can still have a valid save in flight.
+ */
+export async function loadActor(options: LoadOptions): Promise<LoadedActor> {
+  const { name, machine } = options;
+  for (;;) {
+    const { actor, revision, joinCount } = await read(options, (call) => machine().load({ name }, call));
+    // Comes first, so that an actor that this process can't read does not load its rows again for each call.
+    const state = actor && readState(options.definition, name, actor);
+    const rows = actor === null || actor.rowCount === 0 ? RowSet.EMPTY : await loadRows(options, actor);
+    if (rows !== null) return { actor, state, revision, rows, joins: await loadJoins(options, joinCount) };
+  }
+}
+
+async function loadJoins(options: LoadOptions, count: number): Promise<string[]> {
+  const { name, machine } = options;
+  const users: string[] = [];
+  while (users.length < count) {
+    const page = await read(options, (call) => machine().joins({ name, skip: users.length }, call));
+    if (page.length === 0) break;
+    users.push(...page);
+  }
+  return users;
+}
+
+/** Returns null if the cluster no longer has this save of the actor. */
+async function loadRows(options: LoadOptions, { saveId, rowCount }: SavedActor): Promise<RowSet | null> {
+  const { name, machine } = options;
+  const pages: Uint8Array[] = [];
+  for (let start: string | null = ""; start !== null; ) {
+    const request: { name: string; start: string; maxBytes: number } = { name, start, maxBytes: MAX_LOADED_BYTES };
+    const part = await read(options, (call) => machine().pages(request, call));
+    if (part.saveId !== saveId) return null;
+    for (const page of part.pages) pages.push(page);
+    start = part.next;
+  }
+  return RowSet.of(pages, rowCount);
+}
+
+/** Repeats a query until the cluster responds, or the lease ends. */
+const read = <T>({ environment, lease: signal }: LoadOptions, query: (call: CallOptions) => Promise<T>): Promise<T> =>
+  retryUntilAvailable(environment, () => query({ ...OWN_REQUEST, signal }), signal);
 
 /** @throws ConclaveError `TOO_LARGE` */
 export const encodeState = (name: string, state: object): Uint8Array => encode("state", state, MAX_STATE_BYTES, name);
 
 /** Returns the encoded state for the version of this process. @throws ConclaveError `MACHINE_MISSING` */
-export function readState({ version = 1, upgrade }: AnyActor, name: string, saved: SavedState): Uint8Array {
+function readState({ version = 1, upgrade }: AnyActor, name: string, saved: SavedState): Uint8Array {
   if (saved.version === version) return saved.state;
   if (saved.version === version + 1 && saved.previous !== undefined) return saved.previous;
   if (saved.version < version && upgrade !== undefined) {
