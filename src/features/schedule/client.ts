@@ -3,20 +3,22 @@
  * call `runDue` whenever their package would run the job, and `runMissed` when the process starts.
  */
 
-import { type ConclaveError, hasCode } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import { MAX_TIME_MS } from "../../platform/limits.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
 import { bindCallbacks } from "../../platform/runtime/async/async-context.ts";
-import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
+import { formatTime, standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import type { Clock, Random } from "../../platform/runtime/environment.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
+import { formatStack } from "../../platform/stack.ts";
 import type { Lock } from "../lock/client.ts";
 import type { RateLimiter } from "../rate-limit/client.ts";
 import type { RateLimit } from "../rate-limit/machine.ts";
 import type { RunBackend } from "./backend.ts";
 import { MISSED_RUNS, type MissedRuns } from "./last-runs.ts";
 import type { TickClaim } from "./machine.ts";
-import { type Problem, Reporter } from "./reporter.ts";
 
 /** Options of a job that several processes have scheduled, and that only one of them runs. */
 export interface OneProcessOptions {
@@ -123,6 +125,27 @@ export function findLatest(next: ScheduledJobOptions["next"], untilMs: number): 
   }
 }
 
+/** The messages. Each completes the sentence `The run of the job "name" for <time> …`. */
+const PROBLEMS = {
+  late: "is late in this process, because the cluster does not respond.",
+  unanswered: "is skipped in this process, because the cluster has not responded.",
+  closed: "is skipped in this process, because its client is closed. Stop the job before you close the client.",
+  rejected: "is skipped in this process, because the cluster has rejected a request.",
+  early: "is late or skipped in this process, whose clock is ahead of the cluster's. Correct the clocks.",
+  future: "is recorded as done, although that time has not come. Earlier runs are skipped. Give the job another name.",
+  overlap: "is skipped, because an earlier run has not ended, and runs must not overlap.",
+  waiting: "is late, because an earlier run has not ended.",
+  unfinished: "has not ended before the next one. Either it still lasts, or its process has stopped during the run.",
+  missed: "was skipped: no process had the job, or none reached the cluster. To catch up on such runs, set `missed`.",
+  foreign:
+    "was made by a process with another expression or time zone. Unless you have just changed them, give each job a " +
+    "name of its own, and set the time zone in its options.",
+  unknownTask: "may follow missed runs, which are only made if you pass the task to `coordinator.runMissed`.",
+  failed: "has failed.",
+} as const;
+
+type Problem = keyof typeof PROBLEMS;
+
 const DONE: TickClaim = { type: "done" };
 
 const lockName = (name: string): string => `${name}:schedule`;
@@ -130,7 +153,6 @@ const lockName = (name: string): string => `${name}:schedule`;
 export class ScheduledJob {
   readonly #options: ScheduledJobOptions;
   readonly #environment: { readonly clock: Clock; readonly random: Random };
-  readonly #reporter: Reporter;
   /** The scheduled time of the latest run that this process was asked to make. */
   #latestMs = Number.NEGATIVE_INFINITY;
   /** The scheduled time up to which `#runInTurn` has to make runs. */
@@ -145,7 +167,6 @@ export class ScheduledJob {
     const { clock } = options.client;
     const defaultClock = clock?.test === undefined ? standardClock : clock;
     this.#environment = { clock: options.clock ?? defaultClock, random: options.random ?? standardRandom };
-    this.#reporter = new Reporter(options.name, this.#options.onError);
   }
 
   /** The time of day, in milliseconds since 1970. */
@@ -153,8 +174,22 @@ export class ScheduledJob {
     return this.#environment.clock.timeMs();
   }
 
+  /** Tells the program about a run that is late, is skipped, or has not ended. Never throws. */
   report(problem: Problem, timeMs: number, cause?: unknown): void {
-    this.#reporter.report(problem, timeMs, cause);
+    const { name, onError } = this.#options;
+    // A time in the cluster's record can be too large for a date.
+    const time = formatTime(Math.min(timeMs, MAX_TIME_MS));
+    const why = cause === undefined ? "" : ` ${messageOf(cause)}`;
+    const message = `The run of the job "${name}" for ${time} ${PROBLEMS[problem]}${why}`;
+    const error = new ConclaveError("RUN_MISSED", message, { cause, details: { name, scheduledAt: timeMs, problem } });
+    // The warning leaves out the time, because only equal warnings are limited to one a minute.
+    const report = (detail: string): void =>
+      warn(`run-missed ${name}`, `A run of the job "${name}" ${PROBLEMS[problem]}${why}`, detail);
+    if (onError === undefined) report(cause === undefined ? `It was due at ${time}.` : formatStack(cause));
+    else {
+      const call = async (): Promise<unknown> => onError(error);
+      call().catch((thrown: unknown) => report(`\`onError\` threw: ${messageOf(thrown)}`));
+    }
   }
 
   /**
