@@ -28,7 +28,7 @@ export interface BarrierOptions {
 
 const BARRIER_OPTIONS: OptionTypes<BarrierOptions> = { parties: "number", ttlMs: "number?", ...CALL_OPTIONS };
 
-export interface BarrierClientOptions {
+interface BarrierClientOptions {
   readonly environment: ClientEnvironment;
   readonly leases: Leases;
   machine(): ClientOf<typeof barriers>;

@@ -4,7 +4,7 @@
  */
 
 import { isTwoByteText } from "../../machine/size.ts";
-import { asNodeBuffer, isNodeBuffer } from "../../platform/codec/bytes.ts";
+import { asNodeBuffer, isNodeBuffer, isSameBytes } from "../../platform/codec/bytes.ts";
 import {
   type Condition,
   type Expiry,
@@ -239,7 +239,7 @@ export const quoteKey = (key: string): string => `"${key.length > 64 ? `${key.sl
 /** Text is never equal to bytes. */
 export function areEqual(a: Value, b: Value): boolean {
   if (typeof a === "string" || typeof b === "string") return a === b;
-  return a.byteLength === b.byteLength && a.every((byte, i) => byte === b[i]);
+  return isSameBytes(a, b);
 }
 
 /**

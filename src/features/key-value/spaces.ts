@@ -6,7 +6,6 @@
 
 import { invalidArgument } from "../../platform/errors.ts";
 import { checkName, SEPARATOR } from "../shared/checks.ts";
-import { translateRejection } from "../shared/rejections.ts";
 
 export const CACHES = "caches";
 export const ONCE = "once";
@@ -19,11 +18,7 @@ export const SERVICES = "services";
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
 export function prefixOf(name: string): string {
-  try {
-    checkName(name);
-  } catch (error) {
-    throw translateRejection(error);
-  }
+  checkName(name);
   if (name.isWellFormed()) return name + SEPARATOR;
   throw invalidArgument("A name must not contain lone surrogates.");
 }

@@ -16,7 +16,7 @@ import { type TracingChannel, tracing } from "../../platform/runtime/process/tra
 import { checkName } from "../shared/checks.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { warnOfLateError } from "../shared/late-error.ts";
-import { translateRejection, translateRejections } from "../shared/rejections.ts";
+import { translateRejections } from "../shared/rejections.ts";
 import { rejectOnAbort, withTimeout } from "../shared/waiting.ts";
 import type { ElectedLeader, GrantedLock, LockBackend } from "./backend.ts";
 
@@ -364,11 +364,7 @@ export const lockKey = (name: string): string => keyOf("lock", name);
  * sees only the whole key
  */
 function keyOf(kind: "lock" | "semaphore" | "election", name: string): string {
-  try {
-    checkName(name);
-  } catch (error) {
-    throw translateRejection(error);
-  }
+  checkName(name);
   return `${name}:${kind}`;
 }
 

@@ -4,6 +4,7 @@
  */
 
 import { Rejection } from "../../machine/typed/definition.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { fitsWithSuffix } from "../../platform/limits.ts";
 
 /** The longest name of a lock, a queue and the like, in UTF-16 units. */
@@ -29,11 +30,11 @@ export const isName = (name: unknown, maxLength = MAX_NAME_LENGTH): name is stri
 /**
  * Checks a name that a user has chosen. It may exceed `MAX_NAME_LENGTH` a little if a feature has added a suffix.
  *
- * @throws Rejection `INVALID_ARGUMENT`
+ * @throws ConclaveError `INVALID_ARGUMENT`
  */
 export function checkName(name: unknown): void {
   if (isName(name, Number.POSITIVE_INFINITY) && fitsWithSuffix(name, MAX_NAME_LENGTH)) return;
-  throw invalid(`A name must be ${NAME_RULE}.`);
+  throw invalidArgument(`A name must be ${NAME_RULE}.`);
 }
 
 /** Separates the name at the start of a key or topic from the rest. `isName` rejects names with this character. */

@@ -13,7 +13,7 @@ import { HANDLED_BYTES_PER_MS, TOKEN_LIMITS, TokenLimit, TokenRate } from "../..
 import { isTraceparent } from "../../../transport/protocol/entry.ts";
 import { BYTES, COUNT, list, text } from "../../shared/arguments.ts";
 import type { Forwarded } from "../../topics/protocol.ts";
-import { CALLING_TIMER, MAX_CONVERSATION_LENGTH } from "../machine/arguments.ts";
+import { CALL_FIELDS } from "../machine/arguments.ts";
 import { GENERATION_MS } from "../machine/saved-calls.ts";
 import { splitName } from "../machine/state.ts";
 import {
@@ -39,12 +39,7 @@ const OTHER_SUBJECT = "The secret of the server has a subject, so the server can
 
 const callSchema = v.object({
   kind: v.picklist(["call", "cancel", "abort"]),
-  conversation: text(MAX_CONVERSATION_LENGTH),
-  number: COUNT,
-  attempt: COUNT,
-  sinceMs: COUNT,
-  timer: CALLING_TIMER,
-  root: v.optional(text(512)),
+  ...CALL_FIELDS,
   place: v.nullable(v.strictTuple([COUNT, COUNT, v.nullable(text(512))])),
   version: COUNT,
   method: text(512),

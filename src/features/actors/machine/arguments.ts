@@ -26,7 +26,7 @@ export const MAX_TYPES = 100;
 /** The maximum number of scheduled calls that one actor can have. */
 export const MAX_TIMERS = 100;
 const MAX_ACTOR_NAME_LENGTH = 1_024;
-export const MAX_CONVERSATION_LENGTH = 300;
+const MAX_CONVERSATION_LENGTH = 300;
 const MAX_ROOT_LENGTH = 512;
 
 const TYPE = matching<string>((type) => isName(type) && !type.includes("/"), 'a name without "/"');
@@ -47,23 +47,24 @@ const RELEASED_SLOT = fields({
 const TIME = number(0, MAX_TIME_MS);
 const NO_ARGUMENTS = declare(v.undefined("there must be no arguments"));
 
+const CALLING_TIMER = v.nullable(fields({ name: ACTOR, id: NAME, failures: COUNT }));
+
 /**
- * The process that runs an actor also checks this schema before it runs a call, because an invalid value would fail a
+ * The process that runs an actor also checks these fields before it runs a call, because an invalid value would fail a
  * save that includes other calls.
  */
-export const CALLING_TIMER = v.nullable(fields({ name: ACTOR, id: NAME, failures: COUNT }));
-
-const CALL = fields({
+export const CALL_FIELDS = {
   conversation: text(MAX_CONVERSATION_LENGTH),
   number: COUNT,
   attempt: COUNT,
   sinceMs: COUNT,
   timer: CALLING_TIMER,
   root: v.optional(text(MAX_ROOT_LENGTH)),
-});
+};
+const CALL = fields(CALL_FIELDS);
 const TIMER = fields({ id: NAME, atMs: TIME, method: NAME, args: BYTES, failures: COUNT });
 const RESULT = v.strictTuple([CALL, BYTES], "must be a call and its result");
-/** The process that runs an actor also checks this schema in `send`, for the same reason as `CALLING_TIMER`. */
+/** The process that runs an actor also checks this schema in `send`, for the same reason as `CALL_FIELDS`. */
 export const SENT_CALL = v.strictTuple([ACTOR, NAME, BYTES], "must be an actor, a method and its arguments");
 /** The subject of a user. */
 export const USER = text(256);
@@ -124,6 +125,6 @@ export const ACTOR_ARGS = {
   revocations: args({ afterIndex: COUNT }),
   list: args({ name: ACTOR, slot: SLOT, after: v.optional(text(MAX_ACTOR_NAME_LENGTH)) }),
   executors: NO_ARGUMENTS,
-  sentCounts: declare(v.undefined("there must be no arguments")),
-  counts: declare(v.undefined("there must be no arguments")),
+  sentCounts: NO_ARGUMENTS,
+  counts: NO_ARGUMENTS,
 };

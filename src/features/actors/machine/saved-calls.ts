@@ -19,7 +19,7 @@
 
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { NO_NAME } from "../../../machine/typed/tables.ts";
-import { findActor, findSentCall, type SavedCall, type State, splitName } from "./state.ts";
+import { findCall, type SavedCall, type State, splitName } from "./state.ts";
 
 /** The scheduled or one-way method that has made a call, directly or through other actors. */
 export interface CallingTimer {
@@ -213,6 +213,4 @@ export function releaseTimerCalls(state: State, timer: string): void {
 }
 
 const isScheduled = (state: State, timer: CallingTimer | null): boolean =>
-  timer !== null &&
-  (findSentCall(state, timer.id) ?? findActor(state, timer.name)?.timers.find(({ id }) => id === timer.id)) !==
-    undefined;
+  timer !== null && findCall(state, timer) !== undefined;

@@ -8,7 +8,7 @@ import { NO_NAME } from "../../../machine/typed/tables.ts";
 import { joinNames } from "../../shared/checks.ts";
 import { MAX_CRASHES, removeDueCalls, setCallAside } from "./due-actors.ts";
 import { releaseTimerCalls } from "./saved-calls.ts";
-import { type ActorTimer, type DueCall, findActor, findSentCall, type State } from "./state.ts";
+import { type ActorTimer, type DueCall, findCall, type State } from "./state.ts";
 
 /** The maximum number of calls in a page of `listSetAside`, so that their arguments fit into one response. */
 const MAX_SET_ASIDE_PAGE = 100;
@@ -58,9 +58,6 @@ export function setFailedAside(
   context.clearTimer(timerOf(failed.name, failed.id));
   setCallAside(state, { ...failed, crashes: MAX_CRASHES, returns: 0, isDiscarded: false }, context);
 }
-
-const findCall = (state: State, { name, id }: Pick<DueCall, "name" | "id">) =>
-  findSentCall(state, id) ?? findActor(state, name)?.timers.find((timer) => timer.id === id);
 
 /** Returns the calls that are set aside, oldest first, after the first `skip`. */
 export function listSetAside(state: State, skip: number) {

@@ -353,6 +353,10 @@ export const isSentCall = (id: string): boolean => id.includes("/");
 export const findSentCall = ({ sentCalls }: State, id: string): PendingCall | undefined =>
   isSentCall(id) ? sentCalls.get(splitName(id)[0], id) : undefined;
 
+/** Returns a one-way call, or a scheduled call of an actor. */
+export const findCall = (state: State, { name, id }: Pick<DueCall, "name" | "id">) =>
+  findSentCall(state, id) ?? findActor(state, name)?.timers.find((timer) => timer.id === id);
+
 /**
  * Returns the slot of an actor, by the FNV-1a hash of its id. This hash is not secure, so a user can choose an id in
  * any slot.

@@ -105,7 +105,7 @@ type InUse = Pick<ReadonlySet<string>, "has">;
 const isCounted = ([type]: Transition): boolean =>
   type === "completed" || type === "failed" || type === "attempt-failed";
 const bucketOf = (ms: number, scale: Scale): number => Math.floor(ms / SCALES[scale].bucketMs);
-const totalsOf = (row: StatisticsRow): Ends => [
+export const totalsOf = (row: StatisticsRow): Ends => [
   row.completed,
   row.error + row.timeout + row.stalled + row.child,
   row.retried,

@@ -15,7 +15,7 @@ import { rateLimitEndMs } from "../limits.ts";
 import { countsOf } from "../queries.ts";
 import { type Selection, select } from "../selection.ts";
 import type { State } from "../state.ts";
-import { seriesOf } from "../statistics.ts";
+import { seriesOf, totalsOf } from "../statistics.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
 
@@ -76,8 +76,8 @@ export const inspectQueries = {
   ends({ statistics }: State, { queue }: OfQueue, { nowMs }: QueryContext) {
     const row = statistics.get(queue);
     if (row === undefined) return null;
-    const failed = row.error + row.timeout + row.stalled + row.child;
-    return { completed: row.completed, failed, minutes: seriesOf(row, "hour", nowMs) };
+    const [completed, failed] = totalsOf(row);
+    return { completed, failed, minutes: seriesOf(row, "hour", nowMs) };
   },
 };
 

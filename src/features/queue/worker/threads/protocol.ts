@@ -6,6 +6,7 @@ import type { EncodedResult } from "../../data.ts";
 import type { Step } from "../../journal.ts";
 import type { ChildJob } from "../../options.ts";
 import type { SentChild } from "../child-results.ts";
+import type { Job } from "../job.ts";
 import type { Interruption } from "../job-signal.ts";
 import type { JournalAccess } from "../steps/journal-client.ts";
 
@@ -20,17 +21,11 @@ export const NO_EXPIRY = 2n ** 62n;
  */
 export const Stage = { sent: 0, started: 1, interrupted: 2, endedInTime: 3 } as const;
 
-export interface SentJob {
+export interface SentJob
+  extends Pick<Job<unknown>, "id" | "name" | "group" | "createdAt" | "attempt" | "maxAttempts" | "fencingToken"> {
   readonly queue: string;
-  readonly id: string;
-  readonly name: string;
-  readonly group: string | null;
   readonly data: Uint8Array;
-  readonly createdAt: number;
-  readonly attempt: number;
-  readonly maxAttempts: number;
   readonly maxRunMs: number | undefined;
-  readonly fencingToken: number;
   /**
    * The time at which the job's signal is aborted, in milliseconds after the job's start. It is in shared memory
    * instead of a message, because a computing thread receives no messages, and a blocked main thread sends none.
