@@ -20,8 +20,7 @@ import type { Client } from "../features/client.ts";
 import { checkOptions } from "../platform/options.ts";
 import { bindContext } from "../platform/runtime/async/async-context.ts";
 import { Backend } from "./bullmq/backend.ts";
-import { DeferredBackend } from "./bullmq/deferred.ts";
-import { checkClient, SharedClient } from "./bullmq/shared-client.ts";
+import { checkClient, DeferredBackend, SharedClient } from "./bullmq/deferred.ts";
 import { withVersionCheck } from "./bullmq/version.ts";
 
 /** The options of `createBackend`. */

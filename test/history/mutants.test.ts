@@ -74,7 +74,7 @@ for (const [name, change, expected] of [
   ],
   [
     "another key of a rate limit",
-    insertAfter("features/rate-limit/keys.ts", "HASH_LENGTH = ", "1 + "),
+    insertAfter("features/rate-limit/client.ts", "HASH_LENGTH = ", "1 + "),
     /FAIL.*reads all data/,
   ],
 ] as const) {

@@ -16,10 +16,9 @@ import type { queues } from "../../features/queue/machine/machine.ts";
 import { waitForPayloads } from "../../features/queue/unavailable.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
+import { isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { BackendBase, type Options } from "./base.ts";
-import { CallWindow } from "./call-window.ts";
 import { claimDatabase, SHARES_JOBS } from "./databases.ts";
 import { createRedisClient } from "./redis-client.ts";
 import { toQueueName } from "./translate.ts";
@@ -36,6 +35,25 @@ export const subjectsOfJob = (id: string): readonly ReadSubject[] =>
 
 /** For each client, the active jobs of its open workers. */
 const workers = new WeakMap<QueueClientOptions, Map<QueueLink, ReadonlyMap<string, unknown>>>();
+
+const MAX_OPEN = 64;
+
+/** Bounds the calls that wait for the cluster at once. With 100,000 open calls, they and all others would time out. */
+export class CallWindow {
+  /** The calls in flight, keyed by number. Each waits for the call that is `MAX_OPEN` before it. */
+  readonly #open = new Map<number, Promise<unknown>>();
+  #count = 0;
+
+  run<T>(call: () => Promise<T>): Promise<T> {
+    const number = this.#count++;
+    const running = Promise.resolve(this.#open.get(number - MAX_OPEN)).then(call);
+    // If the cluster is unavailable, the waiting calls fail too, because their timeouts would add up.
+    const ended = running.catch((error: unknown) => (isRetryable(error) ? Promise.reject(error) : undefined));
+    ended.catch(() => {});
+    this.#open.set(number, ended);
+    return running.finally(() => this.#open.delete(number));
+  }
+}
 
 /** A queue of the cluster, for the parts of the backend that are not among its layers. */
 export class QueueLink {

@@ -24,11 +24,10 @@ import { JOBS, type Release, STARTS_AND_JOBS, type Subject } from "./caller/call
 import { finishOperation } from "./caller/operations.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
 import { type FlowNode, type JobInfo, JobReader, type ListedJob, notFound } from "./caller/reader.ts";
-import { subscribe } from "./caller/subscription.ts";
+import { type QueueEvent, subscribe } from "./caller/subscription.ts";
 import type { StepInfo } from "./caller/timeline.ts";
 import type { QueueClientOptions } from "./context.ts";
 import { encodeJobData } from "./data.ts";
-import type { QueueEvent } from "./events.ts";
 import { isJobId } from "./machine/arguments.ts";
 import type { queues } from "./machine/machine.ts";
 import type { OperationStatus, SweepRequest } from "./machine/operation-records.ts";

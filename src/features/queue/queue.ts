@@ -4,8 +4,8 @@ import type { CallOptions, ReadOptions } from "../../client/options.ts";
 import type { DateObject } from "../../platform/codec/plain-value.ts";
 import type { SubscribeOptions, Subscription } from "../topics/client.ts";
 import type { FlowNode, JobInfo, ListedJob } from "./caller/reader.ts";
+import type { QueueEvent } from "./caller/subscription.ts";
 import type { StepInfo } from "./caller/timeline.ts";
-import type { QueueEvent } from "./events.ts";
 import type { GroupInfo, JobCounts, QueueStatus } from "./machine/queries.ts";
 import type {
   BulkJob,

@@ -8,7 +8,7 @@ import type { KeySpace } from "../key-value/client.ts";
 import { MAX_KEY_TTL_MS } from "../key-value/commands.ts";
 import { prefixOf } from "../key-value/spaces.ts";
 import { SEPARATOR } from "../shared/checks.ts";
-import { hashKey } from "./keys.ts";
+import { hashKey } from "./client.ts";
 import type { RateLimitRequest, Window } from "./machine.ts";
 
 export type { Window };

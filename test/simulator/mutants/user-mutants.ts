@@ -4,7 +4,7 @@ import type { Mutant } from "./mutant.ts";
 
 const PRESENT_USERS = "features/actors/executor/present-users.ts";
 const USER_HOOKS = "features/actors/executor/user-hooks.ts";
-const LOADER = "pages/client/loader.ts";
+const LOADER = "pages/client/subscription.ts";
 const USERS = { profile: "calm", features: ["page-users"] } as const;
 
 export const USER_MUTANTS: readonly Mutant[] = [

@@ -48,8 +48,7 @@ import { LogSender } from "./log.ts";
 import { ProgressSender } from "./progress.ts";
 import { type Delivery, Reservation } from "./reservation.ts";
 import { JobSpan } from "./span.ts";
-import { JournalClient } from "./steps/journal-client.ts";
-import { nextTurn } from "./steps/next-turn.ts";
+import { JournalClient, nextTurn } from "./steps/journal-client.ts";
 import type { Ending } from "./steps/outcomes.ts";
 import { Steps } from "./steps/steps.ts";
 

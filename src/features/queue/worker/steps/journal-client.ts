@@ -197,3 +197,24 @@ export class JournalClient implements JournalAccess {
       response.resolve({ ...status, dueMs: dueMs[steps.indexOf(step as SentStep)] });
   }
 }
+
+const turns = new WeakMap<QueueAccess, Promise<void>>();
+
+/**
+ * Resolves in a later turn of the event loop, when all microtasks of this turn have run. It lets all jobs of a client
+ * advance in the same callback. A client sends its commands after each callback, so with a callback for each job, each
+ * step would take a message and a log entry of its own.
+ */
+export function nextTurn(client: QueueAccess): Promise<void> {
+  let turn = turns.get(client);
+  if (turn === undefined) {
+    turn = new Promise((resolve) =>
+      client.environment.clock.defer(() => {
+        turns.delete(client);
+        resolve();
+      }),
+    );
+    turns.set(client, turn);
+  }
+  return turn;
+}
