@@ -19,7 +19,7 @@ import type { Client } from "../../features/client.ts";
 import { isLackOfCapacity, MAX_DELAY_MS, sendWhenItFits } from "../../features/queue/capacity.ts";
 import { encodeJson, resultNotStored } from "../../features/queue/data.ts";
 import type { ReturnRequest } from "../../features/queue/machine/attempts.ts";
-import type { JobRecordView } from "../../features/queue/machine/bullmq/inspect.ts";
+import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
 import type { Failure, OfConsumer, OfTakenJob, Report } from "../../features/queue/records.ts";
 import { Completions } from "../../features/queue/worker/completions.ts";
 import { toReason } from "../../features/queue/worker/failures.ts";

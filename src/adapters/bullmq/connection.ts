@@ -11,7 +11,7 @@ import {
 } from "../../features/queue/caller/call-order.ts";
 import { type QueueClientOptions, warnOfQueue } from "../../features/queue/context.ts";
 import { isJobId } from "../../features/queue/machine/arguments.ts";
-import type { JobRecordView } from "../../features/queue/machine/bullmq/inspect.ts";
+import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
 import type { queues } from "../../features/queue/machine/machine.ts";
 import { waitForPayloads } from "../../features/queue/unavailable.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";

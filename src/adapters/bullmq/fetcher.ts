@@ -4,9 +4,9 @@
  */
 
 import type { JobJson, RateLimiterOptions } from "bullmq";
-import { finishOperation } from "../../features/queue/caller/operations.ts";
+import { finishOperation } from "../../features/queue/caller/batches.ts";
 import { MAX_TAKE_COUNT } from "../../features/queue/machine/arguments.ts";
-import type { JobRecordView } from "../../features/queue/machine/bullmq/inspect.ts";
+import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
 import type { TakeResponse } from "../../features/queue/machine/take.ts";
 import {
   COUNTED_BY_CONSUMER,

@@ -3,7 +3,7 @@
 import type { DependenciesOpts, IQueueBackend, JobJson, JobState, JobType } from "bullmq";
 import { JOBS, STARTS } from "../../features/queue/caller/call-order.ts";
 import { isJobId, MAX_BULK_SIZE, MAX_LOG_LINES } from "../../features/queue/machine/arguments.ts";
-import type { JobRecordView } from "../../features/queue/machine/bullmq/inspect.ts";
+import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
 import { isNewestFirst, type Selection } from "../../features/queue/machine/selection.ts";
 import { type Child, JOB_STATES, kindOfChild } from "../../features/queue/records.ts";
 import { MAX_EVENT_VALUE_BYTES } from "../../features/queue/transitions.ts";

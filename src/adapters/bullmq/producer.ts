@@ -3,9 +3,8 @@
 import type { IQueueBackend, JobJson, JobProgress, MinimalJob, RetryOptions } from "bullmq";
 import type { CallOptions } from "../../client/options.ts";
 import { LARGEST_QUEUE, MAX_ADDED_JOBS, MAX_LINE_LENGTH, MAX_PROGRESS_BYTES } from "../../features/queue/bounds.ts";
-import { JobBatch, toBatches, toBulkError } from "../../features/queue/caller/batches.ts";
+import { finishOperation, JobBatch, toBatches, toBulkError } from "../../features/queue/caller/batches.ts";
 import { JOBS, STARTS, STARTS_AND_JOBS, type Subject } from "../../features/queue/caller/call-order.ts";
-import { finishOperation } from "../../features/queue/caller/operations.ts";
 import { encodeJson, encodeJsonData } from "../../features/queue/data.ts";
 import { isJobId } from "../../features/queue/machine/arguments.ts";
 import type { Pushed } from "../../features/queue/machine/deduplication.ts";

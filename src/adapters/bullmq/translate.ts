@@ -8,7 +8,7 @@ import { MAX_STACKS_LENGTH, STACK_SEPARATOR } from "../../features/queue/bounds.
 import { toStack } from "../../features/queue/caller/reader.ts";
 import { decodeJson, encodeJsonData, readData } from "../../features/queue/data.ts";
 import { MAX_REASON_LENGTH } from "../../features/queue/machine/arguments.ts";
-import type { JobRecordView } from "../../features/queue/machine/bullmq/inspect.ts";
+import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
 import type { Entry } from "../../features/queue/machine/producers.ts";
 import {
   type Backoff,

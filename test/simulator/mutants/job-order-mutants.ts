@@ -28,7 +28,7 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     caughtBy: ["order-kept"],
     edits: [
       {
-        file: "features/queue/machine/wake.ts",
+        file: "features/queue/machine/manage.ts",
         find: "reserved === undefined || keepsPosition(job) ?",
         replace: "true ?",
       },

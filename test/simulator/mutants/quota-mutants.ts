@@ -48,7 +48,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     rare: "The children of waiting parents have to use up all capacity. features/queue/capacity.test.ts detects it.",
     edits: [
       {
-        file: "features/queue/machine/late-children.ts",
+        file: "features/queue/machine/attempts.ts",
         find: "startsChildrenFirst(queue, context)",
         replace: "false",
       },

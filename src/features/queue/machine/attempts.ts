@@ -5,11 +5,13 @@
  */
 
 import { encodeText } from "../../../platform/codec/bytes.ts";
+import { invalid } from "../../shared/checks.ts";
 import { MAX_PROGRESS_BYTES, MAX_TEXT_LENGTH } from "../bounds.ts";
 import {
   type Ack,
   type AssignedJob,
   type AttemptOptions,
+  type Children,
   COUNTED_BY_CONSUMER,
   createdAtOf,
   type Dated,
@@ -30,8 +32,11 @@ import {
   type Suspension,
   stateOf,
 } from "../records.ts";
-import { canStoreProgress, dropErrorIfFull, ResultClaims, withFittingError } from "./capacity.ts";
-import { checkBytes, enqueued, finish, finishCancelled, newPosition, suspended } from "./lifecycle.ts";
+import { canStoreProgress, checkChildren, dropErrorIfFull, ResultClaims, withFittingError } from "./capacity.ts";
+import { newChildren } from "./children.ts";
+import { keepsPosition, startsChildrenFirst } from "./flows.ts";
+import { checkBytes, deepenFlow, enqueued, finish, finishCancelled, newPosition, suspended } from "./lifecycle.ts";
+import { type Descendant, FlowAdder } from "./new-jobs.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { jobTimer, transition } from "./transition.ts";
@@ -212,7 +217,7 @@ const withoutAttempt = (job: OpenJob): OpenJob => ({
 });
 
 /** Returns a job whose most recent start does not count as an attempt. */
-export const withUncountedStart = (job: OpenJob): OpenJob => ({
+const withUncountedStart = (job: OpenJob): OpenJob => ({
   ...withoutAttempt(job),
   starts: job.starts ?? job.attempts,
 });
@@ -294,7 +299,7 @@ const isScheduleWaiting = (queue: QueueState, job: OpenJob, context: Context): b
   pendingSchedule(queue, job, context) !== null;
 
 /** Ends an attempt that does not count. @param next the next version of the job, unless it was cancelled */
-export function returnJob(queue: QueueState, active: OpenJob, next: OpenJob, context: Context): void {
+function returnJob(queue: QueueState, active: OpenJob, next: OpenJob, context: Context): void {
   if (active.taken?.isCancelled) finishCancelled(queue, active, context);
   else transition(queue, "returned", next, context);
 }
@@ -340,4 +345,70 @@ function failAttempt(
   const failed = withFittingError(queue, withRetention(queue, counted, "failed", failure), context);
   finish(queue, failed, { state: "failed", token: job.taken.token, at, workerKeep }, context);
   return "failed";
+}
+
+export interface WaitRequest extends Report {
+  /** New children, with their own descendants. */
+  readonly descendants?: readonly Descendant[] | undefined;
+  /** If given, the job waits only if this child is unfinished. */
+  readonly child?: OfJob | undefined;
+  /** True if the consumer repeats the command until the children fit. */
+  readonly mayWait?: boolean | undefined;
+}
+
+/**
+ * Adds children to a job, and gives the job back until its children have finished. The attempt does not count. Both
+ * happen in one command, so that a job which runs again after a crash has either all these children or none.
+ *
+ * The consumer keeps the job if the result is `no-children` (none is unfinished) or `aborted` (see `OnFailure`).
+ */
+export function waitForChildren(
+  state: State,
+  request: WaitRequest,
+  context: Context,
+): "waiting" | "no-children" | "aborted" | "cancelled" | "lost" {
+  const { descendants = [], child } = request;
+  const [queue, job] = findReported(state, request.queue, request, context);
+  if (job === undefined) return "lost";
+  if (job.taken.isCancelled) {
+    returnJob(queue, job, job, context);
+    return "cancelled";
+  }
+  if (job.children?.aborts) return "aborted";
+  const isFirst = descendants.length > 0 && startsChildrenFirst(queue, context);
+  const placed = descendants.map((one) => ({ ...one, isFirst: isFirst && one.queue === queue.name }));
+  const children = placed.length > 0 ? addDescendants(queue, job, placed, context) : job.children;
+  if (request.mayWait) checkChildren(queue, job, placed, context);
+  if (!children?.pending || (child !== undefined && !isPending(queue, children, child))) {
+    if (descendants.length > 0) throw invalid("`child` can't be combined with new children.");
+    return "no-children";
+  }
+  const waiting = { ...children, runsAhead: undefined, delayMs: 0 };
+  const next = { ...withUncountedStart(job), taken: undefined, children: waiting };
+  const placement = keepsPosition(next) && !isFirst ? {} : { position: newPosition(isFirst, context) };
+  returnJob(queue, job, { ...next, ...placement }, context);
+  return "waiting";
+}
+
+function isPending({ state, name }: QueueState, { key }: Children, child: OfJob): boolean {
+  const link = state.findJob(child)?.parent;
+  return link?.key === key && state.children.outcomeOf(name, key, link.index) === undefined;
+}
+
+/** Returns the new `children` of the job. */
+function addDescendants(
+  queue: QueueState,
+  job: OpenJob,
+  descendants: readonly Descendant[],
+  context: Context,
+): Children {
+  if (descendants.some(({ ordered }) => ordered)) {
+    throw invalid(
+      "A running job can't add `ordered` children, which could wait for it forever. Pass `ordered: false`.",
+    );
+  }
+  const adder = new FlowAdder(descendants, context.traceparent ?? job.traceparent, context);
+  const children = adder.addChildren(queue, job.id, job.children ?? newChildren(context.fencingToken(), 0), -1);
+  deepenFlow(queue.state, job, children.levels, context);
+  return children;
 }

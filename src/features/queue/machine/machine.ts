@@ -11,15 +11,14 @@ import { type CommandKinds, defineChanges, defineMachine } from "../../../machin
 import type { OfJob } from "../records.ts";
 import type { QueueChange } from "../transitions.ts";
 import { createQueueArgs } from "./arguments.ts";
-import { consumerCommands } from "./attempts.ts";
+import { consumerCommands, type WaitRequest, waitForChildren } from "./attempts.ts";
 import { bullmqCommands, bullmqQueries } from "./bullmq/commands.ts";
 import { releaseWaitingParents } from "./bullmq/dependencies.ts";
 import type { SchedulerJobRequest } from "./bullmq/job-schedulers.ts";
 import { deduplicationCommands } from "./deduplication.ts";
 import { journalCommands, journalQueries } from "./journal.ts";
-import { type WaitRequest, waitForChildren } from "./late-children.ts";
 import { logCommands, logQueries } from "./logs.ts";
-import { manageCommands, type OfGroup } from "./manage.ts";
+import { manageCommands, type OfGroup, wake } from "./manage.ts";
 import { metricsOf } from "./metrics.ts";
 import { operationCommands } from "./operations.ts";
 import { overview } from "./overview.ts";
@@ -30,7 +29,6 @@ import { scheduleCommands } from "./schedules.ts";
 import { settling } from "./settle.ts";
 import { type Context, State } from "./state.ts";
 import { take } from "./take.ts";
-import { wake } from "./wake.ts";
 
 /**
  * These commands move or remove jobs, so they have to work in a full queue. They add at most a small, fixed amount for

@@ -13,7 +13,7 @@ import {
 } from "../records.ts";
 import { workerReportsOf } from "../waits/idle-workers.ts";
 import { assign, cancelStalledAttempt, heldJob, restartDeadline, type Start } from "./attempts.ts";
-import { type JobRecordView, recordOf } from "./bullmq/inspect.ts";
+import { type JobRecordView, recordOf } from "./bullmq/commands.ts";
 import { countThrottledStart, getThrottledMs, type Throttled } from "./bullmq/throttle.ts";
 import { availableJobs, endGivenTurn, groupRow, nextJob } from "./groups.ts";
 import { startOf } from "./job-list.ts";

@@ -1,6 +1,6 @@
 /** Checks the rules that hold for any mix of commands. Unlike `QueueModel`, it does not predict what a command does. */
 
-import type { JobRecordView } from "../../../../../src/features/queue/machine/bullmq/inspect.ts";
+import type { JobRecordView } from "../../../../../src/features/queue/machine/bullmq/commands.ts";
 import type { Pushed } from "../../../../../src/features/queue/machine/deduplication.ts";
 import type { JobSchedulerRow } from "../../../../../src/features/queue/machine/state.ts";
 import { type Child, isDependency, type OfJob } from "../../../../../src/features/queue/records.ts";
