@@ -2,7 +2,6 @@
 
 import { sleep } from "../../../platform/runtime/async/abort.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
-import type { actors } from "../machine/machine.ts";
 import { splitName } from "../machine/state.ts";
 import type { ActorAccess } from "../messages.ts";
 

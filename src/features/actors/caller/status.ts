@@ -10,7 +10,7 @@ import { sleep } from "../../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { RESPONSES } from "../../topics/protocol.ts";
 import type { AnyActor } from "../definition.ts";
-import type { actors, ExecutorRequest } from "../machine/machine.ts";
+import type { ExecutorRequest } from "../machine/machine.ts";
 import { SLOTS } from "../machine/state.ts";
 import {
   type ActorAccess,

@@ -8,7 +8,6 @@ import { linkAbort, onAbort, sleep } from "../../../platform/runtime/async/abort
 import { warn } from "../../../platform/runtime/process/warning.ts";
 import { nextChange } from "../../shared/watch-state.ts";
 import { dueTopic, MAX_TAKEN_ACTORS } from "../machine/due-actors.ts";
-import type { actors } from "../machine/machine.ts";
 import type { TakenCall } from "../machine/state.ts";
 import type { ActorAccess } from "../messages.ts";
 import type { AwakeActor } from "./awake-actor.ts";

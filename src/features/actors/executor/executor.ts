@@ -17,7 +17,6 @@ import { translateRejections } from "../../shared/rejections.ts";
 import { Turns } from "../../shared/turns.ts";
 import type { Forwarded } from "../../topics/protocol.ts";
 import type { AnyActor } from "../definition.ts";
-import type { actors } from "../machine/machine.ts";
 import { splitName } from "../machine/state.ts";
 import {
   type ActorAccess,

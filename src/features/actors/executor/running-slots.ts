@@ -10,7 +10,6 @@ import { type LeaseHandle, waitAtMost } from "../../../client/lease.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { AnyActor } from "../definition.ts";
-import type { actors } from "../machine/machine.ts";
 import { isKeptSlot, keptSlotOf, MAX_KEPT, type OwnedSlot, splitName } from "../machine/state.ts";
 import { type ActorAccess, KEEP_ALIVE_MS } from "../messages.ts";
 import type { Placement } from "../placement.ts";

@@ -86,7 +86,7 @@ const read = <T>({ environment, lease: signal }: LoadOptions, query: (call: Call
 export const encodeState = (name: string, state: object): Uint8Array => encode("state", state, MAX_STATE_BYTES, name);
 
 /** Returns the encoded state for the version of this process. @throws ConclaveError `MACHINE_MISSING` */
-function readState({ version = 1, upgrade }: AnyActor, name: string, saved: SavedState): Uint8Array {
+export function readState({ version = 1, upgrade }: AnyActor, name: string, saved: SavedState): Uint8Array {
   if (saved.version === version) return saved.state;
   if (saved.version === version + 1 && saved.previous !== undefined) return saved.previous;
   if (saved.version < version && upgrade !== undefined) {
