@@ -167,8 +167,7 @@ const NAMES_JOBS = [
   "client/errors.ts", // The remedy for a full queue.
   "machine/warnings.ts", // Two events of the log.
   "server/machine-warnings.ts",
-  "server/payloads/job-delay.ts", // Only jobs have payloads.
-  "server/payloads/responses.ts",
+  "server/payloads/responses.ts", // Only jobs have payloads.
 ];
 
 test("the core names no feature", () => {

@@ -1,5 +1,5 @@
 /**
- * Owns the state in `member-state.ts`: finds out whether this node has to join the cluster, may vote, or was removed.
+ * Steps the `MemberState` of this node: finds out whether this node has to join the cluster, may vote, or was removed.
  * The configurations in the log decide who is a member.
  */
 
@@ -22,10 +22,10 @@ import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
 import { createClusterId } from "../../transport/protocol/cluster-id.ts";
 import type { MemberView } from "../../transport/protocol/node.ts";
 import { canLeaveFirstStart, type NodeContext } from "../context.ts";
+import type { MemberState } from "../node-state.ts";
 import type { Timing } from "../options.ts";
 import type { Addresses } from "./addresses.ts";
 import { getFirstTerm } from "./generation.ts";
-import type { MemberState } from "./member-state.ts";
 import type { JoinRequest } from "./membership-changes.ts";
 import { HAS_BACKUP } from "./restore.ts";
 

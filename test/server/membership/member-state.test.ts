@@ -3,7 +3,7 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
-import { type MemberState, nextMemberState } from "../../../src/server/membership/member-state.ts";
+import { type MemberState, nextMemberState } from "../../../src/server/node-state.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("node: member state");

@@ -2,7 +2,7 @@
 
 import { getConfiguration, type Raft } from "../../../src/raft/index.ts";
 import type { Recorder } from "../../../src/server/monitoring/recorder.ts";
-import { getRecording } from "../../../src/server/monitoring/recording.ts";
+import { getRecording } from "../../../src/server/monitoring/reports.ts";
 import type { Recording } from "../../../src/transport/protocol/recording.ts";
 import type { Replay } from "./replay-page.ts";
 
