@@ -1,10 +1,9 @@
-/** The result of `join`. */
+/** The result of `join`, and the HTTP server that it can serve. */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import type { Client, NodeStatus } from "../client.ts";
 import type { ConclaveError } from "../platform/errors.ts";
-import type { HttpRequest, HttpResponse } from "./http-server.ts";
 
 /**
  * The node of this process. On one host and with `storage`, the node might be running in another process, until this
@@ -42,4 +41,25 @@ export interface ClusterNode {
   /** Transfers leadership to another node if this one is the leader, and stops. */
   close(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
+}
+
+// The types of `node:http` that the public API needs. They are not imported, so that a page without the types of Node
+// can import the type of an actor from a file of the server.
+
+/** A server of `node:http` or `node:https`, or a secure server of `node:http2` with `allowHTTP1`. */
+export interface HttpServer {
+  readonly listening: boolean;
+  address(): string | { readonly address: string; readonly port: number } | null;
+}
+
+/** A request of `node:http` or `node:http2`. */
+interface HttpRequest {
+  readonly httpVersion: string;
+  readonly url?: string | undefined;
+}
+
+/** A response of `node:http` or `node:http2`. */
+interface HttpResponse {
+  writeHead(status: number): unknown;
+  end(): unknown;
 }

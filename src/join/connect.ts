@@ -7,7 +7,7 @@ import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { bindCallbacks, withoutContext } from "../platform/runtime/async/async-context.ts";
 import { isNextBuild, joinNothing } from "./next-build.ts";
-import { connectToOneHost } from "./one-host/client.ts";
+import { connectToOneHost } from "./one-host/join.ts";
 import type { FollowOptions } from "./options.ts";
 import { checkStorage, type NodeStorage } from "./storage.ts";
 

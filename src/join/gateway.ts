@@ -22,13 +22,13 @@ import type { EmbeddedNode } from "./node-interface.ts";
 import type { JoinOptions } from "./options.ts";
 
 /** Avoids a constant for the default, because `@vercel/nft` would deploy the folder of that name from the build host. */
-export const gatewayPathOf = (options: Pick<JoinOptions, "path">): string => ownField(options, "path") ?? "/conclave";
+const gatewayPathOf = (options: Pick<JoinOptions, "path">): string => ownField(options, "path") ?? "/conclave";
 
 export interface Gateway extends Pick<SharedNetwork, "handleRequest"> {
   close(): Promise<void>;
 }
 
-export interface GatewayOptions extends Pick<JoinOptions, "path" | "onEvent" | "authenticate"> {
+interface GatewayOptions extends Pick<JoinOptions, "path" | "onEvent" | "authenticate"> {
   readonly server: NonNullable<JoinOptions["server"]>;
   readonly config: Config;
   readonly environment: Environment;
@@ -119,4 +119,44 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
     throw error;
   }
   return { handleRequest: network.handleRequest, close };
+}
+
+interface Entry extends Pick<GatewayOptions, "server" | "path"> {
+  readonly started: Promise<Gateway>;
+  userCount: number;
+}
+
+/** The gateways of a process that shares a node. Calls of `join` with the same server and path share a gateway. */
+export class Gateways {
+  readonly #entries = new Set<Entry>();
+
+  /**
+   * Returns a gateway whose `close` takes effect when all its users have called it.
+   *
+   * @throws as `startGateway`
+   */
+  async open(options: GatewayOptions): Promise<Gateway> {
+    const { server } = options;
+    const path = gatewayPathOf(options);
+    const existing = [...this.#entries].find((one) => one.server === server && one.path === path);
+    const entry = existing ?? { server, path, started: startGateway(options), userCount: 0 };
+    this.#entries.add(entry);
+    entry.userCount++;
+    try {
+      const { handleRequest } = await entry.started;
+      return { handleRequest, close: async () => (--entry.userCount === 0 ? this.#close(entry) : undefined) };
+    } catch (error) {
+      this.#entries.delete(entry);
+      throw error;
+    }
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([...this.#entries].map((entry) => this.#close(entry)));
+  }
+
+  async #close(entry: Entry): Promise<void> {
+    this.#entries.delete(entry);
+    await (await entry.started.catch(() => null))?.close();
+  }
 }

@@ -25,7 +25,7 @@ import { checkJoinOptions, configOf, type JoinHooks, type JoinOptions } from "./
 import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
 import { leaveAtStop } from "./stop.ts";
 import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
-import { throwIfUnhandled } from "./unhandled-failure.ts";
+import { throwIfUnhandled } from "./warnings.ts";
 
 /**
  * Runs a node of a cluster in this process, together with any directory (name server) that the configuration assigns to

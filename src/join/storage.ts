@@ -9,7 +9,7 @@ import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { checkJoinOptions, type FollowOptions, type JoinOptions, rejectStateMachine } from "./options.ts";
 import { REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";
-import type { CommandOptions } from "./takeover/data.ts";
+import type { CommandOptions } from "./takeover/node.ts";
 
 /** A database for the log and the snapshots: the result of `postgres` in `conclave/postgres`. */
 export interface NodeStorage {

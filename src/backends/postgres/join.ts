@@ -9,8 +9,14 @@ import type { EmbeddedNodeOptions } from "../../join/node-interface.ts";
 import type { FollowOptions, JoinOptions } from "../../join/options.ts";
 import type { StorageOptions } from "../../join/storage.ts";
 import { followNode } from "../../join/takeover/client.ts";
-import { type CommandOptions, noDataError } from "../../join/takeover/data.ts";
-import { describeSharedNode, NODE_ID, sharedConfigOf, withRemedy } from "../../join/takeover/node.ts";
+import {
+  type CommandOptions,
+  describeSharedNode,
+  NODE_ID,
+  noDataError,
+  sharedConfigOf,
+  withRemedy,
+} from "../../join/takeover/node.ts";
 import { Participant } from "../../join/takeover/participant.ts";
 import type { StartNode } from "../../join/takeover/takeover.ts";
 import { requireThread } from "../../join/thread/start.ts";

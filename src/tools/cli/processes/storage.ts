@@ -6,8 +6,8 @@
 import { postgres } from "../../../backends/postgres/index.ts";
 import type { Client } from "../../../client.ts";
 import { DEFAULT_DATA_DIR } from "../../../join/data-dir.ts";
-import { joinAsCommand } from "../../../join/one-host/client.ts";
 import { HostFolder } from "../../../join/one-host/folder.ts";
+import { joinAsCommand } from "../../../join/one-host/join.ts";
 import { sharedConfigOf } from "../../../join/takeover/node.ts";
 import type { Config } from "../../../platform/config/index.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
