@@ -1,11 +1,14 @@
-/** Prepares the files that `conclave start` needs: a configuration, and the data directories. */
+/** Prepares the files that `conclave start` needs: a configuration, the data directories, and the compile cache. */
 
+import { existsSync } from "node:fs";
 import { rm, writeFile } from "node:fs/promises";
+import * as module from "node:module";
 import * as path from "node:path";
 import { LOCK_FILE } from "../../platform/runtime/disk/data-lock.ts";
 import { disk } from "../../platform/runtime/disk/disk.ts";
 import type { FolderLock } from "../../platform/runtime/environment.ts";
 import { toDiskError } from "../../storage/files.ts";
+import { COMMAND_LINE, spawnProgram } from "./processes/child.ts";
 
 /** The configuration of a cluster on this computer. */
 export const DEMO_CONFIG = {
@@ -58,4 +61,20 @@ async function deleteContents(dir: string): Promise<void> {
     const isLock = name === LOCK_FILE || name.startsWith(`${LOCK_FILE}.`);
     if (!isLock) await rm(path.join(dir, name), { recursive: true });
   }
+}
+
+/**
+ * Lets one process put the code of a node into an empty compile cache. Otherwise all nodes would strip the types of the
+ * same files at the same time. A failure only makes the start slower.
+ *
+ * @returns null if there is nothing to do
+ */
+export function precompileNode(): Promise<void> | null {
+  if ("Deno" in globalThis || "Bun" in globalThis || !COMMAND_LINE.endsWith(".ts")) return null;
+  const folder = module.getCompileCacheDir();
+  const marker = folder === undefined ? null : path.join(folder, "has-node");
+  if (marker === null || existsSync(marker)) return null;
+  const child = spawnProgram(COMMAND_LINE, ["node", "--help"], { isServer: true });
+  const ended = new Promise((resolve) => child.once("exit", resolve).once("error", resolve));
+  return ended.then(() => writeFile(marker, "")).catch(() => {});
 }

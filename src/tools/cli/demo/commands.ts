@@ -1,7 +1,22 @@
-/** The commands of the demo's prompt that cause failures, and that end them. */
+/**
+ * The commands that only the demo's prompt has: they cause failures and end them, or show the Raft logs of all nodes
+ * side by side, as they are on the disks.
+ */
 
+import * as path from "node:path";
+import type { NodeReport } from "../../../client.ts";
+import { decodeCommand } from "../../../features/key-value/commands.ts";
 import type { ProcessState } from "../../../live-page/protocol/live-data.ts";
+import { onOneLine } from "../../../platform/codec/escape.ts";
+import { shorten } from "../../../platform/errors.ts";
+import type { Disk } from "../../../platform/runtime/environment.ts";
+import { type Entry, EntryKind } from "../../../raft/types.ts";
+import { decodeEntryData } from "../../../transport/protocol/entry.ts";
+import { describeCall } from "../../../transport/protocol/target.ts";
+import type { ConsoleCommand } from "../console/command.ts";
 import { CLIENT_COMMANDS, type ConsoleCommand, type ConsoleContext, runCommand, splitLine } from "../console/index.ts";
+import { LIMIT_OPTION, limitOf, textOf } from "../console/listing.ts";
+import { colourOf, colours, table } from "../console/text.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
 
 export function failureCommands(supervisor: Supervisor): ConsoleCommand[] {
@@ -72,4 +87,84 @@ export function failureCommands(supervisor: Supervisor): ConsoleCommand[] {
 async function findLeader({ client, signal }: ConsoleContext): Promise<string> {
   await client.cluster.members({ signal });
   return client.leader?.id ?? "";
+}
+
+const DEFAULT_ROWS = 8;
+const MAX_TEXT_LENGTH = 24;
+
+type StoredEntry = { readonly term: number; readonly kind: number } & Pick<Entry, "data">;
+
+interface NodeLog {
+  readonly id: string;
+  readonly role: string;
+  /** By index. Entries that a snapshot has replaced are missing. */
+  readonly entries: ReadonlyMap<number, StoredEntry>;
+  /** The index of the last entry that only a snapshot contains; 0 if the log is complete. */
+  readonly base: number;
+  readonly lastIndex: number;
+  readonly commitIndex: number;
+}
+
+/** @param dataDir the folder that contains the data directories of the nodes */
+export const logsCommand = (dataDir: string): ConsoleCommand => ({
+  name: "logs",
+  aliases: ["log"],
+  usage: "logs [--limit N]",
+  help: `show the last ${DEFAULT_ROWS} entries of the Raft log of every node`,
+  words: [0, 0],
+  options: LIMIT_OPTION,
+  run: async (args, { client, disk, nodes, print }) => {
+    const limit = args.options.has("--limit") ? limitOf(args) : DEFAULT_ROWS;
+    const reports = await client.cluster.status();
+    const logs = await Promise.all(nodes.map((id) => readLog(disk, path.join(dataDir, id), id, reports)));
+    const lastIndex = Math.max(...logs.map((log) => log.lastIndex));
+    const length = Math.min(limit, lastIndex);
+    const indexes = Array.from({ length }, (_, i) => lastIndex - length + 1 + i);
+    const rows = indexes.map((index) => [String(index), ...logs.map((log) => cellText(log, index, logs))]);
+    const text = table([["index", ...logs.map(({ id, role }) => `${colourOf(id)(id)} ${role}`)], ...rows]);
+    print(text.includes(NOT_COMMITTED) ? `${text}\n${colours.dim("(?) marks an entry that is not committed.")}` : text);
+  },
+});
+
+/** Reads the files, so that it also works for a node that is killed. */
+async function readLog(disk: Disk, folder: string, id: string, reports: readonly NodeReport[]): Promise<NodeLog> {
+  const { inspect } = await import("../../../storage/inspect.ts");
+  const entries = new Map<number, StoredEntry>();
+  const { base, terms, state } = await inspect(disk, folder, (entry) => entries.set(entry.index, entry));
+  const lastIndex = terms.at(-1)?.last ?? base;
+  const log = { id, entries, base, lastIndex };
+  const report = reports.find((one) => one.id === id);
+  if (report === undefined || "error" in report) return { ...log, role: "down", commitIndex: state?.commitIndex ?? 0 };
+  // Takes the commit index from the node's status, because the commit index on the disk lags behind.
+  return { ...log, role: report.role, commitIndex: Math.min(report.commitIndex, report.durableIndex) };
+}
+
+const NOT_COMMITTED = " (?)";
+
+function cellText({ entries, base, lastIndex }: NodeLog, index: number, all: readonly NodeLog[]): string {
+  if (index <= base) return colours.dim("in a snapshot");
+  const entry = index > lastIndex ? undefined : entries.get(index);
+  if (entry === undefined) return colours.dim("-");
+  const text = `t${entry.term} ${shorten(onOneLine(entryText(entry)), MAX_TEXT_LENGTH)}`;
+  // Entries with the same index and term are the same entry (paper, section 5.3).
+  const isCommitted = all.some((log) => index <= log.commitIndex && log.entries.get(index)?.term === entry.term);
+  return isCommitted ? text : colours.yellow(text + NOT_COMMITTED);
+}
+
+function entryText({ kind, data }: StoredEntry): string {
+  if (kind === EntryKind.noop) return "no-op";
+  if (kind === EntryKind.configuration) return "members";
+  try {
+    const decoded = decodeEntryData(data);
+    return decoded.type === "commands" ? decoded.commands.slice(0, 3).map(commandText).join(", ") : decoded.type;
+  } catch {
+    return "invalid"; // A client can send any bytes.
+  }
+}
+
+function commandText(bytes: Uint8Array): string {
+  const { machine, name, keys } = describeCall(bytes);
+  if (machine !== "") return `${machine}.${name}`;
+  const command = decodeCommand(bytes);
+  return [name, ...keys, ...("value" in command ? [textOf(command.value)] : [])].join(" ");
 }

@@ -9,8 +9,7 @@ import type { LocalServer } from "../page/local-server.ts";
 import { serveLivePage } from "../page/server.ts";
 import { connectToCluster } from "../processes/connect.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
-import { failureCommands } from "./commands.ts";
-import { logsCommand } from "./logs.ts";
+import { failureCommands, logsCommand } from "./commands.ts";
 
 /** The longest wait for the first leader. After it, the commands themselves report why there is none. */
 const LEADER_TIMEOUT_MS = { prompt: 5_000, pipe: 60_000 };
