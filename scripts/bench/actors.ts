@@ -8,7 +8,7 @@ import * as path from "node:path";
 import { Option } from "commander";
 import { type Client, connect, defineActor } from "../../src/client.ts";
 import { type Config, readConfig } from "../../src/platform/config/index.ts";
-import { table } from "../../src/tools/cli/console/index.ts";
+import { table } from "../../src/tools/cli/console/text.ts";
 import { createCommand, fail, integer } from "../../src/tools/cli/processes/command.ts";
 import { connectToCluster } from "../../src/tools/cli/processes/connect.ts";
 import { BenchCluster } from "./cluster.ts";

@@ -5,7 +5,7 @@
 import * as os from "node:os";
 import * as path from "node:path";
 import { readConfig } from "../../src/platform/config/index.ts";
-import { table } from "../../src/tools/cli/console/index.ts";
+import { table } from "../../src/tools/cli/console/text.ts";
 import { createCommand, fail, integer } from "../../src/tools/cli/processes/command.ts";
 import { connectToCluster } from "../../src/tools/cli/processes/connect.ts";
 import { BenchCluster } from "./cluster.ts";

@@ -6,8 +6,11 @@ import type { Command } from "commander";
 import type { Client } from "../../client.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { CLIENT_COMMANDS, helpText, leaderText, Pipe, startRepl } from "./console/index.ts";
+import { CLIENT_COMMANDS, helpText } from "./console/commands.ts";
 import { readLines } from "./console/input.ts";
+import { Pipe } from "./console/pipe.ts";
+import { startRepl } from "./console/repl.ts";
+import { leaderText } from "./console/text.ts";
 import { exitCodeOf, onStop } from "./processes/command.ts";
 import { connectByOptions, withClusterOptions } from "./processes/connect.ts";
 

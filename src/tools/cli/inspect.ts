@@ -4,6 +4,7 @@ import { readdir, stat } from "node:fs/promises";
 import * as path from "node:path";
 import type { Command } from "commander";
 import { checkSnapshotVersion } from "../../machine/state-snapshot.ts";
+import { byteSize } from "../../platform/byte-size.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { limitProgress, type OnProgress } from "../../platform/runtime/async/progress.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
@@ -18,7 +19,7 @@ import {
   verifyBackup,
 } from "../../storage/index.ts";
 import { CLUSTER_VERSIONS } from "../../transport/link/hello.ts";
-import { byteSize, colours, describeMissingPayloads, errorText, table } from "./console/text.ts";
+import { colours, describeMissingPayloads, errorText, table } from "./console/text.ts";
 
 export const define = (command: Command) =>
   command

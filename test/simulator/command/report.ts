@@ -1,7 +1,9 @@
 /** The output of `simulate`: traces, violations, progress and summary. */
 
 import { escapeControls, onOneLine } from "../../../src/platform/codec/escape.ts";
-import { colours, describeEvent, logLine, messageText } from "../../../src/tools/cli/console/index.ts";
+import { describeEvent } from "../../../src/tools/cli/console/events.ts";
+import { logLine, messageText } from "../../../src/tools/cli/console/log.ts";
+import { colours } from "../../../src/tools/cli/console/text.ts";
 import { type Coverage, NO_COVERAGE, sumOperations } from "../coverage.ts";
 import { INVARIANTS } from "../invariants.ts";
 import type { SimulationOptions, SimulationResult, TraceLine, Violation } from "../types.ts";

@@ -4,6 +4,7 @@ import { queues } from "../../../features/queue/machine/machine.ts";
 import type { GroupInfo, PauseStatus, QueueSummary } from "../../../features/queue/machine/queries.ts";
 import type { JobState, QueueLimits } from "../../../features/queue/records.ts";
 import type { Button, Cell, CommandWords, Table } from "../../../live-page/protocol/listing.ts";
+import { byteSize } from "../../../platform/byte-size.ts";
 import { duration } from "../../../platform/duration.ts";
 import type { Arguments, ConsoleContext } from "./command.ts";
 import {
@@ -20,7 +21,6 @@ import {
   timeText,
   withoutEmpty,
 } from "./listing.ts";
-import { byteSize } from "./text.ts";
 
 export const OPEN_STATES = ["active", "waiting", "delayed", "waiting-children"] as const;
 /** The most urgent first. */

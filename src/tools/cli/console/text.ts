@@ -53,8 +53,6 @@ export function table(rows: readonly (readonly string[])[]): string {
 
 const widthOf = (text: string): number => stripVTControlCharacters(text).length;
 
-export { byteSize } from "../../../platform/byte-size.ts";
-
 /** Describes the damaged payloads that a backup or a snapshot lacks. */
 export const describeMissingPayloads = (count: number): string =>
   `It lacks ${count} damaged ${count === 1 ? "payload" : "payloads"} of jobs. A job fails if no node has its data.`;

@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { hasCode } from "../../../../src/platform/errors.ts";
-import { splitLine } from "../../../../src/tools/cli/console/index.ts";
+import { splitLine } from "../../../../src/tools/cli/console/command.ts";
 import { suite } from "../../../support/suite.ts";
 
 const test = suite("console: command");

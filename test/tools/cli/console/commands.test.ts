@@ -12,13 +12,9 @@ import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { clusterSaltOf } from "../../../../src/storage/identity.ts";
 import { encodeBackupHeader, SnapshotStore, verifyBackup } from "../../../../src/storage/index.ts";
-import {
-  CLIENT_COMMANDS,
-  errorText,
-  helpText,
-  runCommand,
-  splitLine,
-} from "../../../../src/tools/cli/console/index.ts";
+import { splitLine } from "../../../../src/tools/cli/console/command.ts";
+import { CLIENT_COMMANDS, helpText, runCommand } from "../../../../src/tools/cli/console/commands.ts";
+import { errorText } from "../../../../src/tools/cli/console/text.ts";
 import { suite } from "../../../support/suite.ts";
 
 const LEADER: LeaderInfo = { term: 3, id: "n1", url: "ws://127.0.0.1:7101" };

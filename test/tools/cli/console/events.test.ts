@@ -6,7 +6,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
-import { describeEvent, type ProcessEvent } from "../../../../src/tools/cli/console/index.ts";
+import { describeEvent, type ProcessEvent } from "../../../../src/tools/cli/console/events.ts";
 import { suite } from "../../../support/suite.ts";
 import { SAMPLE_EVENTS } from "./sample-events.ts";
 

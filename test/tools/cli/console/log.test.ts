@@ -4,7 +4,8 @@
 
 import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
-import { describeEvent, formatLog, logEntry, parseLog } from "../../../../src/tools/cli/console/index.ts";
+import { describeEvent } from "../../../../src/tools/cli/console/events.ts";
+import { formatLog, logEntry, parseLog } from "../../../../src/tools/cli/console/log.ts";
 import { suite } from "../../../support/suite.ts";
 import { SAMPLE_EVENTS } from "./sample-events.ts";
 

@@ -4,7 +4,10 @@ import { stripVTControlCharacters } from "node:util";
 import type { Client, ConnectOptions } from "../../../../src/client.ts";
 import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
-import { CLIENT_COMMANDS, jsonText, runCommand, splitLine } from "../../../../src/tools/cli/console/index.ts";
+import { splitLine } from "../../../../src/tools/cli/console/command.ts";
+import { CLIENT_COMMANDS, runCommand } from "../../../../src/tools/cli/console/commands.ts";
+import { complete } from "../../../../src/tools/cli/console/repl.ts";
+import { jsonText } from "../../../../src/tools/cli/console/text.ts";
 import { withNodes } from "../../../support/nodes.ts";
 import { SECRET } from "../../../support/secrets.ts";
 

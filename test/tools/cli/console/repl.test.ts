@@ -10,7 +10,8 @@ import * as assert from "uvu/assert";
 import type { Client } from "../../../../src/client.ts";
 import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
-import { type ConsoleCommand, type Repl, startRepl } from "../../../../src/tools/cli/console/index.ts";
+import type { ConsoleCommand } from "../../../../src/tools/cli/console/command.ts";
+import { type Repl, startRepl } from "../../../../src/tools/cli/console/repl.ts";
 import { suite } from "../../../support/suite.ts";
 import { Screen } from "./screen.ts";
 

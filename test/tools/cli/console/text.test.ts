@@ -8,7 +8,7 @@ import * as path from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import { Chalk } from "chalk";
 import * as assert from "uvu/assert";
-import { colourOf, jsonText, table } from "../../../../src/tools/cli/console/index.ts";
+import { colourOf, jsonText, table } from "../../../../src/tools/cli/console/text.ts";
 import { suite } from "../../../support/suite.ts";
 
 // Inside the project, where Deno finds the packages.

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { term } from "../../../../src/raft/index.ts";
-import { type LogOptions, logEntry } from "../../../../src/tools/cli/console/index.ts";
+import { type LogOptions, logEntry } from "../../../../src/tools/cli/console/log.ts";
 import { DemoLog } from "../../../../src/tools/cli/demo/events.ts";
 import { suite } from "../../../support/suite.ts";
 import { SAMPLE_EVENTS } from "../console/sample-events.ts";
