@@ -5,7 +5,7 @@
 import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
 import { createSecret } from "../../src/index.ts";
-import type { PageAction } from "../../src/live-page/protocol/live-data.ts";
+import type { PageAction } from "../../src/live-page/protocol.ts";
 import type { SecretGrant } from "../../src/platform/security/rights.ts";
 import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";

@@ -5,7 +5,7 @@
 import * as assert from "uvu/assert";
 import { describeConsequence, processActions, whyReadOnly } from "../../src/live-page/browser/actions.ts";
 import { momentAt } from "../../src/live-page/browser/moment.ts";
-import type { Access, NodeAction } from "../../src/live-page/protocol/live-data.ts";
+import type { Access, NodeAction } from "../../src/live-page/protocol.ts";
 import { suite } from "../support/suite.ts";
 import { healthyCluster, START_MS } from "./recordings.ts";
 

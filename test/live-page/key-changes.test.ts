@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { KeyChanges } from "../../src/live-page/browser/key-changes.ts";
-import type { KeyView, Part } from "../../src/live-page/protocol/live-data.ts";
+import type { KeyView, Part } from "../../src/live-page/protocol.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("live page: key changes");

@@ -3,7 +3,7 @@
  * consequences.
  */
 
-import type { Access, NodeAction } from "../protocol/live-data.ts";
+import type { Access, NodeAction } from "../protocol.ts";
 import { isUp, type Moment, type NodeView } from "./moment.ts";
 import { verb } from "./text.ts";
 

@@ -1,6 +1,6 @@
-/** Keyboard, pointer and address of the page. */
+/** Keyboard, pointer, theme and address of the page. */
 
-import type { CommandWords } from "../protocol/listing.ts";
+import type { CommandWords } from "../protocol.ts";
 import { element } from "./dom.ts";
 import type { Playback } from "./playback.ts";
 import type { Range } from "./timeline.ts";
@@ -27,7 +27,7 @@ const STEP_MS = 1_000;
 const SMALL_STEP_MS = 5;
 
 /** The parts of the page that the controls use and change. */
-export interface Page {
+interface Page {
   readonly playback: Playback;
   readonly newest: () => number;
   readonly oldest: () => number;
@@ -69,6 +69,7 @@ export function connectControls(page: Page): void {
   connectKeys(page);
   connectPlot(page);
   connectClicks(page);
+  connectTheme();
 }
 
 const show = ({ playback, newest, oldest, changed }: Page, atMs: number): void => {
@@ -154,4 +155,25 @@ function connectClicks(page: Page): void {
     showView(address);
     if (address.atMs !== null) show(page, address.atMs);
   });
+}
+
+const THEME_KEY = "conclave-theme";
+
+/** Switches between light and dark. The default is the setting of the operating system. */
+function connectTheme(): void {
+  const system = matchMedia("(prefers-color-scheme: dark)");
+  let chosen = localStorage.getItem(THEME_KEY);
+  const button = element("theme");
+  const apply = (): void => {
+    const theme = chosen ?? (system.matches ? "dark" : "light");
+    document.documentElement.dataset["theme"] = theme;
+    button.textContent = theme === "dark" ? "Light" : "Dark";
+  };
+  button.addEventListener("click", () => {
+    chosen = document.documentElement.dataset["theme"] === "dark" ? "light" : "dark";
+    localStorage.setItem(THEME_KEY, chosen);
+    apply();
+  });
+  system.addEventListener("change", apply);
+  apply();
 }

@@ -1,6 +1,6 @@
 /** Draws the data of the cluster: keys and services. */
 
-import type { InstanceView, LiveData, Part } from "../protocol/live-data.ts";
+import type { InstanceView, LiveData, Part } from "../protocol.ts";
 import { element, setText } from "./dom.ts";
 import { KeyChanges } from "./key-changes.ts";
 import type { Server } from "./server.ts";

@@ -1,7 +1,6 @@
 /** The dialog that explains the consequences of an action, asks for confirmation, and then runs the action. */
 
-import type { Button } from "../protocol/listing.ts";
-import type { NodeAction, PageAction } from "../protocol/live-data.ts";
+import type { Button, NodeAction, PageAction } from "../protocol.ts";
 import { describeConsequence, LABELS } from "./actions.ts";
 import { element, setText } from "./dom.ts";
 import type { Moment } from "./moment.ts";

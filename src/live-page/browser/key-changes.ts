@@ -1,6 +1,6 @@
 /** Finds the keys that have changed between two requests, and remembers when. */
 
-import type { KeyView, Part } from "../protocol/live-data.ts";
+import type { KeyView, Part } from "../protocol.ts";
 
 const MAX_CHANGES = 100;
 

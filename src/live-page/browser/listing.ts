@@ -1,6 +1,6 @@
 /** Draws the listings of queues, locks and actors. The server describes their tables, as it does for the prompt. */
 
-import type { Button, Cell, CommandWords, Listing, Table } from "../protocol/listing.ts";
+import type { Button, Cell, CommandWords, Listing, Table } from "../protocol.ts";
 import { addressOf, parseAddress } from "./controls.ts";
 import { element, setText } from "./dom.ts";
 import type { Server } from "./server.ts";

@@ -23,7 +23,6 @@ import { Server } from "./server.ts";
 import { connectionVerdict, DATA_ONLY, drawQuotas, drawVerdict } from "./status.ts";
 import { html, nothing, render } from "./template.ts";
 import { clock, duration, milliseconds } from "./text.ts";
-import { connectTheme } from "./theme.ts";
 import { drawTimeline, type Range } from "./timeline.ts";
 import { type Verdict, verdictOf, withApplication, withoutApplication, withQuotas } from "./verdict.ts";
 
@@ -288,7 +287,6 @@ element("watch-election").addEventListener("click", () => {
 element("range").addEventListener("change", ({ target }) => {
   rangeMs = Number((target as HTMLSelectElement).value);
 });
-connectTheme();
 drawLegend();
 showView(address);
 const isVisible = (): boolean => document.visibilityState === "visible";

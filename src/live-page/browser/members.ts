@@ -5,7 +5,7 @@
 
 import { onOneLine } from "../../platform/codec/escape.ts";
 import type { SharedNodeStatus } from "../../transport/protocol/shared-node.ts";
-import type { Access } from "../protocol/live-data.ts";
+import type { Access } from "../protocol.ts";
 import { LABELS, processActions, whyReadOnly } from "./actions.ts";
 import { element, setText } from "./dom.ts";
 import type { History } from "./history.ts";

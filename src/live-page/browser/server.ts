@@ -2,9 +2,7 @@
  * Requests to the server of the page, if that is `conclave ui` or `conclave start`. Nodes serve no data and no actions.
  */
 
-import type { CommandWords, Listing } from "../protocol/listing.ts";
-import type { Access, LiveData, PageAction } from "../protocol/live-data.ts";
-import type { Overview } from "../protocol/overview.ts";
+import type { Access, CommandWords, Listing, LiveData, Overview, PageAction } from "../protocol.ts";
 
 const POLL_MS = 1_000;
 

@@ -2,8 +2,7 @@
 
 import { onOneLine } from "../../platform/codec/escape.ts";
 import type { Quotas } from "../../transport/protocol/recording.ts";
-import type { Access } from "../protocol/live-data.ts";
-import type { Overview, Trouble } from "../protocol/overview.ts";
+import type { Access, Overview, Trouble } from "../protocol.ts";
 import { isLost, isUp, type Moment, type NodeView, namesOf } from "./moment.ts";
 import { duration, shellWord, verb } from "./text.ts";
 

@@ -2,8 +2,7 @@
 
 import { request } from "node:http";
 import * as assert from "uvu/assert";
-import type { Listing } from "../../../src/live-page/protocol/listing.ts";
-import type { LiveData } from "../../../src/live-page/protocol/live-data.ts";
+import type { Listing, LiveData } from "../../../src/live-page/protocol.ts";
 import { serveLivePage } from "../../../src/tools/cli/page/server.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import type { Recording } from "../../../src/transport/protocol/recording.ts";

@@ -10,7 +10,7 @@ import { actors, type ExecutorRequest } from "../../../features/actors/machine/m
 import { MAX_LOADED_BYTES, unpackRows } from "../../../features/actors/machine/pages.ts";
 import { type SavedActor, SLOTS, splitName } from "../../../features/actors/machine/state.ts";
 import { sortByWork } from "../../../features/actors/messages.ts";
-import type { Button, CommandWords, Table } from "../../../live-page/protocol/listing.ts";
+import type { Button, CommandWords, Table } from "../../../live-page/protocol.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { invalidArgument } from "../../../platform/errors.ts";

@@ -3,7 +3,7 @@
 import type { FlowNode, JobInfo } from "../../../features/queue/caller/reader.ts";
 import type { QueueSummary } from "../../../features/queue/machine/queries.ts";
 import type { FailureCause, JobState, WaitingFor } from "../../../features/queue/records.ts";
-import type { Button, Cell, Row, Table } from "../../../live-page/protocol/listing.ts";
+import type { Button, Cell, Row, Table } from "../../../live-page/protocol.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";
 import type { ConsoleContext } from "./command.ts";

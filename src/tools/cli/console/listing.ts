@@ -1,7 +1,7 @@
 /** Commands that list things. Each describes its tables once: the prompt prints them, and the live page draws them. */
 
 import { inspect } from "node:util";
-import type { Cell, CommandWords, Listing, Row, Table } from "../../../live-page/protocol/listing.ts";
+import type { Cell, CommandWords, Listing, Row, Table } from "../../../live-page/protocol.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { duration } from "../../../platform/duration.ts";
 import { invalidArgument, shorten } from "../../../platform/errors.ts";

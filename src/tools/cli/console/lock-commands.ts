@@ -1,7 +1,7 @@
 /** Commands that show which processes hold locks, permits of semaphores and leaderships, and which ones wait. */
 
 import { locks, type OwnerDescription } from "../../../features/lock/machine.ts";
-import type { Table } from "../../../live-page/protocol/listing.ts";
+import type { Table } from "../../../live-page/protocol.ts";
 import type { Arguments, ConsoleContext } from "./command.ts";
 import {
   agoText,

@@ -1,7 +1,7 @@
 /** Describes the timeline of a job's steps, and what a suspended job waits for. */
 
 import type { StepInfo } from "../../../client.ts";
-import type { Cell, CommandWords, Row, Table } from "../../../live-page/protocol/listing.ts";
+import type { Cell, CommandWords, Row, Table } from "../../../live-page/protocol.ts";
 import { duration } from "../../../platform/duration.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { type Arguments, type ConsoleContext, joinLine, parseInteger } from "./command.ts";

@@ -6,7 +6,7 @@
 import * as path from "node:path";
 import type { NodeReport } from "../../../client.ts";
 import { decodeCommand } from "../../../features/key-value/commands.ts";
-import type { ProcessState } from "../../../live-page/protocol/live-data.ts";
+import type { ProcessState } from "../../../live-page/protocol.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { shorten } from "../../../platform/errors.ts";
 import type { Disk } from "../../../platform/runtime/environment.ts";

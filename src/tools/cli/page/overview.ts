@@ -9,8 +9,7 @@ import {
   sumOf,
 } from "../../../features/queue/machine/overview.ts";
 import { type Ends, OTHER_QUEUES } from "../../../features/queue/machine/statistics.ts";
-import type { Cell } from "../../../live-page/protocol/listing.ts";
-import type { Chart, Overview, QueueRow, Trouble } from "../../../live-page/protocol/overview.ts";
+import type { Cell, Chart, Overview, QueueRow, Trouble } from "../../../live-page/protocol.ts";
 import type { ConsoleContext } from "../console/command.ts";
 import { agoText, commandOf, textOf } from "../console/listing.ts";
 import { longestWaitText, pauseButton, retryButtons } from "../console/queue-listings.ts";

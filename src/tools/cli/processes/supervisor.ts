@@ -2,7 +2,7 @@
 
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { ProcessState } from "../../../live-page/protocol/live-data.ts";
+import type { ProcessState } from "../../../live-page/protocol.ts";
 import { ConclaveError, type ErrorCode, invalidArgument, isErrorCode } from "../../../platform/errors.ts";
 import type { ProcessEvent } from "../console/events.ts";
 import { type LogEntry, logEntry, parseLog } from "../console/log.ts";
