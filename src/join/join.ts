@@ -8,6 +8,7 @@ import { nameCaller, nameCallers } from "../platform/caller.ts";
 import { type Config, portOf } from "../platform/config/index.ts";
 import { type ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { bindCallbacks, withoutContext } from "../platform/runtime/async/async-context.ts";
+import { withResolvers } from "../platform/runtime/async/resolvers.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
 import { addressOf } from "../platform/runtime/network/network.ts";
 import { warn } from "../platform/runtime/process/warning.ts";
@@ -114,13 +115,11 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
   const options = security === null ? given : withoutGateway(given);
   const environment = environmentOf(options, config, readSecret);
   let isStopped = false;
-  let stop: (reason: ConclaveError | null) => void = () => {};
-  const stopped = new Promise<ConclaveError | null>((resolve) => {
-    stop = (reason) => {
-      isStopped = true;
-      resolve(reason);
-    };
-  });
+  const { promise: stopped, resolve } = withResolvers<ConclaveError | null>();
+  const stop = (reason: ConclaveError | null): void => {
+    isStopped = true;
+    resolve(reason);
+  };
   const starting = startEmbeddedNode(
     { threadFile: "join/thread/conclave-thread.ts", start: startOnThisThread },
     {

@@ -27,8 +27,6 @@ import { CloseCode } from "../../transport/link/index.ts";
 /** Distinguishes a ticket from the hello message with which any other connection begins. */
 const TICKET_PREFIX = "ticket:";
 const MAX_TRIAL_MS = 2_000;
-/** RFC 6455, section 7.4.1. */
-const NORMAL = 1000;
 
 /** The port of a holder. */
 export interface DirectPort {
@@ -85,7 +83,7 @@ export function preferDirectLinks(tableNetwork: Network, direct: Network, clock:
       if (isDecided) return;
       isDecided = true;
       socket = chosen;
-      if (chosen !== viaTable) viaTable.close(NORMAL, "a direct link replaces it");
+      if (chosen !== viaTable) viaTable.close(CloseCode.normal, "a direct link replaces it");
       handlers.onOpen();
     };
     const tryDirect = (ticket: string, url: string): Socket =>

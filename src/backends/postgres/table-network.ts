@@ -34,9 +34,6 @@ const MAX_ROW_AGE_MS = 30_000;
 /** The longest time that `close` waits for the remaining rows to be inserted. */
 const MAX_CLOSE_MS = 1_000;
 
-/** RFC 6455, section 7.4.1. */
-const ABNORMAL = 1006;
-const TOO_BIG = 1009;
 const LOST = "the database has lost a message";
 
 const CHANNEL: Channel = {
@@ -140,7 +137,7 @@ export class TableNetwork implements Network {
   }
 
   #breakAll(reason: string): void {
-    for (const end of [...this.#open.values()]) end.close(ABNORMAL, reason);
+    for (const end of [...this.#open.values()]) end.close(CloseCode.abnormal, reason);
   }
 
   #wake(): void {
@@ -278,7 +275,7 @@ class End implements AcceptedSocket {
   close(code: number, reason: string): void {
     if (!this.isOpen) return;
     this.#closing = { code, reason };
-    if (code === ABNORMAL) [this.#waiting, this.bufferedBytes] = [[], 0];
+    if (code === CloseCode.abnormal) [this.#waiting, this.bufferedBytes] = [[], 0];
     this.#onChange(true);
     this.#clock.defer(() => this.#handlers?.onClose(code, reason));
   }
@@ -286,7 +283,7 @@ class End implements AcceptedSocket {
   /** Also drops the messages that an earlier `close` has left to send. */
   terminate(): void {
     [this.#waiting, this.bufferedBytes] = [[], 0];
-    this.close(ABNORMAL, "");
+    this.close(CloseCode.abnormal, "");
   }
 
   /** Takes messages until they have `maxBytes`. */
@@ -301,9 +298,9 @@ class End implements AcceptedSocket {
 
   receive({ number, messages, closing }: Packet): void {
     this.hasPeerClosed = closing !== null;
-    if (number !== this.receivedCount++) this.close(ABNORMAL, LOST);
+    if (number !== this.receivedCount++) this.close(CloseCode.abnormal, LOST);
     for (const message of messages) {
-      if (message.byteLength > this.#maxMessageBytes) this.close(TOO_BIG, "");
+      if (message.byteLength > this.#maxMessageBytes) this.close(CloseCode.tooBig, "");
       if (this.isOpen) this.#handlers?.onMessage(message);
     }
     if (closing !== null) this.close(closing.code, closing.reason);

@@ -6,6 +6,7 @@ import * as module from "node:module";
 import * as path from "node:path";
 import { LOCK_FILE } from "../../platform/runtime/disk/data-lock.ts";
 import { disk } from "../../platform/runtime/disk/disk.ts";
+import { hasSystemCode } from "../../platform/runtime/disk/folders.ts";
 import type { FolderLock } from "../../platform/runtime/environment.ts";
 import { toDiskError } from "../../storage/files.ts";
 import { COMMAND_LINE, spawnProgram } from "./processes/child.ts";
@@ -26,7 +27,7 @@ export async function writeDemoConfig(file: string): Promise<boolean> {
     await writeFile(file, `${JSON.stringify(DEMO_CONFIG, null, 2)}\n`, { flag: "wx" });
     return true;
   } catch (error) {
-    if (error instanceof Error && "code" in error && error.code === "EEXIST") return false;
+    if (hasSystemCode(error, ["EEXIST"])) return false;
     throw toDiskError(error, `Cannot write ${path.resolve(file)}`);
   }
 }

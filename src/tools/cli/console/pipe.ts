@@ -1,6 +1,7 @@
 /** Runs commands without a terminal: a single one, or one per line of the standard input. */
 
 import { ConclaveError } from "../../../platform/errors.ts";
+import { linkAbort } from "../../../platform/runtime/async/abort.ts";
 import { type ConsoleCommand, type ConsoleContext, isQuit, splitLine } from "./command.ts";
 import { runCommand } from "./commands.ts";
 import { errorText, jsonText } from "./text.ts";
@@ -16,11 +17,9 @@ export class Pipe {
     const write = (text: string): void => void process.stdout.write(`${text}\n`);
     const output = isJson ? { print: () => {}, emit: (result: unknown) => write(jsonText(result)) } : { print: write };
     const watching = new AbortController();
-    context.signal.addEventListener("abort", () => watching.abort());
-    if (context.signal.aborted) watching.abort();
     process.stdout.once("error", () => watching.abort());
     this.#commands = commands;
-    this.#context = { ...context, ...output, watchSignal: watching.signal };
+    this.#context = { ...context, ...output, watchSignal: linkAbort(watching, context.signal) };
   }
 
   /** Whether a command has failed, other than by the abort of the context's signal. */
