@@ -122,11 +122,8 @@ export class FolderProcesses implements ProcessWatch {
   }
 
   async #removeIfOld(id: string): Promise<void> {
-    const ages = (await this.#statFiles(id)).flatMap((stat) => (stat ? standardClock.timeMs() - stat.mtimeMs : []));
+    const stats = await Promise.all(filesOf(this.#folder, id).map((file) => fsp.lstat(file).catch(() => null)));
+    const ages = stats.flatMap((stat) => (stat ? standardClock.timeMs() - stat.mtimeMs : []));
     if (ages.some((ageMs) => Math.abs(ageMs) > MAX_AGE_MS)) await removeFiles(this.#folder, id);
-  }
-
-  #statFiles(id: string): Promise<({ readonly mtimeMs: number } | null)[]> {
-    return Promise.all(filesOf(this.#folder, id).map((file) => fsp.lstat(file).catch(() => null)));
   }
 }

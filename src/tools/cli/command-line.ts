@@ -12,73 +12,46 @@ interface CommandModule {
 }
 
 interface ListedCommand {
-  readonly name: string;
   readonly summary: string;
   /** Each command is a module of its own, so that a node does not load the prompt. */
   readonly load: () => Promise<CommandModule>;
 }
 
-const COMMANDS: readonly ListedCommand[] = [
-  {
-    name: "start",
-    summary: "start a whole cluster on this computer, with a prompt",
-    load: () => import("./start.ts"),
-  },
-  { name: "node", summary: "start one node", load: () => import("./node.ts") },
-  {
-    name: "bootstrap",
-    summary: "let a new cluster start without all of its nodes",
-    load: () => import("./bootstrap.ts"),
-  },
-  { name: "directory", summary: "start one directory", load: () => import("./directory.ts") },
-  {
-    name: "client",
+const COMMANDS: Readonly<Record<string, ListedCommand>> = {
+  start: { summary: "start a whole cluster on this computer, with a prompt", load: () => import("./start.ts") },
+  node: { summary: "start one node", load: () => import("./node.ts") },
+  bootstrap: { summary: "let a new cluster start without all of its nodes", load: () => import("./bootstrap.ts") },
+  directory: { summary: "start one directory", load: () => import("./directory.ts") },
+  client: {
     summary: "use a running cluster: a prompt, a single command, or commands from a pipe",
     load: () => import("./client.ts"),
   },
-  {
-    name: "ui",
-    summary: "show a cluster and its data in the browser, and change its members",
-    load: () => import("./ui.ts"),
-  },
-  {
-    name: "secret",
+  ui: { summary: "show a cluster and its data in the browser, and change its members", load: () => import("./ui.ts") },
+  secret: {
     summary: "create the secret of a cluster, or secrets with fewer rights",
     load: () => import("./secret.ts"),
   },
-  {
-    name: "certificate",
+  certificate: {
     summary: "print the certificate with which other programs verify the nodes",
     load: () => import("./certificate.ts"),
   },
-  {
-    name: "invite",
-    summary: "create an invitation for a new node",
-    load: () => import("./invite.ts"),
-  },
-  {
-    name: "init",
+  invite: { summary: "create an invitation for a new node", load: () => import("./invite.ts") },
+  init: {
     summary: "write files that run a cluster with Docker, Kubernetes or systemd",
     load: () => import("./init.ts"),
   },
-  {
-    name: "backup",
-    summary: "save backups of a cluster, once or regularly, and test them",
-    load: () => import("./backup.ts"),
-  },
-  {
-    name: "copy",
+  backup: { summary: "save backups of a cluster, once or regularly, and test them", load: () => import("./backup.ts") },
+  copy: {
     summary: "copy the keys of a cluster to etcd, or back, while programs use them",
     load: () => import("./copy.ts"),
   },
-  {
-    name: "inspect",
+  inspect: {
     summary: "show and check the contents of a data directory or a backup",
     load: () => import("./inspect.ts"),
   },
-];
+};
 
-export const COMMAND_NAMES: readonly string[] = COMMANDS.map(({ name }) => name);
+export const COMMAND_NAMES: readonly string[] = Object.keys(COMMANDS);
 
 /** Resolves when the command has started. The command ends the process itself. */
 export async function runCommandLine(args: readonly string[]): Promise<void> {
@@ -86,7 +59,7 @@ export async function runCommandLine(args: readonly string[]): Promise<void> {
     .version(VERSION, "-v, --version", "show the version")
     .helpCommand("help [command]", "show the options of a command")
     .enablePositionalOptions();
-  for (const { name, summary } of COMMANDS) program.command(name).summary(summary);
+  for (const [name, { summary }] of Object.entries(COMMANDS)) program.command(name).summary(summary);
   const word = args.find((each) => each !== "help" && !each.startsWith("-"));
   const command = program.commands.find((each) => each.name() === word);
   if (command !== undefined) await load(command.name(), command as Command);
@@ -107,8 +80,7 @@ export async function run(name: string, args: readonly string[], typed: string):
 }
 
 async function load(name: string, command: Command): Promise<void> {
-  const listed = COMMANDS.find((each) => each.name === name);
-  const module = (await listed?.load().catch(fail)) ?? fail(`There is no command "${name}".`);
+  const module = (await COMMANDS[name]?.load().catch(fail)) ?? fail(`There is no command "${name}".`);
   module.define(command).action(() => module.run(command));
 }
 
