@@ -1,4 +1,4 @@
-/** The result of `join`, and the HTTP server that it can serve. */
+/** The result of `join`, and the types of the HTTP server that `join` takes. */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
