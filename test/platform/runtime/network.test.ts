@@ -260,14 +260,7 @@ function conformance(title: string, network: Network): void {
   });
 
   test.after(closeServers);
-  test("a ws:// URL keeps its port when it is dialed with TLS, also the default port 80", () => {
-  assert.is(toTlsUrl("ws://host/conclave"), "wss://host:80/conclave");
-  assert.is(toTlsUrl("ws://[::1]:80"), "wss://[::1]:80/");
-  assert.is(toTlsUrl("ws://host:7101/conclave"), "wss://host:7101/conclave");
-  assert.is(toTlsUrl("wss://host/conclave"), "wss://host/conclave");
-});
-
-test.run();
+  test.run();
 }
 
 async function acceptSecret(key: string): Promise<string> {
@@ -585,3 +578,14 @@ standard("ids are unique, and random numbers are in [0, 1)", () => {
 });
 
 standard.run();
+
+const urls = suite("runtime: URLs");
+
+urls("a ws:// URL keeps its port when it is dialed with TLS, also the default port 80", () => {
+  assert.is(toTlsUrl("ws://host/conclave"), "wss://host:80/conclave");
+  assert.is(toTlsUrl("ws://[::1]:80"), "wss://[::1]:80/");
+  assert.is(toTlsUrl("ws://host:7101/conclave"), "wss://host:7101/conclave");
+  assert.is(toTlsUrl("wss://host/conclave"), "wss://host/conclave");
+});
+
+urls.run();
