@@ -74,7 +74,7 @@ const SIMULATOR = "../test/simulator/";
 const listFiles = (folder: string): string[] =>
   readdirSync(path.join(SRC, folder), { recursive: true, encoding: "utf8" })
     .map((file) => folder + file.replaceAll("\\", "/"))
-    .filter((file) => file.endsWith(".ts") && !file.endsWith(".bench.ts"))
+    .filter((file) => file.endsWith(".ts"))
     .sort();
 
 const files = listFiles("");

@@ -83,7 +83,7 @@ const ROWS: Readonly<Record<string, readonly string[]>> = {
 /** Returns the row of a file in src/; null if it is not counted. A new folder gets a row of its own. */
 export function getRow(file: string): string | null {
   const matches = (prefixes: readonly string[]): boolean => prefixes.some((prefix) => file.startsWith(prefix));
-  if (file.endsWith(".bench.ts") || Object.values(EXCLUDED).some(matches)) return null;
+  if (Object.values(EXCLUDED).some(matches)) return null;
   const folder = file.split("/", file.startsWith("features/") ? 2 : 1).join("/");
   return Object.entries(ROWS).find(([, prefixes]) => matches(prefixes))?.[0] ?? folder;
 }

@@ -4,12 +4,12 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import * as path from "node:path";
 import { bench, do_not_optimize, group } from "mitata";
-import { standardClock } from "../platform/runtime/clock.ts";
-import { disk as realDisk } from "../platform/runtime/disk/disk.ts";
-import { MemoryDisk } from "../platform/runtime/disk/memory-disk.ts";
-import type { Disk } from "../platform/runtime/environment.ts";
-import { RESERVE_BYTES, Wal } from "./wal.ts";
-import { type Batch, encodeFrame } from "./wal-format.ts";
+import { standardClock } from "../../../src/platform/runtime/clock.ts";
+import { disk as realDisk } from "../../../src/platform/runtime/disk/disk.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
+import type { Disk } from "../../../src/platform/runtime/environment.ts";
+import { RESERVE_BYTES, Wal } from "../../../src/storage/wal.ts";
+import { type Batch, encodeFrame } from "../../../src/storage/wal-format.ts";
 
 const MAX_SEGMENT_BYTES = 8 * 1024 * 1024;
 const SALT = 1;

@@ -11,7 +11,7 @@ import {
   type RaftInput,
   step,
   term,
-} from "./index.ts";
+} from "../../../src/raft/index.ts";
 
 const IDS = ["a", "b", "c"] as const;
 const DATA = new Uint8Array(128);

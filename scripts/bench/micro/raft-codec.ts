@@ -1,8 +1,8 @@
 /** Measures how fast AppendEntries requests are encoded and decoded. */
 
 import { bench, do_not_optimize, group } from "mitata";
-import { type AppendEntries, EntryKind, logIndex, term } from "../../raft/index.ts";
-import { decodeMessage, encodeMessage } from "./raft-codec.ts";
+import { type AppendEntries, EntryKind, logIndex, term } from "../../../src/raft/index.ts";
+import { decodeMessage, encodeMessage } from "../../../src/transport/protocol/raft-codec.ts";
 
 const request = (entries: number, bytes: number): AppendEntries => ({
   type: "append-entries",

@@ -1,12 +1,12 @@
 /** Measures how fast a node applies log entries, and how fast their parts are encoded and decoded. */
 
 import { bench, do_not_optimize, group } from "mitata";
-import { ReplicatedState } from "../../machine/replicated-state.ts";
-import { ByteWriter } from "../../platform/codec/bytes.ts";
-import { decodeEntryData, encodeEntryData } from "../../transport/protocol/entry.ts";
-import { writeOutcomes } from "../../transport/protocol/outcome.ts";
-import { decodeCommand, encodeCommand } from "./commands.ts";
-import { KeyValueMachine } from "./machine.ts";
+import { decodeCommand, encodeCommand } from "../../../src/features/key-value/commands.ts";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { ReplicatedState } from "../../../src/machine/replicated-state.ts";
+import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
+import { decodeEntryData, encodeEntryData } from "../../../src/transport/protocol/entry.ts";
+import { writeOutcomes } from "../../../src/transport/protocol/outcome.ts";
 
 const KEYS = 100_000;
 const VALUE = "x".repeat(64);
