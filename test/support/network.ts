@@ -71,12 +71,13 @@ export async function turns(count = 5): Promise<void> {
   for (let i = 0; i < count; i++) await new Promise<void>((resolve) => standardClock.defer(resolve));
 }
 
-/** Waits for a condition. Checks it in each of the next turns of the event loop, and then at pauses of 1 to 10 ms. */
+/** Waits for a condition. Checks it in each turn of the event loop at first, and then at pauses that grow to 20 ms. */
 export async function eventually(what: string, isMet: () => boolean | Promise<boolean>): Promise<void> {
-  const limitMs = performance.now() + EVENT_LIMIT_MS;
-  for (let checks = 0; !(await isMet()); checks++) {
-    if (performance.now() > limitMs) throw new Error(`timed out waiting for ${what}`);
-    await (checks < 100 ? turns(1) : sleep(Math.min(10, Math.ceil((checks - 99) / 10))));
+  const startMs = performance.now();
+  while (!(await isMet())) {
+    const waitedMs = performance.now() - startMs;
+    if (waitedMs > EVENT_LIMIT_MS) throw new Error(`timed out waiting for ${what}`);
+    await (waitedMs < 5 ? turns(1) : sleep(Math.min(20, Math.ceil(waitedMs / 20))));
   }
 }
 
