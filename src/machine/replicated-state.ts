@@ -25,15 +25,7 @@ import type { ChangeListener, RawMachine, SoftStates, Topic } from "./machine.ts
 import { customMachineMissing } from "./machines.ts";
 import { StateQuota } from "./quota.ts";
 import { REVOCATION_TIMER, RevocationList } from "./revocation-list.ts";
-import {
-  deadlinePieces,
-  leasePieces,
-  readHead,
-  readMachine,
-  revocationPieces,
-  snapshotPieces,
-  withoutHandles,
-} from "./state-snapshot.ts";
+import { readHead, readMachine, snapshotPieces, Tag, withoutHandles } from "./state-snapshot.ts";
 import type { MachineWarning } from "./warnings.ts";
 
 /** The replicated state after the entry at `index`. */
@@ -373,10 +365,10 @@ export class ReplicatedState {
     const payloads: PayloadHandle[] = [];
     const parts = {
       version: this.#version,
-      deadlines: deadlinePieces(this.#deadlines),
-      leases: leasePieces(this.#leases),
+      deadlines: this.#deadlines.snapshot(Tag.deadlines),
+      leases: this.#leases.snapshot(Tag.leases),
       sessions: this.#sessions.snapshot(),
-      revocations: revocationPieces(this.#revocations),
+      revocations: this.#revocations.snapshot(Tag.revocations),
       quotaBytes: this.#quota.bytes,
       diskQuota: this.#quota.disk,
       lastBackupMs: this.lastBackupMs,

@@ -32,7 +32,7 @@ import { DEFAULT_DISK_QUOTA, type DiskQuota } from "./quota.ts";
 import { RevocationList } from "./revocation-list.ts";
 import { firstStoredNumber, newSession, type Session, type SessionTree, storeOutcome } from "./session.ts";
 
-const Tag = {
+export const Tag = {
   sessions: 1,
   headEnd: 2,
   machine: 3,
@@ -59,10 +59,6 @@ export interface SnapshotContent {
   readonly lastBackupMs: number;
   readonly machine: Iterable<Uint8Array>;
 }
-
-export const deadlinePieces = (deadlines: Deadlines): Iterable<Uint8Array> => deadlines.snapshot(Tag.deadlines);
-export const leasePieces = (leases: Leases): Iterable<Uint8Array> => leases.snapshot(Tag.leases);
-export const revocationPieces = (list: RevocationList): Iterable<Uint8Array> => list.snapshot(Tag.revocations);
 
 /** @param payloads the list to which `state.machine` adds its handles */
 export function* snapshotPieces(

@@ -86,8 +86,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/typed/typed-machine-snapshot.ts",
-        find: "this.#lastRevision = reader.u53();",
-        replace: "this.#lastRevision = reader.u53() + 1;",
+        find: "lastRevision = reader.u53();",
+        replace: "lastRevision = reader.u53() + 1;",
       },
       {
         file: "machine/change-feed.ts",
