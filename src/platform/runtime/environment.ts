@@ -154,7 +154,7 @@ export interface ListenOptions extends SocketOptions {
   readonly upgradeTimeoutMs?: number;
   /** The URL of the process begins with wss://, so it must be reached over TLS. */
   readonly isSecure?: boolean;
-  /** Pages by path, such as `/health`. A path that ends with `/*` includes everything below it. */
+  /** Pages by path, such as `/health`. */
   readonly pages?: Readonly<Record<string, Page>>;
 }
 

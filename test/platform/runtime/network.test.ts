@@ -411,7 +411,7 @@ listening("requests without an upgrade are routed by path and method", async () 
   const pages = {
     "/health": { right: "none", respond: () => ({ body: "ok" }) },
     "/failing": { right: "none", respond: fail },
-    "/ui/*": { right: "none", respond: async () => ({ body: "ui" }) },
+    "/ui/a/b": { right: "none", respond: async () => ({ body: "ui" }) },
   } as const;
   const server = await serve({ pages });
   const url = `http://127.0.0.1:${server.listener.port}`;

@@ -10,7 +10,7 @@ export class Router {
   readonly #webSocketPath: string;
   readonly #pages: ReadonlyMap<string, PageHandler>;
 
-  /** @param pages by path. `/a` matches this path only, `/a/*` matches it and everything below */
+  /** @param pages by path */
   constructor(webSocketPath: string, pages: Readonly<Record<string, PageHandler>>) {
     this.#webSocketPath = withoutSlash(webSocketPath);
     this.#pages = new Map(Object.entries(pages).map(([path, page]) => [withoutSlash(path), page]));
@@ -19,7 +19,7 @@ export class Router {
   /** True if the request is for a page, or for the path of the WebSocket. */
   hasRoute(request: IncomingMessage): boolean {
     const path = pathOf(request);
-    return path === this.#webSocketPath || find(this.#pages, path) !== null;
+    return path === this.#webSocketPath || this.#pages.has(path);
   }
 
   /** Handles a request without an upgrade. Never rejects, because that would end the program. */
@@ -35,8 +35,8 @@ export class Router {
   /** An error of a page results in status 500, and has no other effect. */
   async #getContent(request: IncomingMessage): Promise<PageContent> {
     const path = pathOf(request);
-    const page = find(this.#pages, path);
-    if (page === null) return path === this.#webSocketPath ? WEB_SOCKETS_ONLY : { status: 404, body: "Not found.\n" };
+    const page = this.#pages.get(path);
+    if (!page) return path === this.#webSocketPath ? WEB_SOCKETS_ONLY : { status: 404, body: "Not found.\n" };
     try {
       return await page(request);
     } catch {
@@ -56,17 +56,6 @@ function send({ httpVersionMajor }: IncomingMessage, response: ServerResponse, c
     httpVersionMajor > 1 ? {} : { connection: "close", ...(content === WEB_SOCKETS_ONLY && { upgrade: "websocket" }) };
   response.writeHead(status, { "content-type": "text/plain", ...headers, ...ofConnection });
   response.end(body); // Without the body, if the method is HEAD.
-}
-
-/** Returns the exact match, or the longest match that ends with a star. */
-function find(routes: ReadonlyMap<string, PageHandler>, path: string): PageHandler | null {
-  const exact = routes.get(path);
-  if (exact !== undefined) return exact;
-  const matches = [...routes.keys()].filter(
-    (pattern) => pattern.endsWith("/*") && `${path}/`.startsWith(pattern.slice(0, -1)),
-  );
-  const longest = matches.sort((a, b) => b.length - a.length)[0];
-  return longest === undefined ? null : (routes.get(longest) ?? null);
 }
 
 export const pathOf = ({ url = "/" }: IncomingMessage): string => withoutSlash(url.replace(/[?#].*$/, ""));
