@@ -252,7 +252,6 @@ export class ClientActor implements StateMachineClient {
   }
 
   #spawn(): ActorContext {
-    const created: { context: ActorContext | null } = { context: null };
     const behaviour: Behaviour<ClientMessage, never> = (batch) => {
       for (const delivery of batch) {
         if (delivery.type === "message") this.#handleMessage(delivery.message, delivery.sender.peer);
@@ -261,11 +260,11 @@ export class ClientActor implements StateMachineClient {
         else this.#leaderTracker.linkLost(delivery.url);
       }
     };
-    this.#system.spawn(CLIENT_ACTOR, clientProtocol, (context) => {
-      created.context = context;
+    let context!: ActorContext;
+    this.#system.spawn(CLIENT_ACTOR, clientProtocol, (created) => {
+      context = created;
       return behaviour;
     });
-    if (created.context === null) throw new Error("the client actor was not created");
-    return created.context;
+    return context;
   }
 }

@@ -3,6 +3,7 @@
  * reads the snapshot again, leaves pieces out, and copies only the records to which the remaining pieces refer.
  */
 
+import { joinBytes } from "../platform/codec/bytes.ts";
 import type { SnapshotPiece } from "../platform/codec/payload.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { dataError } from "./files.ts";
@@ -16,7 +17,7 @@ import {
   toSourceOffset,
 } from "./payload-transfer.ts";
 import type { PayloadWriter } from "./payload-writer.ts";
-import { concat, consumeEncoded, type EncodedSnapshot, encodeSnapshot, piecesOfChunks } from "./snapshot-file.ts";
+import { consumeEncoded, type EncodedSnapshot, encodeSnapshot, piecesOfChunks } from "./snapshot-file.ts";
 import {
   addChunk,
   type Chunk,
@@ -102,7 +103,7 @@ export class BackupReader {
       const copy = this.#copies.get(name);
       if (copy !== undefined && offset < start + bytes) {
         const from = toSourceOffset(copy, offset - start);
-        return concat(selectRecords(copy, from, await this.#source.read(from)));
+        return joinBytes(selectRecords(copy, from, await this.#source.read(from)));
       }
       start += bytes;
     }

@@ -1,11 +1,8 @@
 /** Errors of the disk and of damaged files, and files that are replaced atomically. */
 
 import { byteSize } from "../platform/byte-size.ts";
-import { ConclaveError, isError, messageOf } from "../platform/errors.ts";
+import { ConclaveError, hasSystemCode, messageOf } from "../platform/errors.ts";
 import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
-
-const hasSystemCode = (error: unknown, codes: readonly string[]): boolean =>
-  isError(error) && "code" in error && typeof error.code === "string" && codes.includes(error.code);
 
 /** The disk is full, or the disk quota of the system user is used up. */
 export const isNoSpaceError = (error: unknown): boolean => hasSystemCode(error, ["ENOSPC", "EDQUOT"]);

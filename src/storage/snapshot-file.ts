@@ -1,6 +1,6 @@
 /** Writes, reads and verifies one snapshot file, as a stream, so that the whole snapshot is never in memory. */
 
-import { ByteWriter } from "../platform/codec/bytes.ts";
+import { ByteWriter, joinBytes } from "../platform/codec/bytes.ts";
 import type { SnapshotPiece } from "../platform/codec/payload.ts";
 import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 import { dataError, openForReading, toDiskError, withFile } from "./files.ts";
@@ -223,7 +223,7 @@ export async function* piecesOfChunks(
     if (chunk.kind === ChunkKind.places) yield decodePlaces(chunk.content, files);
     if (chunk.kind === ChunkKind.part) parts.push(chunk.content);
     if (chunk.kind !== ChunkKind.piece) continue;
-    yield concat([...parts, chunk.content]);
+    yield joinBytes([...parts, chunk.content]);
     parts = [];
   }
 }
@@ -301,11 +301,4 @@ function addChecked(path: string, offset: number, progress: SnapshotProgress, ch
   } catch (error) {
     throw dataError(path, offset, error);
   }
-}
-
-export function concat(parts: readonly Uint8Array[]): Uint8Array {
-  if (parts.length === 1 && parts[0] !== undefined) return parts[0];
-  const whole = new ByteWriter(parts.reduce((sum, { byteLength }) => sum + byteLength, 0));
-  for (const part of parts) whole.raw(part);
-  return whole.finish();
 }

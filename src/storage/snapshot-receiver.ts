@@ -5,6 +5,7 @@
  */
 
 import { crc32 } from "node:zlib";
+import { joinBytes } from "../platform/codec/bytes.ts";
 import { ConclaveError, hasCode } from "../platform/errors.ts";
 import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 import { dataError, removeIfExists, toDiskError } from "./files.ts";
@@ -13,7 +14,7 @@ import type { PayloadReceiver } from "./payload-receiver.ts";
 import type { PayloadStore } from "./payload-store.ts";
 import { type ReadableSnapshot, relocated, selectRecords, type Transfer, toSourceOffset } from "./payload-transfer.ts";
 import { createLister } from "./payload-writer.ts";
-import { concat, readSnapshot, scanChunks, writeSnapshot } from "./snapshot-file.ts";
+import { readSnapshot, scanChunks, writeSnapshot } from "./snapshot-file.ts";
 import {
   addChunk,
   INITIAL_PROGRESS,
@@ -141,7 +142,7 @@ export class SnapshotReceiver {
     return this.#run(async () => {
       const copy = this.#transfer?.copies[this.#completeFiles];
       if (copy !== undefined && this.#payloadFile !== null) {
-        await this.#payloadFile.write(concat(selectRecords(copy, this.offset, bytes)));
+        await this.#payloadFile.write(joinBytes(selectRecords(copy, this.offset, bytes)));
         return this.#skipCompleteFiles();
       }
       const progress = this.#check(bytes);

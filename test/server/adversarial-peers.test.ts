@@ -11,10 +11,11 @@
 import * as process from "node:process";
 import * as assert from "uvu/assert";
 import { type ConnectOptions, connect as connectClient } from "../../src/client.ts";
+import { joinBytes } from "../../src/platform/codec/bytes.ts";
 import type { Listener } from "../../src/platform/runtime/environment.ts";
 import { network } from "../../src/platform/runtime/network/network.ts";
 import { logIndex, term } from "../../src/raft/index.ts";
-import { FIRST_FREE_KIND, join, LinkKind, parseFrames } from "../../src/transport/link/frame.ts";
+import { FIRST_FREE_KIND, LinkKind, parseFrames } from "../../src/transport/link/frame.ts";
 import { CloseCode } from "../../src/transport/link/index.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../../src/transport/protocol/directory.ts";
 import { NODE_ACTOR, type NodeResponse, nodeProtocol } from "../../src/transport/protocol/node.ts";
@@ -160,7 +161,7 @@ test(
 test("a message of 200,000 empty frames closes its link, before, during and after the handshake", () =>
   withStableCluster(async ({ directoryUrl, members }) => {
     const hello = helloOf("outsider", { cluster: CLUSTER });
-    const empty = [LinkKind.ping, FIRST_FREE_KIND].map((kind) => join(new Array(200_000).fill(frame(kind))));
+    const empty = [LinkKind.ping, FIRST_FREE_KIND].map((kind) => joinBytes(new Array(200_000).fill(frame(kind))));
     for (const url of [directoryUrl, ...members.map((member) => member.url)]) {
       for (const message of empty) {
         const ends = [1, 2, 3].map(() => connect(network, url, MAX_MESSAGE_BYTES));

@@ -1,7 +1,7 @@
 /** Changed copies of recorded messages, for tests of what a node does with invalid ones. */
 
-import { ByteWriter } from "../../src/platform/codec/bytes.ts";
-import { join, parseFrames } from "../../src/transport/link/frame.ts";
+import { ByteWriter, joinBytes } from "../../src/platform/codec/bytes.ts";
+import { parseFrames } from "../../src/transport/link/frame.ts";
 import type { Prng } from "../simulator/engine/prng.ts";
 import { frameOf } from "../support/peers.ts";
 
@@ -30,5 +30,5 @@ export function variantOf(message: Uint8Array, prng: Prng): Uint8Array {
     const kind = prng.chance(0.05) ? prng.below(25) : one.kind;
     return new Array(prng.chance(0.1) ? prng.below(200) : 1).fill(frameOf({ ...one, kind, correlation, body }));
   });
-  return join(frames.length < 4_000 ? frames : frames.slice(0, 4_000));
+  return joinBytes(frames.length < 4_000 ? frames : frames.slice(0, 4_000));
 }

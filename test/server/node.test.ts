@@ -27,7 +27,6 @@ async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery
   const { maxSegmentBytes } = DEFAULT_LIMITS;
   const wal = await Wal.open(disk, "/n1", { clock, salt: 1, maxSegmentBytes, reserveBytes: 0 }, recovery);
   const actor: ActorContext<WakeUp> = {
-    name: "node",
     ref: () => {
       throw new Error("nothing is sent in this test");
     },

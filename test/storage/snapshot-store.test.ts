@@ -173,15 +173,15 @@ test("the iterator of the state machine is closed if the write fails", async () 
   assert.ok(isClosed);
 });
 
-test("keepOnly and remove delete other snapshots, and a crash during that leaves the kept ones", async () => {
+test("keepOnly deletes other snapshots, and a crash during that leaves the kept ones", async () => {
   const { disk, store } = await storeWith(1, 2, 3, 4);
   const left: MemoryDisk[] = [];
   disk.onOperation = () => void left.push(...disk.everyCrash());
   await store.keepOnly(new Set([2, 4]));
   assert.equal(indexesOf(store), [2, 4]);
   assert.equal(disk.crash().paths(), [snapshotPath(2), snapshotPath(4)]);
-  await store.remove(2);
-  await store.remove(2);
+  await store.keepOnly(new Set([4]));
+  await store.keepOnly(new Set([4]));
   assert.equal(disk.crash().paths(), [snapshotPath(4)]);
   assert.is(await codeOf(collect((await openStore(disk)).read(4))), "resolved");
   assert.is(await codeOf(store.readChunks(2, 0, 100)), "COMPACTED");
@@ -273,7 +273,7 @@ test("snapshots that are marked as diverged can't be opened, also after a crash 
 
 test("snapshots can be deleted by several calls at the same time", async () => {
   const { disk, store } = await storeWith(1, 2, 3);
-  await Promise.all([store.keepOnly(new Set([3])), store.remove(2), store.remove(1)]);
+  await Promise.all([store.keepOnly(new Set([3])), store.keepOnly(new Set([1, 3])), store.keepOnly(new Set([2, 3]))]);
   assert.equal(disk.crash().paths(), [snapshotPath(3)]);
 });
 

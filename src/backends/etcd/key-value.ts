@@ -46,6 +46,7 @@ import {
 import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { isAborted, onAbort, sleep } from "../../platform/runtime/async/abort.ts";
+import { withResolvers } from "../../platform/runtime/async/resolvers.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { ApiCallOptions, EtcdApi } from "./api.ts";
 import { dueOf, ExpiryLeases, type SharedLeases, type TimedWrite } from "./expiry.ts";
@@ -358,10 +359,7 @@ export class EtcdKeyValue implements KeyValueStore {
    */
   async #inTurn<T>(key: string, options: CallOptions, run: (rest: CallOptions) => Promise<T>): Promise<T> {
     const before = this.#turns.get(key);
-    let end = (): void => {};
-    const own = new Promise<void>((resolve) => {
-      end = resolve;
-    });
+    const { promise: own, resolve: end } = withResolvers();
     const turn = before?.then(() => own) ?? own;
     this.#turns.set(key, turn);
     try {

@@ -9,7 +9,7 @@ import type { CallOptions } from "../../client/options.ts";
 import type { Value } from "../../features/key-value/commands.ts";
 import { compareValues } from "../../features/key-value/plan.ts";
 import type { EntryPage } from "../../features/shared/watch-state.ts";
-import { decodeText, encodeText } from "../../platform/codec/bytes.ts";
+import { decodeText, encodeText, joinBytes } from "../../platform/codec/bytes.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
 import { decodeBase64, encodeBase64 } from "../../platform/runtime/network/http.ts";
@@ -257,14 +257,7 @@ function decodeKey(key: Encoded): string {
 function toBytes(value: Value, isInSpace: boolean): Uint8Array {
   if (typeof value === "string") return encodeText(value);
   const isAmbiguous = hasMark(value, BYTES_MARK) || (isInSpace && hasMark(value, DUE_MARK)) || isText(value);
-  return isAmbiguous ? concatenate(BYTES_MARK, value) : value;
-}
-
-function concatenate(head: Uint8Array, rest: Uint8Array): Uint8Array {
-  const all = new Uint8Array(head.length + rest.length);
-  all.set(head);
-  all.set(rest, head.length);
-  return all;
+  return isAmbiguous ? joinBytes([BYTES_MARK, value]) : value;
 }
 
 /** Encodes a value so that `decodeStored` returns text for text, and bytes for bytes. */
@@ -273,9 +266,9 @@ export const encodeStored = (value: Value): Encoded => encodeBase64(toBytes(valu
 /** Encodes a value of a key space, with the time at which it expires. */
 export function encodeWithDue(value: Value, dueMs: number | undefined): Encoded {
   if (dueMs === undefined) return encodeBase64(toBytes(value, true));
-  const head = concatenate(DUE_MARK, new Uint8Array(DUE_BYTES - DUE_MARK.length));
-  new DataView(head.buffer).setFloat64(DUE_MARK.length, dueMs);
-  return encodeBase64(concatenate(head, toBytes(value, true)));
+  const due = new Uint8Array(DUE_BYTES - DUE_MARK.length);
+  new DataView(due.buffer).setFloat64(0, dueMs);
+  return encodeBase64(joinBytes([DUE_MARK, due, toBytes(value, true)]));
 }
 
 function decodeStored(bytes: Uint8Array): Value {

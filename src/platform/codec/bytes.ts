@@ -268,6 +268,18 @@ export function withoutRest(bytes: Uint8Array): Uint8Array {
   return copy;
 }
 
+/** Joins byte arrays. A single array is returned as it is. */
+export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
+  if (parts.length === 1 && parts[0] !== undefined) return parts[0];
+  const joined = allocate(parts.reduce((sum, { byteLength }) => sum + byteLength, 0));
+  let at = 0;
+  for (const part of parts) {
+    joined.set(part, at);
+    at += part.byteLength;
+  }
+  return joined;
+}
+
 export function isSameBytes(one: Uint8Array, other: Uint8Array): boolean {
   if (one.length !== other.length) return false;
   for (let i = 0; i < one.length; i++) if (one[i] !== other[i]) return false;
@@ -423,6 +435,14 @@ export class ByteReader {
     this.#at += bytes;
     return at;
   }
+}
+
+/** Returns the result of `read`. @throws RangeError if `read` leaves some of the bytes unread */
+export function decodeAll<T>(bytes: Uint8Array, read: (reader: ByteReader) => T): T {
+  const reader = new ByteReader(bytes);
+  const value = read(reader);
+  reader.end();
+  return value;
 }
 
 const tooLarge = (): RangeError => new RangeError("a number exceeds the safe integers");

@@ -20,7 +20,7 @@
  * Integers and counts are encoded as LEB128, see `ByteWriter.count`.
  */
 
-import { asNodeBuffer, asPlainBytes, ByteReader, ByteWriter, isNodeBuffer, textBytes } from "./bytes.ts";
+import { asNodeBuffer, asPlainBytes, ByteReader, ByteWriter, decodeAll, isNodeBuffer, textBytes } from "./bytes.ts";
 import { type KeyLimit, limitProgramKeys, limitUserKeys } from "./key-limits.ts";
 import { type Hole, type MissingPayload, PayloadHandle } from "./payload.ts";
 import {
@@ -115,28 +115,13 @@ export function encodeValue(value: unknown, options?: WriteOptions): Uint8Array 
 }
 
 /** @throws RangeError, TypeError if the bytes are not an encoded value */
-export function decodeValue(bytes: Uint8Array): unknown {
-  const reader = new ByteReader(bytes);
-  const value = readValue(reader);
-  reader.end();
-  return value;
-}
+export const decodeValue = (bytes: Uint8Array): unknown => decodeAll(bytes, readValue);
 
 /** Like `decodeValue`, but without limits, because stored state must always remain readable. */
-export function decodeState(bytes: Uint8Array): unknown {
-  const reader = new ByteReader(bytes);
-  const value = readState(reader);
-  reader.end();
-  return value;
-}
+export const decodeState = (bytes: Uint8Array): unknown => decodeAll(bytes, readState);
 
 /** Decodes untrusted input: see `readUntrusted`. @throws RangeError, TypeError if the bytes are not an encoded value */
-export function decodeUntrusted(bytes: Uint8Array): unknown {
-  const reader = new ByteReader(bytes);
-  const value = readUntrusted(reader);
-  reader.end();
-  return value;
-}
+export const decodeUntrusted = (bytes: Uint8Array): unknown => decodeAll(bytes, readUntrusted);
 
 /**
  * Like `decodeUntrusted`, for a value that can come from a user with an access token. Stricter limits ensure that no

@@ -4,7 +4,7 @@ import { readFile } from "node:fs/promises";
 import * as path from "node:path";
 import * as v from "valibot";
 import { decodeTextFile } from "../codec/text-file.ts";
-import { ConclaveError, isError, messageOf } from "../errors.ts";
+import { ConclaveError, hasSystemCode, messageOf } from "../errors.ts";
 import { ownFields } from "../security/own-fields.ts";
 import { mayHaveSecret, REDACTED, redact } from "../security/redact.ts";
 import { type Config, configSchema, findProblem } from "./schema.ts";
@@ -34,9 +34,8 @@ export async function readConfig(file: string): Promise<Config> {
 }
 
 function describeReadError(error: unknown): string {
-  const code = isError(error) && "code" in error ? error.code : null;
-  if (code === "ENOENT") return "there is no such file: create it, or pass another one with --config";
-  if (code === "EISDIR") return "this is a folder: name the file in it with --config";
+  if (hasSystemCode(error, ["ENOENT"])) return "there is no such file: create it, or pass another one with --config";
+  if (hasSystemCode(error, ["EISDIR"])) return "this is a folder: name the file in it with --config";
   return `can't read the file: ${messageOf(error)}`;
 }
 

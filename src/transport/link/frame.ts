@@ -10,7 +10,7 @@
  * This format is the same in every version of the protocol, because the handshake that chooses the version uses it.
  */
 
-import { allocate, ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+import { ByteReader, ByteWriter, joinBytes } from "../../platform/codec/bytes.ts";
 
 export const HEADER_BYTES = 10;
 /**
@@ -90,7 +90,7 @@ export function partOf(frame: Uint8Array, offset: number, maxBytes: number): Uin
   const hasMore = start + maxBytes < frame.byteLength;
   if (offset === 0 && !hasMore) return frame;
   const header = hasMore ? beginFrame(frame[4] ?? 0, frame.byteLength - HEADER_BYTES).finish() : frame;
-  const part = join([header.subarray(0, HEADER_BYTES), frame.subarray(start, start + maxBytes)]);
+  const part = joinBytes([header.subarray(0, HEADER_BYTES), frame.subarray(start, start + maxBytes)]);
   return complete(part, trafficOf(frame) + (hasMore ? HAS_MORE : 0));
 }
 
@@ -122,14 +122,3 @@ export function parseFrames(message: Uint8Array): Frame[] {
 }
 
 const isTrafficClass = (value: number): value is TrafficClass => value <= TrafficClass.bulk;
-
-/** Joins byte arrays: frames to a message, or the parts of a body. */
-export function join(parts: readonly Uint8Array[]): Uint8Array {
-  const joined = allocate(parts.reduce((sum, { byteLength }) => sum + byteLength, 0));
-  let at = 0;
-  for (const part of parts) {
-    joined.set(part, at);
-    at += part.byteLength;
-  }
-  return joined;
-}

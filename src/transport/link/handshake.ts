@@ -34,10 +34,9 @@ import { CloseCode, type LinkRejection } from "./close.ts";
 import { type Delegation, decodeDelegation, encodeDelegation } from "./delegation.ts";
 import { LinkKind, linkFrame, MalformedFrame, parseFrames } from "./frame.ts";
 import {
-  type Agreement,
-  agree,
   decodeHello,
   encodeHello,
+  findMismatch,
   type Hello,
   splitAuthentication,
   withAuthentication,
@@ -77,8 +76,6 @@ const NOTHING = new Uint8Array(0);
 export class Handshake {
   /** The hello of the other side, verified or not. */
   claimed: Hello | null = null;
-  /** Null until the other side has sent its hello. */
-  agreement: Agreement | null = null;
   /** The rights of the other side. Known once it is authenticated. */
   identity: Identity = UNRESTRICTED;
   /** Whether the dialer has shown a secret. Only the acceptor knows that. */
@@ -171,13 +168,10 @@ export class Handshake {
     const remote = decodeHello(body);
     if (remote === null) throw new MalformedFrame("the hello is not valid");
     this.claimed = remote;
-    const agreement = agree(this.#owner.hello, remote);
-    if ("code" in agreement) {
-      this.#link.close(agreement.code, agreement.reason);
-      return null;
-    }
-    this.agreement = agreement;
-    return remote;
+    const mismatch = findMismatch(this.#owner.hello, remote);
+    if (mismatch === null) return remote;
+    this.#link.close(mismatch.code, mismatch.reason);
+    return null;
   }
 
   /** The acceptor's part: says hello, and proves that it is a node. */

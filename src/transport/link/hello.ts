@@ -41,7 +41,7 @@ export interface Place {
 /** The information that each side of a link sends about itself. Each text has 1 to 255 characters. */
 export interface Hello {
   readonly versions: VersionRange;
-  /** The names of optional protocol features, without spaces. A link uses only the features that both sides have. */
+  /** What this process has that others might lack, such as a backup to restore. The names have no spaces. */
   readonly features: readonly string[];
   /** The name of the cluster. Processes of different clusters do not connect. */
   readonly cluster: string;
@@ -176,15 +176,8 @@ function textIn(fields: ReadonlyMap<number, Uint8Array>, tag: number, minChars =
   return text;
 }
 
-/** The cluster version and the features that both sides of a link have. */
-export interface Agreement {
-  /** The highest cluster version that both sides speak. */
-  readonly version: number;
-  readonly features: readonly string[];
-}
-
-/** Checks that two processes can have a link at all: a cluster version in common, and the same cluster. */
-export function agree(own: Hello, remote: Hello): Agreement | LinkRejection {
+/** Returns why two processes can't have a link. They need a cluster version in common, and the same cluster. */
+export function findMismatch(own: Hello, remote: Hello): LinkRejection | null {
   const version = Math.min(own.versions.highest, remote.versions.highest);
   if (version < Math.max(own.versions.lowest, remote.versions.lowest)) {
     const ranges = `${own.name} speaks ${versionText(own)}, ${remote.name} ${versionText(remote)}`;
@@ -195,7 +188,7 @@ export function agree(own: Hello, remote: Hello): Agreement | LinkRejection {
     const clusters = `${own.name} belongs to cluster ${own.cluster}, ${remote.name} to ${remote.cluster}`;
     return { code: CloseCode.wrongCluster, reason: `${clusters}: correct the URL or \`cluster\`` };
   }
-  return { version, features: own.features.filter((name) => remote.features.includes(name)) };
+  return null;
 }
 
 const versionText = ({ versions: { lowest, highest } }: Hello): string =>

@@ -4,6 +4,7 @@
  * `onClose`, never in an exception.
  */
 
+import { joinBytes } from "../../platform/codec/bytes.ts";
 import { messageOf } from "../../platform/errors.ts";
 import { runSoon } from "../../platform/runtime/clock.ts";
 import type { AcceptedSocket, Clock, Network, Socket, Timer } from "../../platform/runtime/environment.ts";
@@ -13,7 +14,6 @@ import {
   FIRST_FREE_KIND,
   type Frame,
   HEADER_BYTES,
-  join,
   LinkKind,
   linkFrame,
   MAX_FRAMES,
@@ -314,9 +314,8 @@ export class Link {
   }
 
   #flush(): void {
-    const [first] = this.#batch;
-    if (first === undefined) return;
-    const message = this.#batch.length === 1 ? first : join(this.#batch);
+    if (this.#batch.length === 0) return;
+    const message = joinBytes(this.#batch);
     this.#batch = [];
     this.#batchBytes = 0;
     if (this.#state === "open") this.#socket.send(message);

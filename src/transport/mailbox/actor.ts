@@ -82,7 +82,6 @@ export type Delivery<M, A, I = never> =
 export type Behaviour<M, A, I = never> = (batch: readonly Delivery<M, A, I>[]) => void | Promise<void>;
 
 export interface ActorContext<I = never> {
-  readonly name: string;
   /** An actor by its address, `ws://host:port/name`. */
   ref<M, A>(address: string, protocol: Protocol<M, A>): ActorRef<M, A>;
   /**

@@ -1,7 +1,6 @@
 /** Actors: named mailboxes that are reached the same way in this process and in others. */
 
 export type * from "./actor.ts";
-export type { Responder } from "./actor.ts";
 export { routeTo } from "./links.ts";
 export { type Codec, isUrl, NO_RESPONSE, normalUrl, type Protocol, packed, variants } from "./protocol.ts";
 export { encodeTell } from "./remote.ts";

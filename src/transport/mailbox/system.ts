@@ -2,6 +2,7 @@
 
 import { ByteReader } from "../../platform/codec/bytes.ts";
 import { busy, ConclaveError, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
+import { DEFAULT_LIMITS } from "../../platform/limits.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { ownField } from "../../platform/security/own-fields.ts";
 import { findMissingRight, nameOf, type Revocation } from "../../platform/security/rights.ts";
@@ -88,7 +89,6 @@ export interface SystemOptions {
   readonly onConnectFailed?: (url: string, closing: Closing) => void;
 }
 
-const DEFAULT_MAX_MAILBOX_SIZE = 65_536;
 /** The `retryAfterMs` of a full mailbox, which is usually drained within one turn of the event loop. */
 const MAILBOX_RETRY_MS = 50;
 /** Reports a full mailbox once in this many rejections. */
@@ -194,13 +194,12 @@ export class ActorSystem {
       throw invalidArgument(`This process already has an actor named "${name}".`);
     }
     const { clock } = this.#options.environment;
-    const capacity = this.#options.maxMailboxSize ?? DEFAULT_MAX_MAILBOX_SIZE;
+    const capacity = this.#options.maxMailboxSize ?? DEFAULT_LIMITS.maxMailboxSize;
     const mailbox: Mailbox<Delivery<M, A, I>> = new Mailbox(clock, capacity, (batch) =>
       this.#handle(name, behaviour, batch),
     );
     const inbox = this.#inbox(name, protocol, mailbox);
     const behaviour = create({
-      name,
       ref: (address, other) => this.#ref(name, address, other),
       keepLink: (url) => this.#links.keep(inbox, url),
       watch: (peer) => this.#links.watch(inbox, peer),

@@ -4,9 +4,7 @@ import * as v from "valibot";
 import type { Rights } from "../../platform/security/rights.ts";
 import { TrafficClass } from "../link/index.ts";
 import { NO_RESPONSE, type Protocol, variants } from "../mailbox/index.ts";
-import { leaderViewSchema } from "./leader.ts";
-
-const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
+import { count, leaderViewSchema } from "./leader.ts";
 
 const messageSchema = v.variant("type", [
   v.object({ type: v.literal("leader"), view: leaderViewSchema }),

@@ -3,7 +3,7 @@
 import * as v from "valibot";
 import { isUrl } from "../mailbox/index.ts";
 
-const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
+export const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 const text = v.pipe(v.string(), v.maxLength(255));
 
 /**

@@ -3,7 +3,7 @@
  * only messages that a node could have sent.
  */
 
-import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+import { type ByteReader, ByteWriter, decodeAll } from "../../platform/codec/bytes.ts";
 import {
   decodeConfiguration,
   type Entry,
@@ -16,6 +16,7 @@ import {
   term,
   type VoteRejection,
 } from "../../raft/index.ts";
+import { countOf } from "./entry.ts";
 import { FIRST_RAFT_KIND } from "./node.ts";
 
 /** The first byte of a message is its index in this list, plus `FIRST_RAFT_KIND`. */
@@ -93,12 +94,7 @@ const encodedBytes = (entries: readonly Entry[]): number =>
   entries.reduce((sum, entry) => sum + MIN_ENTRY_BYTES + entry.data.byteLength, 0);
 
 /** @throws RangeError if the bytes are not a message that a node could send */
-export function decodeMessage(bytes: Uint8Array): Message {
-  const reader = new ByteReader(bytes);
-  const message = read(reader);
-  reader.end();
-  return message;
-}
+export const decodeMessage = (bytes: Uint8Array): Message => decodeAll(bytes, read);
 
 function read(reader: ByteReader): Message {
   const type = MESSAGE_TYPES[reader.u8() - FIRST_RAFT_KIND];
@@ -164,8 +160,7 @@ const readIndex = (reader: ByteReader): LogIndex => logIndex(reader.u53());
 
 /** Terms must not decrease from entry to entry, nor exceed the sender's term. Only the first index is encoded. */
 function readEntries(reader: ByteReader, senderTerm: Term, prevLogIndex: LogIndex, prevLogTerm: Term): Entry[] {
-  const count = reader.u32();
-  if (count * MIN_ENTRY_BYTES > reader.remaining) throw new RangeError("the bytes end too early");
+  const count = countOf(reader, MIN_ENTRY_BYTES);
   if (prevLogIndex + count > Number.MAX_SAFE_INTEGER) throw new RangeError("an index exceeds the safe integers");
   if (prevLogTerm > senderTerm) throw new RangeError("an entry's term is out of order");
   const entries: Entry[] = [];

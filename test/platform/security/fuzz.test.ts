@@ -10,10 +10,10 @@
 
 import * as assert from "uvu/assert";
 import type { Client } from "../../../src/index.ts";
-import { ByteReader } from "../../../src/platform/codec/bytes.ts";
+import { ByteReader, joinBytes } from "../../../src/platform/codec/bytes.ts";
 import { network } from "../../../src/platform/runtime/network/network.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
-import { FIRST_FREE_KIND, join, parseFrames } from "../../../src/transport/link/frame.ts";
+import { FIRST_FREE_KIND, parseFrames } from "../../../src/transport/link/frame.ts";
 import { readEnvelope } from "../../../src/transport/mailbox/protocol.ts";
 import { corrupt, variantOf } from "../../server/message-variants.ts";
 import { recordTraffic } from "../../server/recorded-traffic.ts";
@@ -50,7 +50,7 @@ function changeContents(message: Uint8Array, prng: Prng): readonly Uint8Array[] 
     const reader = new ByteReader(frame.body);
     readEnvelope(reader);
     const envelope = frame.body.subarray(0, frame.body.byteLength - reader.remaining);
-    const body = join([envelope, corrupt(reader.raw(reader.remaining), prng)]);
+    const body = joinBytes([envelope, corrupt(reader.raw(reader.remaining), prng)]);
     return [frameOf({ ...frame, kind: prng.chance(0.2) ? Kind.ask : frame.kind, body })];
   });
 }
@@ -63,7 +63,7 @@ async function attackWith(cluster: Nodes, secret: string, maxFrames: number, prn
   let frames = 0;
   while (frames < maxFrames && all.at(-1)?.type !== "close") {
     const batch = Array.from({ length: 200 }, () => changeContents(prng.pick(recorded), prng)).flat();
-    for (let at = 0; at < batch.length; at += 50) socket.send(join(batch.slice(at, at + 50)));
+    for (let at = 0; at < batch.length; at += 50) socket.send(joinBytes(batch.slice(at, at + 50)));
     all.length = 0;
     socket.send(ask(UNKNOWN, new Uint8Array(0), 1));
     await end.events.until("the response to the last message", () => isResponse(all.at(-1)));

@@ -6,7 +6,8 @@
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { encodeCommand } from "../../../src/features/key-value/commands.ts";
-import { join, LinkKind, TrafficClass } from "../../../src/transport/link/frame.ts";
+import { joinBytes } from "../../../src/platform/codec/bytes.ts";
+import { LinkKind, TrafficClass } from "../../../src/transport/link/frame.ts";
 import { encodeBatch } from "../../../src/transport/protocol/entry.ts";
 import { NODE_ACTOR } from "../../../src/transport/protocol/node.ts";
 import { eventually, runtime } from "../../support/network.ts";
@@ -66,12 +67,12 @@ const part = (bytes: number) =>
 
 const tests: Readonly<Record<string, () => Promise<void>>> = {
   "a frame in millions of empty parts takes no memory": async () => {
-    const message = join(new Array(4_096).fill(part(0)));
+    const message = joinBytes(new Array(4_096).fill(part(0)));
     await checkMemory("read", 250, async () => () => message);
   },
 
   "a small part of a frame does not keep the large message in memory with which it came": async () => {
-    const message = join([part(1), padding]);
+    const message = joinBytes([part(1), padding]);
     await checkMemory("read", 25, async () => () => message);
   },
 
@@ -84,7 +85,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
       const commands = [encodeCommand({ op: "put", key: "a", value: "1" })];
       return (i) => {
         const batch = encodeBatch({ type: "commands", session, secret, floor: i, first: i, commands });
-        return join([ask(NODE_ACTOR, batch, i), padding]);
+        return joinBytes([ask(NODE_ACTOR, batch, i), padding]);
       };
     }),
 };

@@ -183,8 +183,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
       },
       {
         file: "transport/protocol/entry.ts",
-        find: "{ principal: readPrincipal(reader) };\n  reader.end();",
-        replace: "{ principal: readPrincipal(reader) };",
+        find: "const { principal } = readEnd(reader);",
+        replace: "const { principal } = readEnd(reader);\n  reader.skip(reader.remaining);",
       },
     ],
   },

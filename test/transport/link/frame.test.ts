@@ -1,9 +1,9 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { joinBytes } from "../../../src/platform/codec/bytes.ts";
 import {
   type Frame,
   HEADER_BYTES,
-  join,
   MAX_FRAMES,
   MalformedFrame,
   parseFrames,
@@ -26,7 +26,7 @@ const frames = fc.array(
   { minLength: 1, maxLength: 20 },
 );
 
-const messageOf = (sent: readonly Frame[]): Uint8Array => join(sent.map(frameOf));
+const messageOf = (sent: readonly Frame[]): Uint8Array => joinBytes(sent.map(frameOf));
 
 /** Bodies as plain arrays, to compare them. */
 const plain = (parsed: readonly Frame[]) => parsed.map((one) => ({ ...one, body: Array.from(one.body) }));
@@ -72,7 +72,7 @@ test("the parts of a split frame are small, and together have its body", () => {
       const offsets = Array.from({ length: Math.ceil(body.length / maxPartBytes) || 1 }, (_, i) => i * maxPartBytes);
       const parts = offsets.flatMap((offset) => parseFrames(partOf(whole, offset, maxPartBytes)));
       assert.ok(parts.every((part) => part.kind === 18 && part.body.length <= maxPartBytes));
-      assert.equal(Array.from(join(parts.map((part) => part.body))), Array.from(body));
+      assert.equal(Array.from(joinBytes(parts.map((part) => part.body))), Array.from(body));
       assert.ok(parts.every(({ traffic }) => traffic === TrafficClass.bulk));
       const last = parts.pop();
       assert.equal([last?.hasMore, last?.correlation], [false, 7]);
@@ -82,7 +82,7 @@ test("the parts of a split frame are small, and together have its body", () => {
 });
 
 test("a message that is cut off anywhere is malformed", () => {
-  const message = join([example(), example()]);
+  const message = joinBytes([example(), example()]);
   for (let length = 0; length < message.byteLength; length++) {
     if (length === example().byteLength) continue; // The first frame alone is a message.
     assert.throws(
@@ -101,7 +101,7 @@ const malformed: Record<string, { readonly message: Uint8Array; readonly error: 
     error: /longer than its message/,
   },
   "an unknown traffic class": { message: changed((bytes) => bytes.fill(4, 5, 6)), error: /traffic class 4/ },
-  "more than 4096 frames": { message: join(new Array(MAX_FRAMES + 1).fill(frame(16))), error: /more than 4096/ },
+  "more than 4096 frames": { message: joinBytes(new Array(MAX_FRAMES + 1).fill(frame(16))), error: /more than 4096/ },
 };
 
 for (const [name, { message, error }] of Object.entries(malformed)) {

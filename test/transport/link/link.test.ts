@@ -1,12 +1,12 @@
 import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import * as assert from "uvu/assert";
+import { joinBytes } from "../../../src/platform/codec/bytes.ts";
 import type { Network } from "../../../src/platform/runtime/environment.ts";
 import { network } from "../../../src/platform/runtime/network/network.ts";
 import {
   type Frame,
   HEADER_BYTES,
-  join,
   LinkKind,
   MAX_FRAMES,
   parseFrames,
@@ -108,13 +108,12 @@ test("a link sends nothing before its handshake has finished", async () => {
   });
 });
 
-test("both sides use the highest cluster version and the features that they have in common", async () => {
+test("a link opens if the cluster versions overlap, and each side learns the features of the other", async () => {
   const left = linkEnd("left", { hello: { versions: { lowest: 1, highest: 4 }, features: ["zip", "new"] } });
   const right = linkEnd("right", { hello: { versions: { lowest: 2, highest: 3 }, features: ["old", "zip"] } });
   await withLink(left, right, async () => {
-    for (const link of await Promise.all([opened(left), opened(right)])) {
-      assert.equal(link.handshake.agreement, { version: 3, features: ["zip"] });
-    }
+    assert.equal((await opened(left)).remote?.features, ["old", "zip"]);
+    assert.equal((await opened(right)).remote?.features, ["zip", "new"]);
   });
 });
 
@@ -276,7 +275,7 @@ const invalidHellos: Record<string, { readonly message: Uint8Array; readonly cod
     "a hello that can't be decoded": { message: frame(LinkKind.hello, 0xc1), reason: /not valid/ },
     "a hello without fields": { message: frame(LinkKind.hello), reason: /not valid/ },
     "a hello and another frame": {
-      message: join([helloMessage(helloOf("left")), frame(MESSAGE, 1)]),
+      message: joinBytes([helloMessage(helloOf("left")), frame(MESSAGE, 1)]),
       reason: /"hello" was expected/,
     },
     "a hello of more than 16 KiB": {
@@ -307,7 +306,7 @@ for (const [name, { message, code = CloseCode.protocolError, reason }] of Object
 const invalidProofs: Record<string, Uint8Array> = {
   "a message of the layer above": frame(MESSAGE, 1),
   "a second hello": helloMessage(helloOf("left")),
-  "a proof and another frame": join([frame(LinkKind.proof), frame(MESSAGE, 1)]),
+  "a proof and another frame": joinBytes([frame(LinkKind.proof), frame(MESSAGE, 1)]),
   "a proof of more than 16 KiB": frameOf({ kind: LinkKind.proof, body: tooLong }),
 };
 
@@ -351,7 +350,7 @@ test("an acceptor that sends a message before it gets the proof is closed with 1
 const invalidFrames: Record<string, { readonly message: Uint8Array; readonly reason: RegExp }> = {
   "random bytes": { message: Uint8Array.from([1, 2, 3]), reason: /ends within a header/ },
   "a message of 100,000 empty frames": {
-    message: join(new Array(100_000).fill(frame(MESSAGE))),
+    message: joinBytes(new Array(100_000).fill(frame(MESSAGE))),
     reason: /more than 4096 frames/,
   },
   "a second hello": { message: helloMessage(helloOf("left")), reason: /kind 1 is not expected/ },
@@ -461,7 +460,7 @@ test("frames of one message are delivered together", async () => {
   };
   await withRawPeer({ ...right, owner: counting }, async (peer) => {
     await shakeHands(peer, helloOf("left"));
-    peer.socket.send(join([frame(MESSAGE, 1), frame(LinkKind.ping), frame(MESSAGE, 2)]));
+    peer.socket.send(joinBytes([frame(MESSAGE, 1), frame(LinkKind.ping), frame(MESSAGE, 2)]));
     await peer.events.until("the pong", () => framesAfterHandshake(peer).length === 1);
     assert.equal(sizes, [2]);
   });
@@ -493,7 +492,7 @@ test("a message of 4,000 pings gets one pong", async () => {
   const right = linkEnd("right", BIG);
   await withRawPeer(right, async (peer) => {
     await shakeHands(peer, helloOf("left"));
-    peer.socket.send(join(new Array(4_000).fill(frame(LinkKind.ping))));
+    peer.socket.send(joinBytes(new Array(4_000).fill(frame(LinkKind.ping))));
     await peer.events.until("the pong", () => framesAfterHandshake(peer).length === 1);
     assert.is(framesAfterHandshake(peer)[0]?.length, 1);
   });
@@ -567,7 +566,7 @@ test("a frame in parts that is shorter than its first part says closes the link 
   const right = linkEnd("right");
   await withRawPeer(right, async (peer) => {
     await shakeHands(peer, helloOf("left"));
-    peer.socket.send(join([frameOf({ kind: MESSAGE, hasMore: true, correlation: 13_000 }), frame(MESSAGE)]));
+    peer.socket.send(joinBytes([frameOf({ kind: MESSAGE, hasMore: true, correlation: 13_000 }), frame(MESSAGE)]));
     await isClosedWith(right, CloseCode.protocolError, /shorter than announced/);
   });
 });
@@ -619,7 +618,7 @@ test("a ping is sent once after silence, and each received message starts the si
     clock.advance(LIMITS.silenceMaxMs - LIMITS.pingAfterMs - 1);
     await turns();
     assert.is(kinds().length, 1, "no second ping");
-    peer.socket.send(join([frame(LinkKind.pong), frame(MESSAGE, 1)]));
+    peer.socket.send(joinBytes([frame(LinkKind.pong), frame(MESSAGE, 1)]));
     await right.events.until("the response", () => bodies(right).length === 1);
     clock.advance(LIMITS.silenceMaxMs - 1);
     await peer.events.until("the second ping", () => kinds().length === 2);

@@ -2,9 +2,9 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
+import { ByteWriter, joinBytes } from "../../../src/platform/codec/bytes.ts";
 import { network } from "../../../src/platform/runtime/network/network.ts";
-import { join, LinkKind } from "../../../src/transport/link/frame.ts";
+import { LinkKind } from "../../../src/transport/link/frame.ts";
 import { CloseCode } from "../../../src/transport/link/index.ts";
 import { writeEnvelope } from "../../../src/transport/mailbox/protocol.ts";
 import { closed, connect, type End, turns, uncaught } from "../../support/network.ts";
@@ -63,7 +63,7 @@ const anyMessage = fc.oneof(
         minLength: 1,
         maxLength: 5,
       })
-      .map(join),
+      .map(joinBytes),
   },
 );
 
@@ -153,7 +153,7 @@ async function checkDeliveredBefore(start: Start, invalid: Uint8Array): Promise<
   const end = await connectPeer(home);
   const tell = (value: number): Uint8Array =>
     frameOf({ kind: Kind.tell, body: messageBody("actor", "", encode(protocol.message, echo(value))) });
-  end.socket.send(join([tell(1), invalid, tell(2)]));
+  end.socket.send(joinBytes([tell(1), invalid, tell(2)]));
   end.socket.send(tell(3));
   await closed(end);
   await turns();

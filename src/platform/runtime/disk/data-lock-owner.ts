@@ -19,13 +19,12 @@ import * as net from "node:net";
 import * as os from "node:os";
 import * as path from "node:path";
 import { nanoid } from "nanoid";
-import { isError } from "../../errors.ts";
+import { hasSystemCode } from "../../errors.ts";
 import { onAbort, sleep } from "../async/abort.ts";
 import { standardClock } from "../clock.ts";
 import { getPidNamespace, readBootId, readSystemFile } from "../process/host.ts";
 import { isPermitted, requirePermissions } from "../process/permissions.ts";
 import { warn } from "../process/warning.ts";
-import { hasSystemCode } from "./folders.ts";
 
 /** The process that holds the lock, as the lock file describes it. */
 export interface Owner {
@@ -323,8 +322,7 @@ async function processState({ pid, started }: Owner): Promise<State> {
   try {
     process.kill(pid, 0);
   } catch (error) {
-    const code = isError(error) && "code" in error ? error.code : null;
-    if (code !== "EPERM") return code === "ESRCH" ? "dead" : "unknown";
+    if (!hasSystemCode(error, ["EPERM"])) return hasSystemCode(error, ["ESRCH"]) ? "dead" : "unknown";
   }
   const current = await processStart(pid);
   return started === "" || current === "" || current === started ? "running" : "dead";

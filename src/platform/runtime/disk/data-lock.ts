@@ -16,7 +16,7 @@ import * as fsp from "node:fs/promises";
 import * as path from "node:path";
 import { promisify } from "node:util";
 import { nanoid } from "nanoid";
-import { ConclaveError, isError } from "../../errors.ts";
+import { ConclaveError, hasSystemCode } from "../../errors.ts";
 import { standardClock } from "../clock.ts";
 import type { FolderLock } from "../environment.ts";
 import { claimOwnership, getHostName, type Owner, ownerState, readInode } from "./data-lock-owner.ts";
@@ -178,7 +178,7 @@ async function tryLink(draft: string, file: string): Promise<boolean> {
     await retryWhileInUse(() => fsp.link(draft, file));
     return true;
   } catch (error) {
-    if (isError(error) && "code" in error && error.code === "EEXIST") return false;
+    if (hasSystemCode(error, ["EEXIST"])) return false;
     throw error;
   }
 }
@@ -237,7 +237,7 @@ async function readIfPresent(file: string): Promise<string | null> {
   try {
     return await retryWhileInUse(() => fsp.readFile(file, "utf8"));
   } catch (error) {
-    if (isError(error) && "code" in error && error.code === "ENOENT") return null;
+    if (hasSystemCode(error, ["ENOENT"])) return null;
     throw error;
   }
 }

@@ -2,7 +2,7 @@
 
 import * as fsp from "node:fs/promises";
 import * as path from "node:path";
-import { isError } from "../../errors.ts";
+import { hasSystemCode } from "../../errors.ts";
 import { sleep } from "../async/abort.ts";
 import { standardClock } from "../clock.ts";
 import { isPermitted, requirePermissions } from "../process/permissions.ts";
@@ -26,9 +26,6 @@ const IN_USE = ["EPERM", "EACCES", "EBUSY"];
 const IN_USE_DELAYS_MS = [10, 20, 40, 80, 160, 320, 640, 1_000, 1_000, 1_000, 1_000];
 
 const isWindows = (): boolean => process.platform === "win32";
-
-export const hasSystemCode = (error: unknown, codes: readonly string[]): boolean =>
-  isError(error) && "code" in error && codes.includes(String(error.code));
 
 /**
  * Creates a folder and its missing parents. It avoids `recursive`, because Deno would ask for the permission to read
