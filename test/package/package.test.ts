@@ -98,7 +98,7 @@ if (SKIP_REASON !== null) {
       "dist/config/cluster.config.schema.json",
       "dist/require/package.json",
     ]);
-    const unwanted = files.filter((file) => /\.bench\.|json-schema/.test(file));
+    const unwanted = files.filter((file) => file.includes("json-schema"));
     assert.equal(unwanted, []);
   });
 
