@@ -232,7 +232,7 @@ export class RequestQueue<R extends Request> {
 
   /**
    * The last time at which a slow transfer for these requests made progress. Retries after a rejection do not count,
-   * because they could go on for ever.
+   * because they might never end.
    */
   get transferMs(): number {
     const { leaderTracker } = this.#context;

@@ -6,7 +6,7 @@ import type { NodeMessage, NodeResponse } from "../../src/transport/protocol/nod
 import { NODE_ACTOR, nodeProtocol } from "../../src/transport/protocol/node.ts";
 import { decodeMessage, encodeMessage } from "../../src/transport/protocol/raft-codec.ts";
 import { Events } from "../support/network.ts";
-import { type Nodes } from "../support/nodes.ts";
+import type { Nodes } from "../support/nodes.ts";
 
 export class FakeMember {
   /** Whether it grants votes. */

@@ -2,8 +2,7 @@
 
 import { readFileSync } from "node:fs";
 import * as assert from "uvu/assert";
-import { ALLOWED } from "../../src/server/node-state.ts";
-import { nextServiceState, type ServiceEvent, type ServiceState } from "../../src/server/node-state.ts";
+import { ALLOWED, nextServiceState, type ServiceEvent, type ServiceState } from "../../src/server/node-state.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("node: service states");

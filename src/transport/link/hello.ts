@@ -41,7 +41,7 @@ export interface Place {
 /** The information that each side of a link sends about itself. Each text has 1 to 255 characters. */
 export interface Hello {
   readonly versions: VersionRange;
-  /** What this process has that others might lack, such as a backup to restore. The names have no spaces. */
+  /** The capabilities of this process that others might lack, such as a backup to restore. The names have no spaces. */
   readonly features: readonly string[];
   /** The name of the cluster. Processes of different clusters do not connect. */
   readonly cluster: string;
