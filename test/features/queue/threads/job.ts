@@ -2,7 +2,7 @@
 
 import process from "node:process";
 import { threadId } from "node:worker_threads";
-import { type ChildJob, connect, type Job } from "../../../../src/client.ts";
+import type { ChildJob, Job } from "../../../../src/client.ts";
 
 class UnrecoverableError extends Error {}
 
@@ -26,6 +26,8 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
   }),
   /** Adds three jobs to a queue that holds only one. The data is the URL of a node. */
   async fanOut(from) {
+    // Imported here, because the other threads would spend most of their time on loading the client.
+    const { connect } = await import("../../../../src/client.ts");
     await using client = await connect({ nodes: [String(from.data)] });
     for (const data of [1, 2, 3]) await client.queue("mails", { maxItems: 1 }).push(data, { from });
   },
