@@ -114,7 +114,8 @@ async function runFiles(queue: TestFile[], atOnce: number): Promise<void> {
     for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
       const kinds = selectTests(file).join();
       const isShared = !file.tags.has("own-process") && !(values.full && file.hasSlowRealTests);
-      const child = (isShared ? shared.get(kinds) : null) ?? new TestProcess({ ...environment, CONCLAVE_TESTS: kinds });
+      const env = { ...environment, CONCLAVE_TESTS: kinds };
+      const child = (isShared ? shared.get(kinds) : null) ?? new TestProcess(env, isShared);
       const run = await child.run(file.name);
       report(file.name, run, child.files.slice(0, -1));
       if (!isShared) child.close();

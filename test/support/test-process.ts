@@ -10,6 +10,14 @@ const PIPES_TIMEOUT_MS = 10_000;
 /** The child writes this to both pipes after the output of each file that has passed. */
 const END_MARKER = "<end of the test file>";
 const RUNTIME_ARGUMENTS = "Deno" in globalThis ? ["run", "--allow-all"] : [];
+/**
+ * Flags for the V8 of Node 24. Disks in memory allocate many buffers, for which V8 would collect the whole heap several
+ * times a second. That takes a third of the CPU time of tests with large values.
+ */
+const FEWER_COLLECTIONS =
+  !("Deno" in globalThis || "Bun" in globalThis) && process.versions.node.startsWith("24.")
+    ? ["--external-memory-accounted-in-global-limit", "--initial-old-space-size=512"]
+    : [];
 
 export interface FileRun {
   readonly output: string;
@@ -28,9 +36,11 @@ export class TestProcess {
   #hasExited = false;
   #onChange = (): void => {};
 
-  constructor(env: NodeJS.ProcessEnv) {
+  /** @param isShared false for a file with a process of its own, which may measure the usual heap */
+  constructor(env: NodeJS.ProcessEnv, isShared: boolean) {
     const worker = path.join(import.meta.dirname, "worker.ts");
-    const child = spawn(process.execPath, [...RUNTIME_ARGUMENTS, worker, END_MARKER], { env });
+    const flags = isShared ? FEWER_COLLECTIONS : [];
+    const child = spawn(process.execPath, [...RUNTIME_ARGUMENTS, ...flags, worker, END_MARKER], { env });
     this.#child = child;
     for (const pipe of [child.stdout, child.stderr]) {
       pipe.on("data", (chunk: Buffer) => {
