@@ -134,7 +134,7 @@ export const MAX_START_MS = 60_000;
 export const POLL_MS = 20;
 
 /** Settings for tests that wait for the election timeout in real time. */
-export const SHORT_TIMEOUTS = { electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 };
+const SHORT_TIMEOUTS = { electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600 };
 
 /** Settings for tests that an unplanned election would fail: longer than a busy host delays heartbeats. */
 export const LONG_TIMEOUTS = { electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 4_000 };
