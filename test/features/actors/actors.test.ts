@@ -5,6 +5,7 @@ import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import type { Messenger } from "../../../src/features/actors/messages.ts";
+import { RESPONSES } from "../../../src/features/topics/protocol.ts";
 import { type Client, defineActor } from "../../../src/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
@@ -645,8 +646,8 @@ test("messages of other clients on the topics of actors are ignored", () =>
     await client.actor(room, "lobby").subscribe((line) => heard.push(line));
     const other = await cluster.connect();
     for (const message of [null, "x", new Uint8Array([255, 255]), {}]) {
-      await other.publish("actors/room/broadcasts/lobby", message);
-      await other.publish("actors/room/answers/x", message);
+      await other.publish("room/lobby", message);
+      await other.publish(RESPONSES, message);
     }
     await other.actor(room, "lobby").say("hello");
     while (heard.length === 0) await new Promise((resolve) => setTimeout(resolve, 10));
