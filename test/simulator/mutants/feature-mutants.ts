@@ -115,7 +115,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
       {
         file: "features/key-value/machine.ts",
         find: "if (entry !== undefined) this.#delete(entry, context);",
-        replace: "if (entry !== undefined) this.#entries.delete(key);",
+        replace: "if (entry !== undefined) this.#entries.delete(entry.key);",
       },
     ],
   },
