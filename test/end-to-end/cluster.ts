@@ -40,6 +40,8 @@ export class Running {
   readonly exited: Promise<{ readonly code: number | null; readonly signal: string | null }>;
   output = "";
   errors = "";
+  /** Closes the reading end of the output, as `| head` does. */
+  readonly closeOutput: () => void;
   readonly #waiting = new Set<() => void>();
   #over = false;
   #guard: ChildProcess | null = null;
@@ -54,6 +56,10 @@ export class Running {
       if (line.startsWith("{")) this.lines.push(JSON.parse(line));
       this.#wake();
     });
+    this.closeOutput = () => {
+      stdout.destroy();
+      lines.close();
+    };
     stderr.on("data", (chunk) => {
       this.errors += String(chunk);
     });

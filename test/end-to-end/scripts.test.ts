@@ -123,7 +123,7 @@ test.slow("Ctrl-C stops start-cluster during a piped `watch`, and no further com
 test.slow("a closed output ends a piped `watch`, and the remaining commands run", async () => {
   await withCluster(1, async (cluster) => {
     const client = cluster.run("client.ts", []);
-    client.child.stdout?.destroy();
+    client.closeOutput();
     client.child.stdin?.end("put a 1\nwatch --from 1\nleader --watch\nput a 2\n");
     assert.equal(await once(client.child, "exit"), [0, null]);
     assert.is((await (await cluster.client()).get("a"))?.value, "2");
