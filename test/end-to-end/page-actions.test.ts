@@ -216,7 +216,7 @@ inBrowser("an operator sees the steps of a job and the message that it needs, bu
       await orders.send("order-7", "<b>approval</b>", "private");
       await see("receive <b>approval</b> completed");
       await page.getByRole("link", { name: "12 more" }).click();
-      await see("1 step <b>part 1</b> completed");
+      await see(/^1 step <b>part \d+<\/b> completed/);
       assert.is(await page.locator("#tables b").count(), 0);
       assert.not.match(String(await page.locator("#tables").textContent()), "private");
     });

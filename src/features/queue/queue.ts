@@ -111,8 +111,8 @@ export interface Queue<T> {
    */
   getJobLogs(id: string | number, options?: ReadOptions): Promise<string[] | null>;
   /**
-   * Returns the steps of a job and the messages to it, in the order in which they started. Returns null in the same
-   * cases as `getJob`.
+   * Returns the steps of a job and the messages to it, in the order in which they started. The start times are
+   * estimates, so steps that start together can come in any order. Returns null in the same cases as `getJob`.
    *
    * @experimental
    */
