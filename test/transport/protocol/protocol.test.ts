@@ -3,6 +3,7 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import * as v from "valibot";
+import { waitsProtocol } from "../../../src/features/queue/waits/protocol.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import type { Rights } from "../../../src/platform/security/rights.ts";
 import type { Codec } from "../../../src/transport/mailbox/index.ts";
@@ -241,6 +242,15 @@ function testCodec<T>(what: string, codec: Codec<T>, value: fc.Arbitrary<T>): vo
 
 testCodec("messages to a node", nodeProtocol.message, anyOf(NODE_MESSAGES));
 testCodec("responses of a node", nodeProtocol.response, anyOf(NODE_RESPONSES));
+testCodec(
+  "messages of idle workers",
+  waitsProtocol.message,
+  fc.oneof(
+    fc.record({ type: literal("wait"), queue: name, consumer: name, count: fc.integer({ min: 1 }) }),
+    fc.record({ type: literal("end-wait"), consumer: name }),
+  ),
+);
+testCodec("responses to idle workers", waitsProtocol.response, fc.option(fc.integer({ min: 1 }), { nil: null }));
 testCodec("messages to a directory", directoryProtocol.message, anyOf(DIRECTORY_MESSAGES));
 testCodec("responses of a directory", directoryProtocol.response, anyOf(DIRECTORY_RESPONSES));
 testCodec(
