@@ -27,7 +27,7 @@ type Context = CommandContext<DueNotice>;
 
 /** The maximum number of actors whose due calls one executor runs at a time. */
 export const MAX_TAKEN_ACTORS = 256;
-/** Once the response to `takeCalls` reaches about this size, no more batches of calls are added. */
+/** Once the response to `takeCalls` reaches about this size, no further batch of calls is added. */
 const MAX_TAKEN_BYTES = 1024 * 1024;
 /**
  * The maximum number of calls in one actor's batch. This many calls fit into one response even if all have the largest
