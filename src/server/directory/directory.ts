@@ -24,7 +24,7 @@ import { Subscribers } from "../../transport/protocol/subscribers.ts";
 
 export type DirectoryEvent =
   | { readonly type: "member-registered"; readonly name: string; readonly url: string }
-  /** The process has unregistered its name, or its link was lost. */
+  /** The link of the process that had registered the name was lost. */
   | { readonly type: "member-unregistered"; readonly name: string }
   | { readonly type: "leader-announced"; readonly term: number; readonly leader: string }
   | { readonly type: "leader-stepped-down"; readonly term: number; readonly leader: string };
@@ -165,18 +165,11 @@ export function directoryActor(
     onEvent({ type: "member-registered", name, url });
   };
 
-  const unregister = (name: string): void => {
-    if (entries.delete(name)) onEvent({ type: "member-unregistered", name });
-  };
-
   const respondTo = (message: DirectoryMessage, peer: Peer | null, sender: string): DirectoryResponse => {
     if (DIRECTORY_RIGHTS[message.type] === "node") checkCluster(peer);
     switch (message.type) {
       case "register":
         register(message, peer);
-        return { type: "done" };
-      case "unregister":
-        if (entries.get(message.name)?.owner === peer) unregister(message.name);
         return { type: "done" };
       case "list":
         return { type: "members", members: [...entries.values()].map(({ name, url }) => ({ name, url })) };
@@ -203,7 +196,9 @@ export function directoryActor(
   const linkLost = (peer: Peer): void => {
     subscribers.remove(peer);
     cluster?.peers.delete(peer);
-    for (const [name, { owner }] of entries) if (owner === peer) unregister(name);
+    for (const [name, { owner }] of entries) {
+      if (owner === peer && entries.delete(name)) onEvent({ type: "member-unregistered", name });
+    }
   };
 
   const handle = (delivery: DirectoryDelivery): void => {

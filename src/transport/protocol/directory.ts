@@ -26,7 +26,6 @@ const term = v.pipe(v.number(), v.safeInteger(), v.minValue(1));
 const messageSchema = v.variant("type", [
   /** Registers a name and its address until the link is closed. */
   v.object({ type: v.literal("register"), name: text, url: address }),
-  v.object({ type: v.literal("unregister"), name: text }),
   /** Returns all registered names. */
   v.object({ type: v.literal("list") }),
   /** Returns the current leader, and sends every change to the sender from then on. */
@@ -48,7 +47,6 @@ export const DIRECTORY_RIGHTS: Rights<DirectoryMessage> = {
   list: "none",
   subscribe: "none",
   register: "node",
-  unregister: "node",
   claim: "node",
   members: "node",
   resign: "node",

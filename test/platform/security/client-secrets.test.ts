@@ -90,7 +90,6 @@ test("a process with a client secret can't register at a directory, or claim to 
     const messages: DirectoryMessage[] = [
       { type: "register", name: "n1", ...own },
       { type: "register", name: "other", ...own },
-      { type: "unregister", name: "n1" },
       { type: "claim", term: 1_000, id: "n1", ...own },
       { type: "members", index: 1_000, members: [{ name: "n1", ...own }] },
       { type: "resign", term: 1, id: "n1" },

@@ -156,16 +156,6 @@ test("a name that is registered again has the new address", () =>
     assert.equal(await list(directory), [{ ...N1, url: "ws://127.0.0.1:9999" }]);
   }));
 
-test("only the process that has registered a name can unregister it", () =>
-  withDirectory(async ({ participant }) => {
-    const [owner, other] = [participant(), participant()];
-    await register(owner.directory, N1);
-    await other.directory.ask({ type: "unregister", name: "n1" }, ASK);
-    assert.equal(await lookUp(owner.directory, "n1"), N1);
-    await owner.directory.ask({ type: "unregister", name: "n1" }, ASK);
-    assert.is(await lookUp(owner.directory, "n1"), null);
-  }));
-
 test("a registration ends when its link is lost", () =>
   withDirectory(async ({ participant, events }) => {
     const [owner, observer] = [participant(), participant()];

@@ -200,7 +200,6 @@ const NODE_RESPONSES: { readonly [T in NodeResponse["type"]]: fc.Arbitrary<NodeR
 const entry = fc.record({ name, url });
 const DIRECTORY_MESSAGES: { readonly [T in DirectoryMessage["type"]]: fc.Arbitrary<DirectoryMessage> } = {
   register: fc.record({ type: literal("register"), name, url }),
-  unregister: fc.record({ type: literal("unregister"), name }),
   list: fc.record({ type: literal("list") }),
   subscribe: fc.record({ type: literal("subscribe") }),
   claim: fc.record({ type: literal("claim"), term, id: name, url }),
