@@ -33,7 +33,7 @@ const ORDER = [
 const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "platform/runtime/": ["nanoid", "sorted-btree", "#ws", "node:*"],
   "platform/codec/sha256.ts": ["node:crypto"],
-  "platform/config/": ["valibot", "@valibot/to-json-schema", "node:*"],
+  "platform/config/": ["valibot", "node:*"],
   "platform/security/": ["valibot", "node:*"],
   "storage/": ["valibot", "node:zlib"],
   "transport/": ["valibot"],

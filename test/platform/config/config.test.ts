@@ -4,6 +4,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { JSON_SCHEMA_FILE, jsonSchemaText } from "../../../scripts/release/json-schema.ts";
 import {
   configOfInvitation,
   createInvitation,
@@ -12,7 +13,6 @@ import {
   portOf,
   readConfig,
 } from "../../../src/platform/config/index.ts";
-import { JSON_SCHEMA_FILE, jsonSchemaText } from "../../../src/platform/config/json-schema.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { DEFAULT_LIMIT_SETTINGS, deriveLimits } from "../../../src/platform/limits.ts";
 import { createSecret } from "../../../src/platform/security/secret.ts";
