@@ -4,10 +4,10 @@ import { readdir, stat } from "node:fs/promises";
 import * as path from "node:path";
 import type { Command } from "commander";
 import { checkSnapshotVersion } from "../../machine/state-snapshot.ts";
-import { byteSize } from "../../platform/byte-size.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { limitProgress, type OnProgress } from "../../platform/runtime/async/progress.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+import { byteSize } from "../../platform/units.ts";
 import {
   type Inspection,
   inspect,

@@ -3,8 +3,8 @@
 import { inspect } from "node:util";
 import type { Cell, CommandWords, Listing, Row, Table } from "../../../live-page/protocol.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
-import { duration } from "../../../platform/duration.ts";
 import { invalidArgument, shorten } from "../../../platform/errors.ts";
+import { duration } from "../../../platform/units.ts";
 import { type Arguments, type ConsoleCommand, type ConsoleContext, joinLine, parseInteger } from "./command.ts";
 import { colours, table } from "./text.ts";
 

@@ -4,8 +4,7 @@ import { queues } from "../../../features/queue/machine/machine.ts";
 import type { GroupInfo, PauseStatus, QueueSummary } from "../../../features/queue/machine/queries.ts";
 import type { JobState, QueueLimits } from "../../../features/queue/records.ts";
 import type { Button, Cell, CommandWords, Table } from "../../../live-page/protocol.ts";
-import { byteSize } from "../../../platform/byte-size.ts";
-import { duration } from "../../../platform/duration.ts";
+import { byteSize, duration } from "../../../platform/units.ts";
 import type { Arguments, ConsoleContext } from "./command.ts";
 import {
   agoText,

@@ -2,8 +2,8 @@
 
 import type { StepInfo } from "../../../client.ts";
 import type { Cell, CommandWords, Row, Table } from "../../../live-page/protocol.ts";
-import { duration } from "../../../platform/duration.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
+import { duration } from "../../../platform/units.ts";
 import { type Arguments, type ConsoleContext, joinLine, parseInteger } from "./command.ts";
 import { commandOf, isNever, limitOf, NOTHING, row, textOf, timeText, withoutEmpty } from "./listing.ts";
 

@@ -1,4 +1,9 @@
-/** Durations as text, for the live page and the prompt. */
+/** Sizes and durations as text, for errors, the live page and the command line. */
+
+export function byteSize(bytes: number): string {
+  if (bytes < 2 ** 20) return `${(bytes / 2 ** 10).toFixed(1)} KiB`;
+  return bytes < 10 * 2 ** 30 ? `${(bytes / 2 ** 20).toFixed(1)} MiB` : `${(bytes / 2 ** 30).toFixed(1)} GiB`;
+}
 
 export function duration(ms: number): string {
   if (ms < 10) return `${Math.max(0, ms).toFixed(1)} ms`;
