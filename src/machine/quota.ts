@@ -113,17 +113,6 @@ export const maxCountOf = (quotaBytes: number, bytes: number): number => Math.fl
 export const isNearlyFull = ({ bytes, capacity }: Pick<Quota, "bytes" | "capacity">): boolean =>
   capacity.cacheBytes < bytes * SMALL_SHARE * CACHE_SHARE;
 
-/** A quota that rejects nothing. */
-export const UNLIMITED: Quota = {
-  bytes: Number.POSITIVE_INFINITY,
-  capacity: {
-    historyBytes: Number.POSITIVE_INFINITY,
-    historyPayloadBytes: Number.POSITIVE_INFINITY,
-    cacheBytes: Number.POSITIVE_INFINITY,
-  },
-  findShortage: () => null,
-};
-
 /** The replicated part of the disk quota. */
 export interface DiskQuota {
   readonly bytes: number;

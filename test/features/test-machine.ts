@@ -5,7 +5,6 @@ import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { WAITS_ACTOR } from "../../src/features/queue/waits/idle-workers.ts";
 import { countAvailableJobs } from "../../src/features/queue/waits/leader.ts";
 import { type ApplyContext, type Attachments, Machines, type Timers } from "../../src/machine/index.ts";
-import { UNLIMITED } from "../../src/machine/quota.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import type { PayloadHandle } from "../../src/platform/codec/payload.ts";
 import { decodeValue } from "../../src/platform/codec/value-codec.ts";
@@ -17,6 +16,7 @@ import {
   encodeCall,
   type MachineCall,
 } from "../../src/transport/protocol/machine-calls.ts";
+import { UNLIMITED } from "../machine/apply-context.ts";
 
 type Functions = Readonly<Record<string, (state: never, args: never, context: never) => unknown>>;
 type ArgsOf<F> = F extends (state: never, args: infer Args, context: never) => unknown ? Args : never;

@@ -5,6 +5,7 @@ import { type DiskOperation, MemoryDisk } from "../../src/platform/runtime/disk/
 import { readFile, replaceFile, toDiskError } from "../../src/storage/files.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";
+import { everyCrash } from "./crashes.ts";
 import { FOLDER } from "./plain-log.ts";
 
 const test = suite("storage: atomically replaced file");
@@ -33,7 +34,7 @@ for (const [old, title] of [
     const disk = new MemoryDisk([FOLDER]);
     if (old !== null) await replace(disk, old);
     const left: MemoryDisk[] = [];
-    disk.onOperation = () => void left.push(...disk.everyCrash());
+    disk.onOperation = () => void left.push(...everyCrash(disk));
     await replace(disk, "the new content");
 
     const found = new Set<string | null>();

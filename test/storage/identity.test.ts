@@ -6,6 +6,7 @@ import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { IdentityFile, readIdentity } from "../../src/storage/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";
+import { everyCrash } from "./crashes.ts";
 import { batchOf, FOLDER, openLog } from "./plain-log.ts";
 
 const test = suite("storage: identity");
@@ -45,7 +46,7 @@ test("a node that has lost its disk gets another incarnation", async () => {
 test("an incarnation is durable before `open` returns it", async () => {
   const disk = new MemoryDisk([FOLDER]);
   const left: MemoryDisk[] = [];
-  disk.onOperation = () => void left.push(...disk.everyCrash());
+  disk.onOperation = () => void left.push(...everyCrash(disk));
   const { incarnation } = await open(disk);
   for (const crashed of left) {
     const again = await open(crashed);
@@ -235,7 +236,7 @@ test("what a node has observed changes without renaming a file, and a crash leav
   const crashed: MemoryDisk[] = [];
   disk.onOperation = (operation) => {
     assert.not(["rename", "remove"].includes(operation), operation);
-    crashed.push(...disk.everyCrash());
+    crashed.push(...everyCrash(disk));
   };
   let before: unknown = [];
   for (const index of [1_000, 2_000, 3, 40_000]) {

@@ -6,6 +6,7 @@ import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { IncomingSnapshot, SnapshotInfo, SnapshotReceiver, SnapshotStore } from "../../src/storage/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { runs, suite } from "../support/suite.ts";
+import { everyCrash } from "./crashes.ts";
 import { FOLDER, turn } from "./plain-log.ts";
 import { collect, damageOf, headerOf, newestOn, openStore, piecesOf, snapshotPath } from "./plain-snapshot.ts";
 
@@ -158,7 +159,7 @@ test("after a crash, a transfer resumes after the last complete chunk", async ()
   for (const chunk of chunks) await receiver.write(chunk);
   const borders = new Set(chunks.map((_, i) => bytesOf(chunks.slice(0, i))).concat(sender.info.bytes));
   const offsets = new Set<number>();
-  for (const left of disk.everyCrash()) {
+  for (const left of everyCrash(disk)) {
     const again = await (await openStore(left)).receive(offeredBy(sender));
     assert.ok(borders.has(again.offset));
     assert.is(left.bytesOf(partials(left)[0] ?? "").byteLength, again.offset);
@@ -348,7 +349,7 @@ for (const operation of ["rename", "sync", "close", "syncFolder"] as const) {
     disk.failNext(operation, "EIO");
     assert.is(await codeOf(receiver.finish()), "DISK_FAILED");
     assert.is(store.latest, null);
-    for (const left of [...disk.everyCrash(), disk.kill(), disk]) {
+    for (const left of [...everyCrash(disk), disk.kill(), disk]) {
       const newest = await newestOn(left);
       assert.ok(newest === null || String(newest.pieces) === String(piecesOf(INDEX, 4)));
       const again = await (await openStore(left)).receive(offeredBy(sender));
@@ -379,7 +380,7 @@ test("a crash during finish leaves the snapshot, or a transfer that can be resum
   const receiver = await (await openStore(disk)).receive(offeredBy(sender));
   await send(sender, receiver);
   const left: MemoryDisk[] = [];
-  disk.onOperation = () => void left.push(...disk.everyCrash(), disk.kill());
+  disk.onOperation = () => void left.push(...everyCrash(disk), disk.kill());
   await receiver.finish();
   for (const crashed of left) {
     const store = await openStore(crashed);

@@ -5,6 +5,7 @@ import { type DiskOperation, MemoryDisk } from "../../src/platform/runtime/disk/
 import type { SnapshotStore } from "../../src/storage/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";
+import { everyCrash } from "./crashes.ts";
 import { FOLDER } from "./plain-log.ts";
 import { collect, damageOf, headerOf, newestOn, openStore, piecesOf, snapshotPath } from "./plain-snapshot.ts";
 
@@ -54,7 +55,7 @@ test("an empty folder has no snapshots", async () => {
 test("a crash during a write leaves the old snapshot or the new one, and the next write succeeds", async () => {
   const { disk, store } = await storeWith(5);
   const left: MemoryDisk[] = [];
-  disk.onOperation = () => void left.push(...disk.everyCrash(), disk.kill());
+  disk.onOperation = () => void left.push(...everyCrash(disk), disk.kill());
   await write(store, 8);
 
   const found = new Set<number | undefined>();
@@ -77,7 +78,7 @@ test("a crash during a write leaves the old snapshot or the new one, and the nex
 test("a snapshot of the same entry replaces the old one atomically", async () => {
   const { disk, store } = await storeWith(5);
   const left: MemoryDisk[] = [];
-  disk.onOperation = () => void left.push(...disk.everyCrash());
+  disk.onOperation = () => void left.push(...everyCrash(disk));
   const info = await store.write(headerOf(5), piecesOf(6));
   assert.equal(store.all, [info]);
   for (const crashed of left) {
@@ -140,7 +141,7 @@ test("an error of the folder's flush is reported, and the old snapshot still exi
   const { disk, store } = await storeWith(5);
   disk.failNext("syncFolder", "EIO");
   assert.is(await codeOf(write(store, 8)), "DISK_FAILED");
-  for (const left of disk.everyCrash()) {
+  for (const left of everyCrash(disk)) {
     const newest = await newestOn(left);
     assert.equal(newest?.pieces, piecesOf(newest?.index ?? 0));
   }
@@ -176,7 +177,7 @@ test("the iterator of the state machine is closed if the write fails", async () 
 test("keepOnly deletes other snapshots, and a crash during that leaves the kept ones", async () => {
   const { disk, store } = await storeWith(1, 2, 3, 4);
   const left: MemoryDisk[] = [];
-  disk.onOperation = () => void left.push(...disk.everyCrash());
+  disk.onOperation = () => void left.push(...everyCrash(disk));
   await store.keepOnly(new Set([2, 4]));
   assert.equal(indexesOf(store), [2, 4]);
   assert.equal(disk.crash().paths(), [snapshotPath(2), snapshotPath(4)]);

@@ -10,6 +10,7 @@ import { type Batch, Wal } from "../../src/storage/index.ts";
 import { decodeSegmentHeader, encodeSegmentHeader, type SegmentHeader } from "../../src/storage/wal-format.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { runs, suite } from "../support/suite.ts";
+import { everyCrash } from "./crashes.ts";
 import { batch, batchOf, entry, FOLDER, logOf, openLog, SALT, turn, walOptions } from "./plain-log.ts";
 
 const test = suite("storage: compacted log");
@@ -126,7 +127,7 @@ test("after a crash, reset, entries and state of a batch are found together or n
   void wal.append(last);
   await gate.reached;
   const found = new Set<string>();
-  for (const left of disk.everyCrash()) {
+  for (const left of everyCrash(disk)) {
     const { found: log } = await openLog(left);
     found.add(JSON.stringify([log.start, ...log.lines()]));
   }
@@ -194,7 +195,7 @@ for (const operation of ["remove", "syncFolder"] as const) {
     disk.failNext(operation, "EIO");
     assert.is(await codeOf(wal.compact(4)), "DISK_FAILED");
     await wal.append(batchOf(6));
-    for (const left of disk.everyCrash()) {
+    for (const left of everyCrash(disk)) {
       assert.equal((await openLog(left)).found.lines(4), logOf(oneTo(6)).lines(4));
     }
     await wal.compact(4);

@@ -9,6 +9,7 @@ import type { Batch, WalOptions } from "../../src/storage/index.ts";
 import { encodeFrame, encodeSegmentHeader } from "../../src/storage/wal-format.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { runs, suite } from "../support/suite.ts";
+import { everyCrash } from "./crashes.ts";
 import { batch, batchOf, entry, FOLDER, linesOn, logOf, openLog, SALT } from "./plain-log.ts";
 
 const test = suite("storage: log after a crash");
@@ -117,7 +118,7 @@ test("the log recovers from a crash during recovery", async () => {
   const batches = [batchOf(1), batchOf(2), batchOf(3)];
   const torn = (await duringSync(batches)).crash({ bytesKept: 30, tail: "garbage" });
   const left: MemoryDisk[] = [];
-  torn.onOperation = () => void left.push(...torn.everyCrash());
+  torn.onOperation = () => void left.push(...everyCrash(torn));
   await openLog(torn);
   assert.ok(left.length > 1);
   for (const disk of left) assert.equal(await linesOn(disk), logOf(batches.slice(0, 2)).lines());
@@ -129,7 +130,7 @@ test("a crash at any moment loses no durable batch, while segments are created a
   const crashes: { readonly left: MemoryDisk; readonly durable: number }[] = [];
   let durable = 0;
   disk.onOperation = () => {
-    for (const left of disk.everyCrash()) crashes.push({ left, durable });
+    for (const left of everyCrash(disk)) crashes.push({ left, durable });
   };
   const { wal } = await openLog(disk, 130);
   for (const batch of batches) {

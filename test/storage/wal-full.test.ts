@@ -8,6 +8,7 @@ import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { Wal } from "../../src/storage/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { runs, suite } from "../support/suite.ts";
+import { everyCrash } from "./crashes.ts";
 import { batch, batchOf, entry, FOLDER, linesOn, logOf, ManualTimers, openLog, turn } from "./plain-log.ts";
 
 const test = suite("storage: log on a full disk");
@@ -62,7 +63,7 @@ test("a write that fails at any byte is repeated, and reported only when it is d
       log.clock.fire();
       await settled(log, appends);
     }
-    for (const left of [...disk.everyCrash(), disk.kill()]) {
+    for (const left of [...everyCrash(disk), disk.kill()]) {
       assert.equal(await linesOn(left), logOf([batchOf(1)]).lines());
     }
     disk.freeBytes = 10_000;
@@ -90,7 +91,7 @@ for (const code of ["ENOSPC", "EDQUOT"] as const) {
       for (let tries = 1; tries <= 3; tries++) {
         await settled(log, appends);
         assert.equal([log.reports, log.durable], [[true], [1]]);
-        for (const left of [...disk.everyCrash(), disk.kill()]) {
+        for (const left of [...everyCrash(disk), disk.kill()]) {
           assert.equal(await linesOn(left), logOf([batchOf(1)]).lines());
         }
         log.clock.fire();

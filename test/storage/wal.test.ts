@@ -9,6 +9,7 @@ import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { type Batch, Wal } from "../../src/storage/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";
+import { everyCrash } from "./crashes.ts";
 import { batch, batchOf, entry, FOLDER, linesOn, logOf, openLog, PlainLog, turn, walOptions } from "./plain-log.ts";
 
 const test = suite("storage: log");
@@ -193,7 +194,7 @@ for (const [operation, code] of [
     assert.is(await codeOf(wal.append(batchOf(5))), "DISK_FAILED");
     await wal.close();
 
-    for (const after of [...disk.everyCrash(), disk]) {
+    for (const after of [...everyCrash(disk), disk]) {
       const { wal: reopened, found } = await openLog(after);
       const kept = found.entries.length;
       assert.equal(found.lines(), logOf([batchOf(1), batchOf(2), batchOf(3)].slice(0, kept)).lines());

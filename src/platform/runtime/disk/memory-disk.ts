@@ -4,8 +4,8 @@
  * new file is lost if its folder was not synced, and a later sync does not write the data of a sync that has failed.
  */
 
+import { joinBytes } from "../../codec/bytes.ts";
 import { ConclaveError } from "../../errors.ts";
-import { checkOptions } from "../../options.ts";
 import type { Disk, DiskFile, FolderLock, OpenMode } from "../environment.ts";
 
 /** The operations of a `Disk` and its files. */
@@ -130,12 +130,6 @@ function applyTorn(content: Content, change: UnsyncedChange, kept: number, tail:
   }
 }
 
-function concat(chunks: readonly Uint8Array[]): Uint8Array {
-  const content = new Content();
-  for (const chunk of chunks) content.write(content.length, chunk);
-  return content.read(0, content.length);
-}
-
 function rename(names: Map<string, Inode>, change: NameChange): void {
   for (const [path, inode] of change) {
     if (inode === null) names.delete(path);
@@ -181,9 +175,7 @@ export class MemoryDisk implements Disk {
   }
 
   /** Returns the disk as it would be after a crash of the host now. The original disk does not change. */
-  crash(options: CrashOptions = {}): MemoryDisk {
-    checkOptions("crash", options, { bytesKept: "number?", tail: ["lost", "zeros", "garbage"], namesKept: "number?" });
-    const { bytesKept = 0, tail = "lost", namesKept = 0 } = options;
+  crash({ bytesKept = 0, tail = "lost", namesKept = 0 }: CrashOptions = {}): MemoryDisk {
     const names = new Map(this.#durableNames);
     for (const change of this.#nameChanges.slice(0, namesKept)) rename(names, change);
     const contents = new Map<Inode, Content>();
@@ -201,18 +193,6 @@ export class MemoryDisk implements Disk {
       after.putFile(path, content.read(0, content.length));
     }
     return after;
-  }
-
-  /** Yields the result of `crash` for every useful combination of `CrashOptions`. */
-  *everyCrash(): Generator<MemoryDisk> {
-    for (let namesKept = 0; namesKept <= this.unsyncedNames; namesKept++) {
-      for (let bytesKept = 0; bytesKept < this.unsyncedBytes; bytesKept++) {
-        yield this.crash({ bytesKept, tail: "lost", namesKept });
-        yield this.crash({ bytesKept, tail: "zeros", namesKept });
-        yield this.crash({ bytesKept, tail: "garbage", namesKept });
-      }
-      yield this.crash({ bytesKept: this.unsyncedBytes, namesKept });
-    }
   }
 
   /** Returns the disk as it would be after the process is killed now: nothing is lost, and nothing more is synced. */
@@ -421,7 +401,7 @@ export class MemoryDisk implements Disk {
       },
       write: async (offset, chunks) => {
         await begin("write");
-        const whole = concat(chunks);
+        const whole = new Uint8Array(joinBytes(chunks)); // A copy, because the caller may reuse its bytes.
         const fault = this.#fault("write") ?? this.#noSpaceFault(inode, offset + whole.byteLength, whole.byteLength);
         const bytes = whole.subarray(0, fault?.bytesWritten);
         const before = inode.content.length;
