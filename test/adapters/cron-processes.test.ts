@@ -8,6 +8,7 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { type Change, join } from "../../src/index.ts";
+import { RUNTIME_ARGUMENTS } from "../support/runtime.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("adapters: processes with cron jobs");
@@ -33,8 +34,7 @@ for (const packageName of ["croner", "node-cron", "@nestjs/schedule"]) {
       };
       const processes: ChildProcess[] = [];
       const start = async (aheadMs: number): Promise<void> => {
-        const args = "Deno" in globalThis ? ["run", "--allow-all", PROGRAM] : [PROGRAM];
-        const child = spawn(process.execPath, [...args, packageName, url, `${aheadMs}`], {
+        const child = spawn(process.execPath, [...RUNTIME_ARGUMENTS, PROGRAM, packageName, url, `${aheadMs}`], {
           stdio: ["ignore", "pipe", "inherit"],
         });
         processes.push(child);

@@ -4,6 +4,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import * as path from "node:path";
 import { createInterface } from "node:readline";
 import { Events } from "../support/network.ts";
+import { RUNTIME_ARGUMENTS } from "../support/runtime.ts";
 
 export interface MemberProcess {
   readonly child: ChildProcess;
@@ -14,8 +15,7 @@ export interface MemberProcess {
 /** Resolves when the process has joined. */
 export async function startMember(url: string, secret: string): Promise<MemberProcess> {
   const file = path.join(import.meta.dirname, "member-program.ts");
-  const args = "Deno" in globalThis ? ["run", "--allow-all", file] : [file];
-  const child = spawn(process.execPath, [...args, url], {
+  const child = spawn(process.execPath, [...RUNTIME_ARGUMENTS, file, url], {
     stdio: ["ignore", "pipe", "inherit"],
     env: { ...process.env, CONCLAVE_SECRET: secret },
   });

@@ -3,6 +3,7 @@
 import { spawn } from "node:child_process";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { RUNTIME_ARGUMENTS } from "../support/runtime.ts";
 import { suite } from "../support/suite.ts";
 
 /** A program that takes longer is killed. Shorter than the timeouts of requests, which `close` has to cancel. */
@@ -11,8 +12,7 @@ const TIMEOUT_MS = 50_000;
 /** Runs one of the programs until it exits, and returns the result that it printed. */
 async function run(program: string): Promise<unknown> {
   const file = path.join(import.meta.dirname, "program.ts");
-  const args = "Deno" in globalThis ? ["run", "--allow-all", file, program] : [file, program];
-  const child = spawn(process.execPath, args, {
+  const child = spawn(process.execPath, [...RUNTIME_ARGUMENTS, file, program], {
     stdio: ["ignore", "pipe", "pipe"],
     timeout: TIMEOUT_MS,
     killSignal: "SIGKILL",

@@ -8,6 +8,7 @@ import { createInterface } from "node:readline";
 import * as assert from "uvu/assert";
 import { Events } from "../support/network.ts";
 import { CLUSTER, type Nodes, withNodes } from "../support/nodes.ts";
+import { RUNTIME_ARGUMENTS } from "../support/runtime.ts";
 import { block } from "../support/steady-clock.ts";
 import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -26,7 +27,7 @@ const withRemoteLeader = (
     await cluster.startServer("n1", { directories: [] });
     const file = path.join(import.meta.dirname, "remote-leader.ts");
     const args = [file, CLUSTER, ...cluster.members.map(({ url }) => url), String(bytes)];
-    const child = spawn(process.execPath, "Deno" in globalThis ? ["run", "--allow-all", ...args] : args, {
+    const child = spawn(process.execPath, [...RUNTIME_ARGUMENTS, ...args], {
       stdio: ["pipe", "pipe", "inherit"],
     });
     try {

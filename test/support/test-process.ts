@@ -3,13 +3,13 @@
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import * as path from "node:path";
+import { RUNTIME_ARGUMENTS } from "./runtime.ts";
 
 /** Longer than the time limit of any test. */
 const FILE_TIMEOUT_MS = 1_800_000;
 const PIPES_TIMEOUT_MS = 10_000;
 /** The child writes this to both pipes after the output of each file that has passed. */
 const END_MARKER = "<end of the test file>";
-const RUNTIME_ARGUMENTS = "Deno" in globalThis ? ["run", "--allow-all"] : [];
 /**
  * Flags for the V8 of Node 24. Disks in memory allocate many buffers, for which V8 would collect the whole heap several
  * times a second. That takes a third of the CPU time of tests with large values.

@@ -17,19 +17,6 @@ Object.assign(globalThis, { UVU_DEFER: true, UVU_QUEUE: queue });
 const { exec } = await import("uvu");
 const [endMarker = ""] = process.argv.splice(2);
 
-// Each file in src is an ES module. Node would search package.json for that at each import, which takes a third of the
-// time to load the sources.
-if (!("Deno" in globalThis || "Bun" in globalThis)) {
-  const sources = new URL("../../src/", import.meta.url).href;
-  module.registerHooks({
-    resolve: (specifier, context, next) => {
-      const isSource = context.parentURL?.startsWith(sources) && specifier.startsWith(".") && specifier.endsWith(".ts");
-      if (!isSource) return next(specifier, context);
-      return { url: new URL(specifier, context.parentURL).href, format: "module-typescript", shortCircuit: true };
-    },
-  });
-}
-
 /**
  * Reads the next path, or returns "" at the end of the input. It uses no stream, because a stream would keep the event
  * loop from becoming empty.

@@ -8,6 +8,7 @@ import * as assert from "uvu/assert";
 import { type Client, connect, join } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
+import { RUNTIME_ARGUMENTS } from "../../support/runtime.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { choosePorts } from "../../support/virtual-time.ts";
 import { isolate } from "../clients.ts";
@@ -59,7 +60,7 @@ test("an invalid name or time is rejected before the job runs", () =>
 test.real("another client runs the job again if the process that runs it is killed", () =>
   withClients(async (first, _second, url) => {
     const program = path.join(import.meta.dirname, "program.ts");
-    const args = "Deno" in globalThis ? ["run", "--allow-all", program, url] : [program, url];
+    const args = [...RUNTIME_ARGUMENTS, program, url];
     const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "inherit"] });
     await new Promise((resolve) => void child.stdout.once("data", resolve));
     let isKilled = false;

@@ -9,6 +9,7 @@ import { createInterface } from "node:readline";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../../scripts/bench/ports.ts";
 import { join } from "../../../src/index.ts";
+import { RUNTIME_ARGUMENTS } from "../../support/runtime.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("queue: killed workers");
@@ -21,8 +22,7 @@ class WorkerProcess {
   readonly #child: ChildProcess;
 
   constructor(url: string, durationMs: number) {
-    const program = [path.join(import.meta.dirname, "program.ts"), url, `${durationMs}`];
-    const args = "Deno" in globalThis ? ["run", "--allow-all", ...program] : program;
+    const args = [...RUNTIME_ARGUMENTS, path.join(import.meta.dirname, "program.ts"), url, `${durationMs}`];
     this.#child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "inherit"] });
   }
 

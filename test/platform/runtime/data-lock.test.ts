@@ -14,6 +14,7 @@ import { hasCode } from "../../../src/platform/errors.ts";
 import { lockFolder } from "../../../src/platform/runtime/disk/data-lock.ts";
 import { claimOwnership, type Owner } from "../../../src/platform/runtime/disk/data-lock-owner.ts";
 import { asPlatform, IS_WINDOWS, NO_SHELL, NO_SIGNALS } from "../../support/platform.ts";
+import { RUNTIME_ARGUMENTS } from "../../support/runtime.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { codeOf } from "./code-of.ts";
 
@@ -26,7 +27,6 @@ const NO_LOCAL_DISKS = IS_WINDOWS ? "Windows does not say which disks are local"
 const HAS_PIPES = IS_WINDOWS ? "the sockets of Windows do not depend on the file system" : null;
 const NO_PS = existsSync("/bin/ps") && !IS_WINDOWS ? null : "this host has no ps";
 
-const runtimeArguments = "Deno" in globalThis ? ["run", "--allow-all"] : [];
 const children: ChildProcess[] = [];
 test.after(() => {
   for (const child of children) child.kill("SIGKILL");
@@ -36,7 +36,7 @@ test.after(() => {
 async function startHolder(
   folder: string,
   wrapper: readonly string[] = [],
-  runtime: readonly string[] = [process.execPath, ...runtimeArguments],
+  runtime: readonly string[] = [process.execPath, ...RUNTIME_ARGUMENTS],
 ): Promise<{ child: ChildProcess; result: string }> {
   const script = path.join(import.meta.dirname, "data-lock-holder.ts");
   const [command = "", ...words] = [...wrapper, ...runtime, script, folder];

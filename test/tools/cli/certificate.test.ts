@@ -6,8 +6,8 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import * as assert from "uvu/assert";
 import { createSecret } from "../../../src/index.ts";
-import { runtime } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";
+import { RUNTIME_ARGUMENTS } from "../../support/runtime.ts";
 import { SECRET, secretFor } from "../../support/secrets.ts";
 import { suite } from "../../support/suite.ts";
 
@@ -16,7 +16,7 @@ const test = suite("conclave certificate");
 const MAIN = fileURLToPath(new URL("../../../src/tools/cli/main.ts", import.meta.url));
 
 async function certificateOf(secret: string): Promise<string> {
-  const args = [...(runtime === "deno" ? ["run", "--allow-all"] : []), MAIN, "certificate"];
+  const args = [...RUNTIME_ARGUMENTS, MAIN, "certificate"];
   return (await promisify(execFile)(process.execPath, args, { env: { ...process.env, CONCLAVE_SECRET: secret } }))
     .stdout;
 }

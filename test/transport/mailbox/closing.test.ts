@@ -5,6 +5,7 @@ import { network } from "../../../src/platform/runtime/network/network.ts";
 import { LinkKind } from "../../../src/transport/link/frame.ts";
 import { closeServers, codeOf, connect, Events, RawSocket, serve, turns } from "../../support/network.ts";
 import { frame, helloMessage, helloOf } from "../../support/peers.ts";
+import { RUNTIME_ARGUMENTS } from "../../support/runtime.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { ASK, echo, protocol, testActor, withSystems } from "../../support/systems.ts";
 
@@ -178,7 +179,7 @@ let closing: Promise<void> = Promise.resolve();
 
 test.real("a process that has closed its systems ends by itself, without waiting for a timeout", async () => {
   const program = path.join(import.meta.dirname, "closing-program.ts");
-  const child = spawn(process.execPath, ["Deno" in globalThis ? ["run", "--allow-all", program] : [program]].flat());
+  const child = spawn(process.execPath, [...RUNTIME_ARGUMENTS, program]);
   let output = "";
   const read = (chunk: Buffer): void => {
     output += chunk.toString();
