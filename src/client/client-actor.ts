@@ -25,11 +25,11 @@ import { KnownCluster } from "./known-cluster.ts";
 import { LastSeenIndex } from "./last-seen-index.ts";
 import { type LeaderInfo, LeaderTracker, type LinkFailure } from "./leader-tracker.ts";
 import { checkTtl, clusterLeases, Leases, submitWithLease } from "./leases.ts";
+import type { StateMachineClient } from "./machine-client.ts";
 import { type MachineClient, machineClient } from "./machine-client.ts";
 import type { CommandOptions, ConnectOptions, ReadOptions, WatchOptions } from "./options.ts";
 import { Queries } from "./queries.ts";
 import { Requests } from "./requests.ts";
-import type { StateMachineClient } from "./state-machine-client.ts";
 import { Watches, type WatchSource } from "./watches.ts";
 
 /** The values that listeners receive, by the name of the event. */

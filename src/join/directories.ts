@@ -3,7 +3,7 @@
 import { type Config, hostOf, portOf } from "../platform/config/index.ts";
 import { deriveLimits } from "../platform/limits.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
-import { type DirectoryOptions, type RunningDirectory, startDirectory } from "../server/directory/index.ts";
+import { type DirectoryOptions, type RunningDirectory, startDirectory } from "../server/directory/start.ts";
 
 /** @throws ConclaveError as `startDirectory` */
 export function startConfiguredDirectory(

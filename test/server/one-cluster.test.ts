@@ -7,7 +7,7 @@ import { bootstrap, hasCode, type NodeEvent } from "../../src/index.ts";
 import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
-import { startDirectory } from "../../src/server/directory/index.ts";
+import { startDirectory } from "../../src/server/directory/start.ts";
 import { readIdentity } from "../../src/storage/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { eventually } from "../support/network.ts";

@@ -7,7 +7,7 @@ import { connect } from "../../src/index.ts";
 import { Machines } from "../../src/machine/index.ts";
 import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
 import type { Environment, Network } from "../../src/platform/runtime/environment.ts";
-import { startDirectory } from "../../src/server/directory/index.ts";
+import { startDirectory } from "../../src/server/directory/start.ts";
 import { startNode } from "../../src/server/index.ts";
 import { SimulatedNetwork } from "../simulator/engine/network.ts";
 import { Prng } from "../simulator/engine/prng.ts";

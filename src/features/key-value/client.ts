@@ -2,6 +2,7 @@
 
 import { decodeResponse } from "../../client/errors.ts";
 import type { Leases } from "../../client/leases.ts";
+import type { StateMachineClient } from "../../client/machine-client.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -10,7 +11,6 @@ import {
   type ReadOptions,
   type WatchOptions,
 } from "../../client/options.ts";
-import type { StateMachineClient } from "../../client/state-machine-client.ts";
 import type { WatchSource } from "../../client/watches.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, isErrorCode } from "../../platform/errors.ts";

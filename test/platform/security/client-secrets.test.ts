@@ -9,7 +9,7 @@ import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { logIndex, term } from "../../../src/raft/index.ts";
-import { startDirectory } from "../../../src/server/directory/index.ts";
+import { startDirectory } from "../../../src/server/directory/start.ts";
 import {
   DIRECTORY_ACTOR,
   type DirectoryMessage,

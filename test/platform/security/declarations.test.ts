@@ -24,7 +24,7 @@ import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { RIGHTS, type Right } from "../../../src/platform/security/rights.ts";
-import { startDirectory } from "../../../src/server/directory/index.ts";
+import { startDirectory } from "../../../src/server/directory/start.ts";
 import type { Protocol } from "../../../src/transport/mailbox/index.ts";
 import { createPages } from "../../../src/transport/mailbox/pages.ts";
 import {

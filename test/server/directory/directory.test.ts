@@ -3,8 +3,8 @@
 import * as assert from "uvu/assert";
 import { hasCode, retryAfterMs } from "../../../src/platform/errors.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import type { DirectoryEvent } from "../../../src/server/directory/directory.ts";
 import { type DirectoryInput, type DirectoryParts, directoryActor } from "../../../src/server/directory/directory.ts";
-import type { DirectoryEvent } from "../../../src/server/directory/index.ts";
 import {
   type ActorContext,
   type ActorRef,

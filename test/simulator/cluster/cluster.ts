@@ -6,7 +6,7 @@
 import { hasCode } from "../../../src/platform/errors.ts";
 import { type CrashOptions, MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { findMember, type Raft } from "../../../src/raft/index.ts";
-import type { DirectoryEvent } from "../../../src/server/directory/index.ts";
+import type { DirectoryEvent } from "../../../src/server/directory/directory.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import { INJECTED_READ_ERROR } from "../../support/read-errors.ts";
 import { DurableLog } from "../checkers/durable-log.ts";
