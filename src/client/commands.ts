@@ -25,7 +25,7 @@ type CommandTrace = TraceContexts["conclave.command"];
 
 const COMMAND: RequestKind = { isRepeatable: true, isWrite: true };
 
-/** A batch is one entry of the log, which each node applies without yielding, so heartbeats and renewals wait for it. */
+/** The largest batch. It is one entry of the log, and a node can't send heartbeats while it applies an entry. */
 const MAX_COMMANDS = 1_024;
 /**
  * Lower limits for the named machines, which are all but the key-value store. Their commands take about ten times as
@@ -163,8 +163,8 @@ export class Commands {
    * numbers.
    */
   #admit(command: Command, batch: readonly Command[]): boolean {
-    // Without a session, only the oldest command is admitted, and its attempt opens the session. All other commands
-    // wait until that attempt has ended, so that they can't overtake the oldest command.
+    // Without a session, only the oldest command is admitted. Its attempt opens the session (`hasEffect` is false).
+    // All other commands wait until that attempt has ended, so that they can't overtake the oldest command.
     const { first } = this.#queue.requests;
     if (this.#session === null || first?.attempt?.hasEffect === false) return command === first;
     const last = batch.at(-1);

@@ -263,8 +263,9 @@ function handleLinkLost(step: Step, url: string): void {
     disconnect(step);
     announce(step, null);
     resume(step);
-    // Fetches the members, because another node might have replaced the lost node.
-  } else if (!hasDirectories(step.search)) step.effects.push({ type: "fetch-members" });
+  } else if (!hasDirectories(step.search)) {
+    step.effects.push({ type: "fetch-members" }); // Another node might have replaced the lost node.
+  }
 }
 
 function handleReport(step: Step, { term, leader }: LeaderView, isFromDirectory: boolean): void {
