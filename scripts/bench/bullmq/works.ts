@@ -97,6 +97,7 @@ async function prepareBacklog(system: BullSystem): Promise<PreparedWork> {
   /** The completed jobs that no call has counted yet. */
   let uncounted = 0;
   let added = 0;
+  let backlog = { jobs: 0, resumedMs: 0 };
   const worker = await program.startWorker(() => (waiting.length > 0 ? waiting.shift()?.() : uncounted++));
   const call = async (): Promise<void> => {
     if (uncounted > 0) uncounted--;
@@ -111,12 +112,16 @@ async function prepareBacklog(system: BullSystem): Promise<PreparedWork> {
       await program.queue.pause();
       worker.concurrency = callers;
       for (let left = first + measured; left > 0; left -= BULK_SIZE) await program.addBulk(Math.min(left, BULK_SIZE));
-      added += first + measured;
+      backlog = { jobs: first + measured, resumedMs: performance.now() };
+      added += backlog.jobs;
       await program.queue.resume();
       await Promise.all(Array.from({ length: first }, call));
       return measured;
     },
-    afterRound: async ({ callers }, { ops }) => void rates.set(callers, ops),
+    async afterRound({ callers }) {
+      // The rate of a short round can be far too high, because its jobs might complete together with the first jobs.
+      rates.set(callers, (1_000 * backlog.jobs) / (performance.now() - backlog.resumedMs));
+    },
     finish: () => program.finish(added),
   };
 }
