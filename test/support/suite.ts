@@ -60,7 +60,7 @@ interface SuiteMethods {
 
 const cleanUps: (() => void)[] = [];
 
-/** Calls a function when the current test has ended. */
+/** Calls a function when the current test has ended. The last one runs first, so that nested replacements are undone. */
 export const afterTest = (cleanUp: () => void): void => void cleanUps.push(cleanUp);
 
 function withTimeout(body: () => void | Promise<void>, name: string, timeoutMs: number): () => Promise<void> {
@@ -77,7 +77,7 @@ function withTimeout(body: () => void | Promise<void>, name: string, timeoutMs: 
       throw hasOtherDetails ? new Error(String(error), { cause: error }) : error;
     } finally {
       clearTimeout(timer);
-      for (const cleanUp of cleanUps.splice(0)) cleanUp();
+      for (const cleanUp of cleanUps.splice(0).reverse()) cleanUp();
     }
   };
 }

@@ -1,0 +1,18 @@
+/** The clean-up after a test. */
+
+import * as assert from "uvu/assert";
+import { afterTest, suite } from "./suite.ts";
+
+const test = suite("support: suite");
+const calls: string[] = [];
+
+test("clean-ups wait for the end of their test", () => {
+  for (const name of ["outer", "inner"]) afterTest(() => calls.push(name));
+  assert.equal(calls, []);
+});
+
+test("the clean-ups of the previous test have run in reverse order", () => {
+  assert.equal(calls, ["inner", "outer"]);
+});
+
+test.run();
