@@ -250,7 +250,7 @@ slow(
     const queue = client.queue("mails");
     await sql("INSERT INTO conclave.outbox (queue, data) SELECT 'mails', to_json(i) FROM generate_series(0, 1999) i");
     const pushes = [];
-    for (let i = 2_000; i < 2_010; i++, await client.get("a")) pushes.push(queue.push(i));
+    for (let i = 2_000; i < 2_010; i++, await client.get("a")) pushes.push(queue.push(i, { timeoutMs: 60_000 }));
     await Promise.all(pushes);
     assert.equal(
       await waitingIn(queue),
