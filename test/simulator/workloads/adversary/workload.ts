@@ -168,8 +168,9 @@ class AdversaryWorkload implements FeatureWorkload {
     const page = this.#openPage(worker, PAGE);
     const pages = [page, ...[READING_PAGE, ...INVALID_TOKENS].map((role) => this.#openPage(worker, role))];
     const names = [ADVERSARY, ...VICTIMS, ...Object.values(PUBLIC)];
-    for (const one of pages) one.send(names.flatMap((name, i) => createRequests(10 * (i + 1), name)));
+    // This call comes first. Behind a call that times out, it would wait for an `end`, which the adversary never sends.
     page.send([{ ...createCall(1, ADVERSARY), timeoutMs: MAX_CONTROL_MS }]);
+    for (const one of pages) one.send(names.flatMap((name, i) => createRequests(10 * (i + 1), name)));
     const endMs = this.#context.nowMs() + MAX_CONTROL_MS;
     while (!page.responses.has(1) && this.#context.nowMs() < endMs) await worker.sleep(CONTROL_INTERVAL_MS);
     if (page.responses.get(1) !== "result") throw new Error("the allowed call of the adversary does not succeed");
