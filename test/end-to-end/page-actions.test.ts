@@ -10,7 +10,7 @@ import type { SecretGrant } from "../../src/platform/security/rights.ts";
 import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { suite } from "../support/suite.ts";
-import { Cluster, Running, scriptCommand, withCluster } from "./cluster.ts";
+import { Cluster, LONG_TIMEOUTS, Running, scriptCommand, withCluster } from "./cluster.ts";
 
 const test = suite("end-to-end: actions of the live page");
 const TIME_LIMIT = { timeoutMs: 90_000 };
@@ -224,7 +224,7 @@ inBrowser("an operator sees the steps of a job and the message that it needs, bu
 );
 
 inBrowser("the page of conclave start isolates a leader, and connects it again", async (browser) => {
-  const cluster = await Cluster.prepare(3);
+  const cluster = await Cluster.prepare(3, LONG_TIMEOUTS);
   const args = ["start", "--no-prompt", "--config", cluster.configFile, "--data-dir", cluster.dataDir];
   try {
     await withPage(args, {}, async (url, start) => {

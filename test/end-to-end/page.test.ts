@@ -8,7 +8,7 @@ import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { suite } from "../support/suite.ts";
-import { type Cluster, leaderOf, withCluster } from "./cluster.ts";
+import { type Cluster, LONG_TIMEOUTS, leaderOf, withCluster } from "./cluster.ts";
 
 const test = suite("end-to-end: live page");
 
@@ -16,11 +16,10 @@ const pageOf = (cluster: Cluster, id: string): string => `${cluster.urls.get(id)
 const heading = (page: Page, name: RegExp | string) => page.getByRole("heading", { level: 1, name }).waitFor();
 
 const inBrowser = (name: string, body: (browser: Browser, cluster: Cluster) => Promise<void>): void => {
-  if (NO_BROWSER !== null) test.skip(name, NO_BROWSER);
-  else
-    test.slow(name, () => withCluster(3, (cluster) => withBrowser((browser) => body(browser, cluster))), {
-      timeoutMs: 90_000,
-    });
+  // A browser that starts can delay the heartbeats of the leader.
+  const run = () => withCluster(3, (cluster) => withBrowser((browser) => body(browser, cluster)), LONG_TIMEOUTS);
+  if (NO_BROWSER === null) test.slow(name, run, { timeoutMs: 90_000 });
+  else test.skip(name, NO_BROWSER);
 };
 
 inBrowser(

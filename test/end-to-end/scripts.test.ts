@@ -10,7 +10,17 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { NO_SIGNALS } from "../support/platform.ts";
 import { suite } from "../support/suite.ts";
-import { Cluster, JSON_LOG, type LogLine, leaderOf, PROJECT, Running, scriptCommand, withCluster } from "./cluster.ts";
+import {
+  Cluster,
+  JSON_LOG,
+  LONG_TIMEOUTS,
+  type LogLine,
+  leaderOf,
+  PROJECT,
+  Running,
+  scriptCommand,
+  withCluster,
+} from "./cluster.ts";
 
 const test = suite("end-to-end: scripts");
 
@@ -442,7 +452,7 @@ test.slow("a follower that receives SIGTERM stops without causing an election", 
       await client.put("k", "2");
       assert.is(client.leader?.id, leader);
     },
-    { electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 4_000 },
+    LONG_TIMEOUTS,
   );
 });
 

@@ -10,7 +10,7 @@ import { dataOf } from "../../../scripts/bench/backlog/data.ts";
 import { saveBackup } from "../../../src/index.ts";
 import { isNotFoundError } from "../../../src/storage/index.ts";
 import { suite } from "../../support/suite.ts";
-import { leaderOf, POLL_MS } from "../cluster.ts";
+import { LONG_TIMEOUTS, leaderOf, POLL_MS } from "../cluster.ts";
 import { Backlog, JOB_BYTES } from "./backlog.ts";
 import { Nodes, payloadFilesIn } from "./deployments.ts";
 
@@ -42,7 +42,7 @@ async function flipBit(nodes: Nodes, id: string, number: number): Promise<void> 
 test.slow(
   "with three nodes, flipped bits lose no job, even if each node has some and a job has one attempt",
   async () => {
-    await using nodes = await Nodes.start(3, SETTINGS);
+    await using nodes = await Nodes.start(3, { ...SETTINGS, ...LONG_TIMEOUTS });
     await nodes.crashes.guard(async () => {
       const client = await nodes.connect();
       const backlog = new Backlog(client);
