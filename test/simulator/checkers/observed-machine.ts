@@ -41,7 +41,10 @@ export interface StateObserver {
   needsState(index: number): boolean;
   /** Receives the digest of the current state. */
   checkState(digest: number): void;
-  /** Called after each command and timer, after `ageHistory`, and after `trim` has dropped old changes or cached keys. */
+  /**
+   * Called after each command and timer, after `ageHistory`, after the activation of the custom machine, and after `trim`
+   * has dropped old changes or cached keys.
+   */
   applied(index: number, command: Uint8Array, result: Uint8Array): void;
   /** Called after a command has added payloads. @param growth that of all payloads, minus the freed memory */
   payloadsAdded(index: number, bytes: number, growth: number): void;
@@ -67,6 +70,12 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
   const reportAging = (index: number): void => {
     if (hasAged) observer.applied(index, NO_RESULT, NO_RESULT);
     hasAged = false;
+  };
+  let isCustomActive = machine.custom?.isActive;
+  /** The activation calls no method of the machine, so the `trim` of the same entry reports it. */
+  const reportActivation = (index: number): void => {
+    if (isCustomActive !== machine.custom?.isActive) observer.applied(index, NO_RESULT, NO_RESULT);
+    isCustomActive = machine.custom?.isActive;
   };
   const beforeCommand = (index: number): void => {
     reportAging(index);
@@ -97,6 +106,7 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
       const context = getContext();
       const { index, quota } = context;
       reportAging(index);
+      reportActivation(index);
       if (Number.isFinite(quota.bytes)) beforeCommand(index);
       const before = machine.bytes;
       machine.trim(room, () => context);
@@ -130,6 +140,7 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
     },
     restore: async (parts, payloads) => {
       await machine.restore(joinParts(parts), payloads);
+      isCustomActive = machine.custom?.isActive;
       observer.restored(digestOf(machine));
     },
   });
