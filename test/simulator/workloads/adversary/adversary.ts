@@ -40,7 +40,7 @@ import {
   TOPIC_TYPES,
   WAIT_TYPES,
 } from "./attacks.ts";
-import { SECRET } from "./names.ts";
+import { SECRET, USER_TYPE } from "./names.ts";
 import type { Role } from "./roles.ts";
 
 export interface SendOptions {
@@ -87,8 +87,8 @@ export class Adversary {
     this.#system.spawn(TOPICS_ACTOR, subscriberProtocol, () => (batch) => {
       for (const delivery of batch) {
         if (delivery.type !== "message" || delivery.message.type !== "response") continue;
-        // The calls of victims return `SECRET` and their subject.
-        const isOfVictim = textOf(delivery.message.value).includes(`${SECRET} `);
+        // The calls of victims return `SECRET` and their subject. The status of an executor can contain `SECRET` alone.
+        const isOfVictim = textOf(delivery.message.value).includes(`${SECRET} ${USER_TYPE}/`);
         if (isOfVictim) report("secrets-kept", `${role.name} gets the response to a victim's call`);
       }
     });
