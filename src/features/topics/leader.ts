@@ -226,7 +226,7 @@ export class Topics implements SoftState {
   }
 
   /**
-   * Carries out a request, and returns the number that responses it.
+   * Carries out a request, and returns the number that is its response.
    * @throws ConclaveError `BUSY`, `TOO_LARGE`, `INVALID_ARGUMENT`, `FORBIDDEN`
    */
   *#carryOut({ type, topic: name, id, value }: TopicRequest, peer: Peer): Work<number> {
