@@ -22,11 +22,11 @@ test.slow(
     const client = await cluster.client();
     const lock = await client.lock("import");
     await client.put("fast", createValue());
-    const countEvents = (): number =>
+    const getFailures = () =>
       [...cluster.nodes.values()]
         .flatMap(({ lines }) => lines)
-        .filter(({ type }) => type === "pre-vote-started" || type === "stepped-down" || type === "link-lost").length;
-    const before = countEvents();
+        .filter(({ type }) => type === "pre-vote-started" || type === "stepped-down" || type === "link-lost");
+    const before = getFailures();
 
     for (const id of cluster.ids) cluster.host(id).limitUplink(MBIT);
     const startMs = performance.now();
@@ -37,7 +37,7 @@ test.slow(
     await job.ack();
 
     assert.ok(entry?.value === value && job.data === data, "the data has changed");
-    assert.is(countEvents(), before, "an election has started, or a link was lost");
+    assert.equal(getFailures(), before, "an election has started, or a link was lost");
     assert.is(lock.signal.aborted, false, "the lock was lost");
     test.note([`5.4 MB, which need 43 s, have taken ${((performance.now() - startMs) / 1_000).toFixed(0)} s`]);
   },
