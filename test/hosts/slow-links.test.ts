@@ -3,7 +3,9 @@
 // @slow @full-tier @node-only @alone
 
 import { randomBytes } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
+import { MAX_IDLE_MS } from "../../src/transport/link/flow-control.ts";
 import { DEFAULT_TIMEOUTS } from "../end-to-end/cluster.ts";
 import { HostCluster } from "./cluster.ts";
 import { hostSuite } from "./hosts.ts";
@@ -22,6 +24,8 @@ test.slow(
     const client = await cluster.client();
     const lock = await client.lock("import");
     await client.put("fast", createValue());
+    // On a busy host, round trips take more than 10 ms. The guarantee then assumes this pause after a fast transfer.
+    await sleep(MAX_IDLE_MS + 1_000);
     const getFailures = () =>
       [...cluster.nodes.values()]
         .flatMap(({ lines }) => lines)

@@ -48,7 +48,7 @@ const MARKS_PER_WINDOW = 4;
 const RESTART_BYTES = 32 * KiB;
 const LONG_TRIP_MS = 10;
 const KEPT_BYTES_PER_MS = 12_500;
-const MAX_IDLE_MS = 10_000;
+export const MAX_IDLE_MS = 10_000;
 /** The time of that round trip rises by at most 50 ms in a second, because a busy event loop delays single marks. */
 const TRIP_RISE = 0.05;
 /** Data that is on its way for longer than this is a slow transfer, see `transferMs`. */
