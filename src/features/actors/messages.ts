@@ -20,6 +20,7 @@ import type { Presence, PresenceOptions } from "../topics/presence.ts";
 import type { Forwarded } from "../topics/protocol.ts";
 import type { actors } from "./machine/machine.ts";
 import type { CallAttempt } from "./machine/saved-calls.ts";
+import { splitName } from "./machine/state.ts";
 
 /** The part of a client with which the machine of actors is called. */
 export interface ActorAccess {
@@ -136,6 +137,10 @@ export interface CallingUser extends Pick<Forwarded, "secretIds"> {
 export const idOf = ({ conversation, number }: Pick<CallAttempt, "conversation" | "number">): string =>
   `${conversation}.${number}`;
 
+/** Returns the type and the method of a call, such as `room/read`. */
+export const methodOf = ({ name, method }: Pick<ActorCall, "name" | "method">): string =>
+  `${splitName(name)[0]}/${method}`;
+
 /** Returns the part of a call that the state machine needs. */
 export const attemptOf = ({ conversation, number, attempt, sinceMs, timer, root }: CallAttempt): CallAttempt => ({
   conversation,
@@ -159,9 +164,10 @@ export type ActorResponse =
   | { readonly type: "moved"; readonly isLost?: boolean | undefined }
   /**
    * The method interleaves, but the caller has sent the call as an ordered call, which would make later calls wait. The
-   * method has not run, and the caller sends the call again without a `place`.
+   * method has not run, and the caller sends the call again without a `place`. The response names the method, see
+   * `methodOf`, because a user can give the calls of two methods the same id.
    */
-  | { readonly type: "interleaves" };
+  | { readonly type: "interleaves"; readonly method: string };
 
 export const MOVED: ActorResponse = { type: "moved" };
 
@@ -288,7 +294,7 @@ export const MAX_BUSIEST = 100;
 
 export const RESPONSE = v.variant("type", [
   v.object({ type: v.literal("done"), result: BYTES, isSaved: v.boolean() }),
-  v.object({ type: v.literal("interleaves") }),
+  v.object({ type: v.literal("interleaves"), method: v.string() }),
   v.object({ type: v.literal("moved"), isLost: v.optional(v.boolean()) }),
   v.object({
     type: v.literal("failed"),

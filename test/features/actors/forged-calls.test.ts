@@ -8,12 +8,18 @@ import { RemoteCalls } from "../../../src/features/actors/executor/remote-calls.
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { conversationOf, GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
 import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";
-import { type ActorCall, type CallMessage, FROM_THIS_PROCESS, idOf } from "../../../src/features/actors/messages.ts";
+import {
+  type ActorCall,
+  type CallMessage,
+  FROM_THIS_PROCESS,
+  idOf,
+  type ResponseMessage,
+} from "../../../src/features/actors/messages.ts";
 import { type Client, defineActor } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
-import { CALL, type RawCall, RawPage } from "../../pages/raw-page.ts";
+import { ALL, CALL, type RawCall, RawPage, withGateway } from "../../pages/raw-page.ts";
 import { eventually } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";
 import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";
@@ -158,6 +164,31 @@ test("the highest number of a repetition does not make an executor repeat the ca
     await sleep(2_000);
     assert.equal([requests, eve.findResponse(1)?.type], [[], "failed"]);
   }));
+
+test("a user who gives the calls of two methods one id does not change the order of other users' calls", () =>
+  withGateway(
+    async ({ server, open, connectPage }) => {
+      const ann = (await connectPage(tokenFor("ann", ALL))).actor<typeof room>("room", "ann");
+      await ann.add(0);
+      const token = tokenFor("eve", { actors: ["room/eve"] });
+      const [first, second] = [await open(token), await open(token)];
+      const send = server.messenger.send.bind(server.messenger);
+      const places: unknown[] = [];
+      server.messenger.send = (route, message, options) => {
+        const { method, place, response } = message as Partial<CallMessage & ResponseMessage>;
+        if (route.topic === "room/ann" && method === "add") places.push(place);
+        if (response?.type !== "interleaves") return send(route, message, options);
+        // The second call replaces the first while the response to the first is on its way.
+        second.call({ name: "room/eve", method: "add", value: encodeValue([1_000]) });
+        return sleep(100).then(() => send(route, message, options));
+      };
+      first.call({ name: "room/eve", method: "follow" });
+      await eventually("the result of the second call", () => second.outcomeOf(1) === "done");
+      await ann.add(0);
+      assert.equal(places, [[2, 2, null]]);
+    },
+    { actors: [room] },
+  )());
 
 test("a type that a user invents reaches no executor", () =>
   withForger([""], async ({ requests, send }) => {

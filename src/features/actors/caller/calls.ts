@@ -33,6 +33,7 @@ import {
   type KeepAlive,
   MAX_KEEP_ALIVE_MS,
   type Messenger,
+  methodOf,
   type ResponseMessage,
   type Sending,
 } from "../messages.ts";
@@ -154,7 +155,7 @@ export class ActorCalls implements CallOwner {
   }
 
   #isInterleaving(call: Call): boolean {
-    return this.#interleaving.size > 0 && this.#interleaving.has(methodOf(call));
+    return this.#interleaving.size > 0 && this.#interleaving.has(methodOf(call.fields));
   }
 
   close(): void {
@@ -401,8 +402,8 @@ export class ActorCalls implements CallOwner {
       return;
     }
     if (response.type === "interleaves") {
-      this.#interleaving.add(methodOf(call));
-      this.removeFromSequence(call);
+      this.#interleaving.add(response.method);
+      if (this.#isInterleaving(call)) this.removeFromSequence(call);
       this.#send(call);
       return;
     }
@@ -528,8 +529,6 @@ export class ActorCalls implements CallOwner {
 }
 
 const userOf = ({ fields }: Call): string => fields.onBehalfOf?.subject ?? "";
-
-const methodOf = ({ fields: { name, method } }: Call): string => `${splitName(name)[0]}/${method}`;
 
 /**
  * Whether a call has a conversation from `Conversations`. Otherwise its conversation is from `MethodRun.placeOf`,

@@ -24,6 +24,7 @@ import {
   idOf,
   isCrashError,
   MOVED,
+  methodOf,
 } from "../messages.ts";
 import { ActorStore, type ActorStoreOptions, type PendingResponse } from "./actor-store.ts";
 import { CallContext, type CallContextOptions } from "./call-context.ts";
@@ -206,7 +207,7 @@ export class AwakeActor {
     this.#idleTimer.restart();
     const deadlineMs = environment.clock.nowMs() + call.timeoutMs;
     if (definition.interleave?.includes(call.method) === true) {
-      if (call.place !== null) return { type: "interleaves" };
+      if (call.place !== null) return { type: "interleaves", method: methodOf(call) };
       return this.#isMovingFor(true) && !this.isAwaiting(call.chain) ? MOVED : this.#interleave(call, deadlineMs);
     }
     if (this.#waiting.length >= MAX_WAITING) {
