@@ -62,7 +62,8 @@ test(
       await eventually("the response to the token", () => other.outcomeOf(0) === "BUSY");
       assert.equal(await exhaust((i) => greet(tokenFor(`${i}`, {}))), [24, "BUSY"]);
       first.close();
-      assert.is(await greet(EVE), "accepted");
+      assert.is(await greet(EVE), "BUSY", "a user with several connections gets none of the second half");
+      assert.is(await greet(tokenFor("new", {})), "accepted");
     },
     { maxConnections: 40 },
   ),
@@ -106,12 +107,12 @@ test(
 );
 
 test.virtual.slow(
-  "the different watches of all users are limited, and leave capacity for reads and for the program",
+  "many users can use all watches of a gateway, which leave capacity for reads and for the program",
   withGateway(async ({ server, open }) => {
     const outcomes: (string | null)[] = [];
-    for (const user of numbers(17)) {
+    for (const user of numbers(65)) {
       const page = await open(tokenFor(`${user}`, ALL));
-      const ids = numbers(250).map((i) => page.start({ type: "watch", prefix: `${user}/${i}/` }));
+      const ids = numbers(64).map((i) => page.start({ type: "watch", prefix: `${user}/${i}/` }));
       await eventually("the responses", () => page.received.length > ids.length);
       outcomes.push(...ids.map((id) => page.outcomeOf(id)));
     }
@@ -145,6 +146,21 @@ test(
       return second.every(({ page, id }) => page.outcomeOf(id) === "done");
     });
   }),
+);
+
+test(
+  "a call counts toward its user until the page has confirmed its outcome",
+  withGateway(async ({ gateway, open }) => {
+    const { requests } = gateway.limits;
+    requests.add("eve", TOKEN_LIMITS.requests(0).subject - 1);
+    const [eve, other] = [await open(EVE), await open(EVE)];
+    assert.is(await eve.ask(callOf("sink/1", "count", [{}])), "done");
+    const waiting = other.start(callOf("sink/1", "count", [{}], "b"));
+    await sleep(1_000);
+    assert.is(other.outcomeOf(waiting), null);
+    eve.send({ type: "end", id: 1 });
+    await eventually("the waiting call", () => other.outcomeOf(waiting) === "done");
+  }, WITH_SINK),
 );
 
 test(
@@ -395,7 +411,9 @@ test.virtual.slow(
   "the calls that an executor has no capacity for are repeated at the rate of their user",
   withGateway(async ({ server, open }) => {
     const eve = await open(EVE);
-    for (const i of numbers(500)) eve.start(callOf(`sink/${i}`, "hang", [new Uint8Array(16_000)], `${i}`));
+    for (const i of numbers(500)) eve.start(callOf(`sink/${i}`, "hang", [new Uint8Array(2_000)], `${i}`));
+    await sleep(100);
+    for (const i of numbers(500)) eve.start(callOf(`sink/${i}`, "hang", [new Uint8Array(2_000)], `more ${i}`));
     await sleep(3_000);
     const { messenger } = server;
     const send = messenger.send.bind(messenger);
@@ -405,7 +423,7 @@ test.virtual.slow(
       return send(route, message, options);
     };
     await sleep(2_000);
-    assert.ok(count > 200 && count < 400, `${count} attempts`);
+    assert.ok(count > 600 && count < 1_000, `${count} attempts`);
   }, WITH_SINK),
 );
 
@@ -435,7 +453,7 @@ test.virtual.slow(
   withGateway(async ({ gateway }) => {
     const feeds = new Feeds({ ...gateway.context, listen: () => new Promise(() => {}) }, gateway.cluster);
     const follower = { prefix: "", onValue: () => {}, onActive: () => {}, onError: () => {} };
-    const visit = async (i: number) => feeds.follow("actor", `sink/${i}`, follower)();
+    const visit = async (i: number) => feeds.follow("actor", `sink/${i}`, `${i % 100}`, follower)();
     assert.equal(await exhaust((i) => outcomeOf(visit(i))), [64_000, "BUSY"]);
     await sleep(60_000);
     await visit(0);

@@ -92,6 +92,11 @@ export class RawPage {
     return this.#events.all.filter((event) => event !== null);
   }
 
+  /** The number of requests that have a response. */
+  get responseCount(): number {
+    return new Set(this.received.flatMap((one) => ("id" in one ? one.id : []))).size;
+  }
+
   /** Returns the decoded items of a subscription, watch or stream. */
   itemsOf(id: number): unknown[] {
     return this.received.flatMap((one) => (one.type === "item" && one.id === id ? [decodeValue(one.value)] : []));

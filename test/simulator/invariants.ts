@@ -168,7 +168,8 @@ export const INVARIANTS = {
   "loads-exact":
     "A subscription with `load` gets no broadcast that its data already contains, and ends with the data of the actor.",
   "log-protected": "No entry in the log comes from a token, or from a process without the right to write.",
-  "floods-contained": "While one user floods, other users are served. While all users flood, the program is served.",
+  "floods-contained":
+    "While up to ten users flood, other users are served. While all users flood, the program is served.",
   "secrets-kept":
     "A page receives no data from outside the names that its token allows, and no internal error text. No caller gets the responses of another.",
 

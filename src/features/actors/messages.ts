@@ -76,6 +76,8 @@ export interface CallUsage {
   addTime(workMs: number): void;
   /** Adds the time that it takes to encode or send this many bytes. */
   addBytes(bytes: number): void;
+  /** Delays the user as this much work would, and delays no other user. */
+  addPenalty(workMs: number): void;
   /** The estimated memory that the method of this call was given. */
   readonly memoryBytes: number;
   /** Adds to `memoryBytes`, which counts toward `TOKEN_LIMITS.methodBytes` until the response is sent. */

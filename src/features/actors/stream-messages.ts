@@ -16,6 +16,8 @@ export const STREAM: ActorResponse = { type: "done", result: new Uint8Array(), i
 /** The window: a method pauses while this many of its items, or bytes, are not yet consumed by the caller. */
 export const WINDOW_ITEMS = 256;
 export const WINDOW_BYTES = 128 * 1024;
+/** A caller reports to the executor each time it has consumed this fraction of the window, so that the executor sends more. */
+export const REPORTED_SHARE = 1 / 4;
 
 /** The caller sends this request whenever it has consumed a part of the window, and as a `probe` once a second. */
 export interface StreamRequest {

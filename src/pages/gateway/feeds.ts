@@ -4,6 +4,9 @@
  *
  * The feed of a watch has its prefix up to the last "/". A token that allows a prefix allows that part too. Otherwise a
  * page could get a large value sent to this process once for each character of its key.
+ *
+ * A feed counts toward the user who has started it, until its last page leaves. If it counted only while that user follows
+ * it, two accounts could start feeds for each other without end.
  */
 
 import type { GatewayContext } from "../../features/client.ts";
@@ -12,7 +15,7 @@ import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
-import { TOKEN_LIMITS } from "../../platform/security/token-limits.ts";
+import { TOKEN_LIMITS, TokenLimit } from "../../platform/security/token-limits.ts";
 import { compact } from "../protocol.ts";
 import type { ClusterView } from "./cluster-view.ts";
 
@@ -36,16 +39,12 @@ export interface Follower {
 }
 
 interface Feed {
+  /** The user who has started the feed. */
+  readonly subject: string | null;
   readonly followers: Set<Follower>;
   readonly ending: AbortController;
   isActive: boolean;
 }
-
-/**
- * The program keeps a quarter of the 10,000 subscriptions of its client. The watches are a quarter of the default
- * `maxWatches` of a node.
- */
-const MAX_FEEDS = { subscriptions: 7_500, watches: 4_096 };
 
 const MINUTE_MS = 60_000;
 
@@ -55,8 +54,11 @@ const LAST_KEY = "\u{10ffff}";
 export class Feeds {
   readonly #context: GatewayContext;
   readonly #cluster: ClusterView;
-  readonly #feeds = { subscriptions: new SeededMap<Feed>(), watches: new SeededMap<Feed>() };
-  #newActors = { endMs: Number.NEGATIVE_INFINITY, count: 0 };
+  readonly #feeds = new SeededMap<Feed>();
+  readonly #subscriptions = new TokenLimit(TOKEN_LIMITS.subscriptionFeeds);
+  readonly #watches = new TokenLimit(TOKEN_LIMITS.watchFeeds);
+  #newActors = new TokenLimit(TOKEN_LIMITS.actors);
+  #minuteEndMs = Number.NEGATIVE_INFINITY;
 
   constructor(context: GatewayContext, cluster: ClusterView) {
     this.#context = context;
@@ -64,38 +66,49 @@ export class Feeds {
   }
 
   /** Returns a function that stops following the feed. @throws ConclaveError `BUSY` */
-  follow(kind: FeedKind, given: string, follower: Follower): () => void {
+  follow(kind: FeedKind, given: string, subject: string | null, follower: Follower): () => void {
     const name = kind === "prefix" ? given.slice(0, given.lastIndexOf("/") + 1) : given;
-    const group = kind === "prefix" ? "watches" : "subscriptions";
-    const feeds = this.#feeds[group];
     const key = `${kind} ${name}`;
-    const known = feeds.get(key);
-    if (known === undefined && feeds.size >= MAX_FEEDS[group]) {
-      throw new ConclaveError("BUSY", `The pages of this server have too many different ${group}. Add a server.`);
-    }
-    if (known === undefined && kind === "actor") this.#countActor();
-    const feed = known ?? { followers: new Set(), ending: new AbortController(), isActive: false };
-    feeds.set(key, feed);
+    const limit = kind === "prefix" ? this.#watches : this.#subscriptions;
+    const feed = this.#feeds.get(key) ?? this.#start(kind, name, subject, limit);
+    this.#feeds.set(key, feed);
     feed.followers.add(follower);
     if (feed.isActive) follower.onActive();
-    if (known === undefined) {
-      (kind === "prefix" ? this.#watch(name, feed) : this.#subscribe(kind, name, feed)).catch((error) => {
-        for (const other of feed.followers) other.onError(error);
-      });
-    }
     return () => {
       if (!feed.followers.delete(follower) || feed.followers.size > 0) return;
-      feeds.delete(key);
+      this.#feeds.delete(key);
+      limit.add(feed.subject, -1);
       feed.ending.abort();
     };
   }
 
+  /** @throws ConclaveError `BUSY` */
+  #start(kind: FeedKind, name: string, subject: string | null, limit: TokenLimit): Feed {
+    if (!limit.hasCapacity(subject)) {
+      const what = kind === "prefix" ? "watch too many different prefixes" : "subscribe to too many different names";
+      throw new ConclaveError("BUSY", `This user, or all users together, ${what}. Close some, or add a server.`);
+    }
+    if (kind === "actor") this.#countActor(subject);
+    limit.add(subject, 1);
+    const feed: Feed = { subject, followers: new Set(), ending: new AbortController(), isActive: false };
+    (kind === "prefix" ? this.#watch(name, feed) : this.#subscribe(kind, name, feed)).catch((error) => {
+      for (const follower of feed.followers) follower.onError(error);
+    });
+    return feed;
+  }
+
   /** A subscription can wake an actor, which then stays in memory after the subscription has ended. */
-  #countActor(): void {
+  #countActor(subject: string | null): void {
     const nowMs = this.#context.environment.clock.nowMs();
-    if (nowMs >= this.#newActors.endMs) this.#newActors = { endMs: nowMs + MINUTE_MS, count: 0 };
-    if (++this.#newActors.count <= TOKEN_LIMITS.actors.all) return;
-    throw new ConclaveError("BUSY", "The pages of this server have subscribed to too many actors in this minute.");
+    if (nowMs >= this.#minuteEndMs) {
+      this.#newActors = new TokenLimit(TOKEN_LIMITS.actors);
+      this.#minuteEndMs = nowMs + MINUTE_MS;
+    }
+    if (!this.#newActors.hasCapacity(subject)) {
+      const who = "This user, or all users together,";
+      throw new ConclaveError("BUSY", `${who} have subscribed to too many actors in this minute. Retry later.`);
+    }
+    this.#newActors.add(subject, 1);
   }
 
   async #subscribe(kind: FeedKind, name: string, feed: Feed): Promise<void> {

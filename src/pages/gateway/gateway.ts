@@ -12,14 +12,13 @@ import { Alarm } from "../../platform/runtime/async/alarm.ts";
 import type { AcceptedSocket } from "../../platform/runtime/environment.ts";
 import { ownFields } from "../../platform/security/own-fields.ts";
 import type { Security } from "../../platform/security/security.ts";
-import { TOKEN_LIMITS, TokenLimit, TokenRate } from "../../platform/security/token-limits.ts";
+import { SharedRate, TOKEN_LIMITS, TokenLimit, TokenRate } from "../../platform/security/token-limits.ts";
 import { type Authenticate, TokenVerifier } from "../../platform/security/tokens.ts";
 import type { ActorEvent } from "../../transport/mailbox/index.ts";
 import { HEARTBEAT_MS } from "../protocol.ts";
 import { ClusterView } from "./cluster-view.ts";
 import { Feeds } from "./feeds.ts";
 import { Page, type Shared } from "./page.ts";
-import { SMALL_BYTES } from "./requests.ts";
 import { UserReports } from "./user-reports.ts";
 
 export interface PageGatewayOptions {
@@ -42,6 +41,7 @@ const BEAT_PRECISION_MS = 250;
 const MAX_UNAUTHENTICATED = 1_000;
 /** The buffers of all pages together, without those up to `SMALL_BYTES`. See `updateBuffers`. */
 const MAX_BUFFERED_BYTES = 64 * 1024 * 1024;
+const SMALL_BYTES = 16 * 1024;
 /** This many types of actors need no process that runs them, because pages can be back before the executors have started. */
 const MAX_UNCHECKED_TYPES = 64;
 const MAX_EVENTS_PER_MINUTE = 100;
@@ -57,7 +57,7 @@ export class PageGateway implements Shared {
   readonly users: UserReports;
   readonly verifier: TokenVerifier;
   readonly limits: Shared["limits"];
-  readonly work: TokenRate;
+  readonly work: SharedRate;
   readonly receiving: TokenRate;
   readonly sending: TokenRate;
   readonly joining: TokenRate;
@@ -89,13 +89,13 @@ export class PageGateway implements Shared {
     this.verifier = new TokenVerifier(getSecurity, authenticate);
     this.limits = {
       connections: new TokenLimit(TOKEN_LIMITS.connections(maxConnections)),
-      requests: new TokenLimit(TOKEN_LIMITS.requests),
+      requests: new TokenLimit(TOKEN_LIMITS.requests(maxConnections)),
       requestBytes: new TokenLimit(TOKEN_LIMITS.requestBytes),
       reads: new TokenLimit(TOKEN_LIMITS.reads),
       subscriptions: new TokenLimit(TOKEN_LIMITS.subscriptions),
       reportBytes: new TokenLimit(TOKEN_LIMITS.reportBytes),
     };
-    this.work = new TokenRate(clock);
+    this.work = new SharedRate(clock);
     this.receiving = new TokenRate(clock);
     this.sending = new TokenRate(clock);
     this.joining = new TokenRate(clock);

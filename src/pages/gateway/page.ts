@@ -8,7 +8,12 @@ import { splitName } from "../../features/actors/machine/state.ts";
 import { ConclaveError, hasCode, messageOf, shorten } from "../../platform/errors.ts";
 import type { AcceptedSocket } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
-import { HANDLED_BYTES_PER_MS, type TokenLimit, type TokenRate } from "../../platform/security/token-limits.ts";
+import {
+  HANDLED_BYTES_PER_MS,
+  type SharedRate,
+  type TokenLimit,
+  type TokenRate,
+} from "../../platform/security/token-limits.ts";
 import { findDenial, type TokenVerifier, type User } from "../../platform/security/tokens.ts";
 import type { ActorEvent } from "../../transport/mailbox/index.ts";
 import {
@@ -33,8 +38,8 @@ import {
   type PageRequest,
   type Requester,
   type Resource,
+  requestBytesOf,
   type Services,
-  SMALL_BYTES,
   startRequest,
 } from "./requests.ts";
 
@@ -63,7 +68,7 @@ export interface Shared extends Services {
   readonly verifier: TokenVerifier;
   readonly limits: Readonly<Record<Resource | "connections", TokenLimit>>;
   /** The rate of requests. Above it, requests wait. */
-  readonly work: TokenRate;
+  readonly work: SharedRate;
   /** The rate of input. It is separate from `work`, because input costs time even while its requests wait. */
   readonly receiving: TokenRate;
   /** The rate of output, which one request can multiply through subscriptions. Above it, the outbox fills. */
@@ -115,7 +120,7 @@ export class Page implements Requester {
     this.#socket = socket;
     this.output = new PageOutput(socket, {
       add: (workMs) => shared.sending.add(this.subject ?? "", workMs),
-      isExceeded: () => shared.sending.ownWaitMs(this.subject ?? "") > 0,
+      isExceeded: () => shared.sending.waitMs(this.subject ?? "") > 0,
     });
     socket.handle({
       onMessage: (chunk) => this.#guard(() => this.#receiveChunk(chunk)),
@@ -250,7 +255,7 @@ export class Page implements Requester {
       const { receiving } = this.shared;
       const messagesMs = messages.reduce((sum, message) => sum + this.#costMsOf(message), 0);
       receiving.add(this.#user.subject, COST_MS.chunk + messagesMs + chunk.length / SOCKET_BYTES_PER_MS);
-      if (receiving.ownWaitMs(this.#user.subject) > FLOODING_MS) this.close("BUSY", FLOODING);
+      if (receiving.waitMs(this.#user.subject) > FLOODING_MS) this.close("BUSY", FLOODING);
       if (this.#inbox.isReceiving) this.#sendHeartbeat(true);
     }
     for (const message of messages) if (!this.#isClosed) this.#receive(message);
@@ -334,13 +339,12 @@ export class Page implements Requester {
   }
 
   #canStart(request: Waiting): boolean {
-    if (request.type === "token") return this.#canUse(null) && this.shared.receiving.ownWaitMs(this.subject ?? "") <= 0;
+    if (request.type === "token") return this.#canUse(null) && this.shared.receiving.waitMs(this.subject ?? "") <= 0;
     if (this.output.isCongested) return false;
-    if (request.type === "subscribe")
-      return this.#canUse(null) && this.shared.joining.ownWaitMs(this.subject ?? "") <= 0;
+    if (request.type === "subscribe") return this.#canUse(null) && this.shared.joining.waitMs(this.subject ?? "") <= 0;
     if (request.type !== "call") return this.#canUse("reads");
     for (const { access } of this.#joining) if (access[1] === request.name) return false;
-    return this.#canUse("requests") && (request.value.length <= SMALL_BYTES || this.#canUse("requestBytes"));
+    return this.#canUse("requests") && (requestBytesOf(request.value) === 0 || this.#canUse("requestBytes"));
   }
 
   #canUse(resource: Resource | null): boolean {
@@ -406,7 +410,7 @@ export class Page implements Requester {
       const problem = this.#findEnd(user);
       if (problem !== null) throw new ConclaveError("SECRET_EXPIRED", problem);
       if (subject !== this.#user?.subject) {
-        if (receiving.ownWaitMs(subject) > FLOODING_MS) throw new ConclaveError("BUSY", FLOODING);
+        if (receiving.waitMs(subject) > FLOODING_MS) throw new ConclaveError("BUSY", FLOODING);
         if (!limits.connections.hasCapacity(subject)) {
           throw new ConclaveError("BUSY", "This user, or all users together, have too many connections to the server.");
         }

@@ -77,8 +77,9 @@ const MAX_CONVERSATION_LENGTH = 64;
 const MAX_PREFIX_LENGTH = 1_024;
 /** The memory of a call, besides its arguments and its result. */
 const CALL_BYTES = 2 * 1024;
-/** The arguments of a call up to this size do not count as `requestBytes`. */
-export const SMALL_BYTES = 16 * 1024;
+
+/** Small arguments do not count as `requestBytes`, so that a user's large calls do not delay them. */
+export const requestBytesOf = (args: Uint8Array): number => (args.length > CALL_BYTES ? args.length : 0);
 
 /** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`, `BUSY` */
 export function startRequest(page: Requester, user: User, request: PageRequest): OpenRequest {
@@ -171,7 +172,7 @@ export class Following implements OpenRequest, Follower {
     this.#page = page;
     this.#id = id;
     this.#isActor = kind === "actor";
-    this.#stop.push(page.shared.feeds.follow(kind, access[1], this), page.use("subscriptions"));
+    this.#stop.push(page.shared.feeds.follow(kind, access[1], page.subject, this), page.use("subscriptions"));
     if (!this.#isActor) return;
     this.#stop.push(page.use("reportBytes", reportBytesOf(access[1], page.subject ?? "")));
     page.setJoining(this, true);
@@ -266,13 +267,18 @@ export class Following implements OpenRequest, Follower {
   }
 }
 
-/** The call of an actor. It stays open after its outcome, until the page says that it will not repeat it. */
+/**
+ * The call of an actor. After its outcome, it stays open and counts toward its user, until the page says that it will not
+ * repeat it.
+ */
 export class PageCall implements OpenRequest {
   readonly access: Access;
   readonly call: ForwardedCall;
   readonly #page: Requester;
   readonly #id: number;
-  readonly #release: (() => void)[];
+  readonly #releaseRequest: () => void;
+  /** The memory counts as `requestBytes` until the outcome, and then toward the buffers of the page. */
+  #releaseBytes: () => void;
   readonly #argumentBytes: number;
   #isStreaming = false;
   #hasOutcome = false;
@@ -286,7 +292,8 @@ export class PageCall implements OpenRequest {
     this.#page = page;
     this.#id = id;
     this.#argumentBytes = args.length;
-    this.#release = [page.use("requests"), page.use("requestBytes", args.length > SMALL_BYTES ? args.length : 0)];
+    this.#releaseRequest = page.use("requests");
+    this.#releaseBytes = page.use("requestBytes", requestBytesOf(args));
     this.call = page.shared.context.forward(
       { ...request, user, page, number: id, args },
       {
@@ -323,15 +330,16 @@ export class PageCall implements OpenRequest {
 
   leave(): void {
     this.#hasOutcome = true;
-    for (const release of this.#release.splice(0)) release();
+    this.#releaseRequest();
+    this.#releaseBytes();
     this.call.leave();
   }
 
   #finish(type: "result" | "failed", value: Uint8Array | null): void {
     if (this.#hasOutcome) return;
     this.#hasOutcome = true;
-    for (const release of this.#release.splice(0)) release();
-    this.#release.push(this.#page.hold(CALL_BYTES + this.#argumentBytes + (value?.length ?? 0)));
+    this.#releaseBytes();
+    this.#releaseBytes = this.#page.hold(CALL_BYTES + this.#argumentBytes + (value?.length ?? 0));
     this.#page.send({ type, id: this.#id, value: value ?? NO_VALUE });
   }
 }

@@ -3,6 +3,10 @@
  * subject, and one for all tokens together, which leaves capacity for the program's own processes. Each process counts
  * for itself, in memory.
  *
+ * One rule keeps a few accounts from using up what all users share. Whatever a user makes the process hold counts toward
+ * that user until it ends. Once half of a shared limit is used, only users who hold less than `SMALL_FRACTION` of it are
+ * admitted. So the second half takes dozens of accounts, and many users together can still use the whole limit.
+ *
  * A gateway applies the limits of its pages, in `pages/gateway`. The calls of all gateways meet in the process that runs
  * an actor, so that process has limits too, in `features/actors/executor/remote-calls.ts`.
  */
@@ -19,22 +23,29 @@ const MiB = 1024 * 1024;
 const ALL_FRACTION = 3 / 4;
 /** One subject gets at most this fraction. */
 const SUBJECT_FRACTION = 1 / 8;
-
-const partOf = (limit: number, subject: number): Maximum => ({
-  subject: Math.min(subject, limit * SUBJECT_FRACTION),
-  all: limit * ALL_FRACTION,
-});
+/** A subject can use this fraction of a shared limit even while other subjects take all that they get. */
+const SMALL_FRACTION = 1 / 64;
 
 export const TOKEN_LIMITS = {
-  connections: (maxConnections: number) => partOf(maxConnections, 100),
-  /** The open calls and streams at one gateway. */
-  requests: { subject: 1_000, all: 16_000 },
-  /** The size of their arguments, without those of small calls. */
-  requestBytes: { subject: 2 * MiB, all: 16 * MiB },
+  connections: (maxConnections: number) => ({
+    subject: Math.min(100, maxConnections * SUBJECT_FRACTION),
+    all: maxConnections * ALL_FRACTION,
+  }),
+  /**
+   * The calls and streams at one gateway, until their pages have confirmed the outcomes. An idle page confirms its last
+   * call only with a heartbeat, so each connection adds one call.
+   */
+  requests: (maxConnections: number) => ({ subject: 1_000, all: 16_000 + maxConnections * ALL_FRACTION }),
+  /** The size of the arguments of open calls, without those of small calls. */
+  requestBytes: { subject: 2 * MiB, all: 32 * MiB },
   /** The reads that a gateway has sent to the cluster. They are few, because each response can have megabytes. */
   reads: { subject: 4, all: 512 },
   /** The subscriptions and watches of the pages of one gateway. */
   subscriptions: { subject: 1_000, all: 200_000 },
+  /** The different topics and actors of these subscriptions. The program keeps a quarter of the 10,000 of its client. */
+  subscriptionFeeds: { subject: 1_000, all: 7_500 },
+  /** The different prefixes of these watches: a quarter of the default `maxWatches` of a node. */
+  watchFeeds: { subject: 1_000, all: 4_096 },
   /** For the subscriptions to actors: the names of the actors and users, which each process that runs the type keeps. */
   reportBytes: { subject: MiB / 4, all: 8 * MiB },
   /** The calls that run or wait in one process that runs actors. */
@@ -47,7 +58,7 @@ export const TOKEN_LIMITS = {
   streamBytes: { subject: 16 * MiB, all: 192 * MiB },
   /** The responses that such a process keeps, because their callers have not acknowledged them. */
   unsavedResponses: { subject: 4_096, all: 65_536 },
-  /** The different actors that are called in one minute. */
+  /** The different actors that are called in one minute. A gateway applies it to the actors that get a subscription. */
   actors: { subject: 8_000, all: 64_000 },
   /** The results that are saved in one minute. The cluster keeps them for up to four minutes. */
   resultBytes: (quotaBytes: number) => {
@@ -66,10 +77,15 @@ export class TokenLimit {
     this.#max = max;
   }
 
-  /** Whether both the subject and all tokens together use less than `factor` times their maximum. */
-  hasCapacity(subject: string | null, factor = 1): boolean {
+  /**
+   * Whether the subject is admitted with one more request. The size of that request does not count, because a request
+   * that is larger than the small fraction would otherwise never be admitted to the second half.
+   */
+  hasCapacity(subject: string | null): boolean {
     if (subject === null) return true;
-    return (this.#used.get(subject) ?? 0) < factor * this.#max.subject && this.#total < factor * this.#max.all;
+    const { subject: maxUsed, all } = this.#max;
+    const used = this.#used.get(subject) ?? 0;
+    return used < maxUsed && this.#total < (used < all * SMALL_FRACTION ? all : all / 2);
   }
 
   /** @param amount negative if the subject releases something */
@@ -89,41 +105,77 @@ const BURST_MS = 2_000;
 /** The most that is counted for one piece of work. A longer duration might only mean that the process was paused. */
 const MAX_WORK_MS = 250;
 
-/** Limits the rate of requests by the processor time that they take, with the generic cell rate algorithm. */
+/** Limits the rate of each subject by the processor time of its work, with the generic cell rate algorithm. */
 export class TokenRate {
   readonly #clock: Pick<Clock, "nowMs">;
+  readonly #fraction: number;
   /** By subject: the time from which its work so far is within its rate. Reconnecting does not reset this time. */
   readonly #readyMs = new Map<string, number>();
-  #allReadyMs = Number.NEGATIVE_INFINITY;
   #sweptMs = Number.NEGATIVE_INFINITY;
 
-  constructor(clock: Pick<Clock, "nowMs">) {
+  /** @param fraction the part of the time that one subject gets */
+  constructor(clock: Pick<Clock, "nowMs">, fraction = SUBJECT_FRACTION) {
     this.#clock = clock;
+    this.#fraction = fraction;
   }
 
   add(subject: string, workMs: number): void {
     const earliestMs = this.#clock.nowMs() - BURST_MS;
-    const countedMs = Math.min(workMs, MAX_WORK_MS);
     if (this.#sweptMs < earliestMs) this.#forgetIdle(earliestMs);
-    this.#readyMs.set(
-      subject,
-      Math.max(this.#readyMs.get(subject) ?? earliestMs, earliestMs) + countedMs / SUBJECT_FRACTION,
-    );
-    this.#allReadyMs = Math.max(this.#allReadyMs, earliestMs) + countedMs / ALL_FRACTION;
+    const startMs = Math.max(this.#readyMs.get(subject) ?? earliestMs, earliestMs);
+    this.#readyMs.set(subject, startMs + Math.min(workMs, MAX_WORK_MS) / this.#fraction);
   }
 
   /** Returns the time for which the process must not work for a subject; 0 or less if there is no need to wait. */
   waitMs(subject: string): number {
-    return Math.max(this.ownWaitMs(subject), this.#allReadyMs - this.#clock.nowMs());
-  }
-
-  /** Like `waitMs`, without the work for other subjects. */
-  ownWaitMs(subject: string): number {
     return (this.#readyMs.get(subject) ?? Number.NEGATIVE_INFINITY) - this.#clock.nowMs();
   }
 
   #forgetIdle(earliestMs: number): void {
     this.#sweptMs = this.#clock.nowMs();
     for (const [subject, readyMs] of this.#readyMs) if (readyMs <= earliestMs) this.#readyMs.delete(subject);
+  }
+}
+
+/** The subject under which a `SharedRate` counts the work of all subjects. */
+const ALL = "";
+
+/**
+ * Limits the rate of each subject, and of all subjects together. Work within `SMALL_FRACTION` of the shared rate has
+ * priority: it waits only if such work alone uses up the shared rate.
+ */
+export class SharedRate {
+  readonly #own: TokenRate;
+  readonly #all: TokenRate;
+  readonly #small: TokenRate;
+  readonly #allSmall: TokenRate;
+
+  constructor(clock: Pick<Clock, "nowMs">) {
+    this.#own = new TokenRate(clock);
+    this.#all = new TokenRate(clock, ALL_FRACTION);
+    this.#small = new TokenRate(clock, ALL_FRACTION * SMALL_FRACTION);
+    this.#allSmall = new TokenRate(clock, ALL_FRACTION);
+  }
+
+  /** Work beyond the subject's own rate delays no other subject. Calls that have started together can cause such work. */
+  add(subject: string, workMs: number): void {
+    const isWithinRate = this.#own.waitMs(subject) <= 0;
+    this.#own.add(subject, workMs);
+    if (!isWithinRate) return;
+    this.#all.add(ALL, workMs);
+    if (this.#small.waitMs(subject) > 0) return;
+    this.#small.add(subject, workMs);
+    this.#allSmall.add(ALL, workMs);
+  }
+
+  /** Delays only this subject. */
+  addPenalty(subject: string, workMs: number): void {
+    this.#own.add(subject, workMs);
+  }
+
+  /** See `TokenRate.waitMs`. */
+  waitMs(subject: string): number {
+    const priorityMs = Math.max(this.#small.waitMs(subject), this.#allSmall.waitMs(ALL));
+    return Math.max(this.#own.waitMs(subject), Math.min(this.#all.waitMs(ALL), priorityMs));
   }
 }

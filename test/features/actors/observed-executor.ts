@@ -43,9 +43,10 @@ export interface ObservedExecutor {
 export const withObservedExecutor = (
   definition: AnyActor,
   body: (executor: ObservedExecutor) => Promise<void>,
+  quotaBytes = QUOTA_BYTES,
 ): Promise<void> =>
   withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
-    const { client: program } = await start("n1", { quotaBytes: QUOTA_BYTES });
+    const { client: program } = await start("n1", { quotaBytes });
     const machine = program.machine(actors);
     const replies = new Map<string, (response: ActorResponse) => void>();
     let forward = (_: Forwarded): void => {};
@@ -69,7 +70,7 @@ export const withObservedExecutor = (
           const ids = { conversation: conversationOf(user, stated.conversation), number: stated.number };
           const message = { ...stated, ...ids, root: idOf(ids), onBehalfOf: { subject: user, secretIds: [user] } };
           const sender = { caller: null, secretIds: [], replyTo: conversation };
-          forward({ ...sender, name: `${definition.name}/${id}`, quotaBytes: QUOTA_BYTES, body: encodeValue(message) });
+          forward({ ...sender, name: `${definition.name}/${id}`, quotaBytes, body: encodeValue(message) });
         }),
     };
     const messenger: Messenger = {

@@ -4,6 +4,7 @@
 
 import * as assert from "uvu/assert";
 import type { ActorResponse } from "../../../src/features/actors/messages.ts";
+import { WINDOW_ITEMS } from "../../../src/features/actors/stream-messages.ts";
 import { defineActor } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { type Maximum, TOKEN_LIMITS } from "../../../src/platform/security/token-limits.ts";
@@ -16,12 +17,12 @@ const test = virtualSuite("actors: limits of tokens");
 const RESULT_BYTES = 128 * 1024;
 /** Takes 32 kB in a message, and over 3 MB in memory. */
 const MAPS = Array.from({ length: 16_000 }, () => new Map());
-let downloads = 0;
+let lines = 0;
 const room = defineActor({
   name: "room",
   state: () => ({ count: 0, maps: [] as unknown[] }),
   maxCloseMs: 100,
-  interleave: ["wait", "follow", "download"],
+  interleave: ["wait", "follow", "download", "readLines"],
   methods: {
     add: ({ state }) => ++state.count,
     addWithLargeResult: ({ state }) => new Uint8Array(RESULT_BYTES).fill(++state.count),
@@ -36,8 +37,10 @@ const room = defineActor({
       yield "header";
       await sleep(delayMs);
       yield "title";
-      downloads++;
       yield new Uint8Array(500_000);
+    },
+    async *readLines(_, count: number) {
+      for (lines = 0; lines < count; ) yield ++lines;
     },
     wait: () => sleep(3_000),
     async *follow() {
@@ -154,12 +157,35 @@ test.virtual.slow(
           [Symbol.asyncIterator]()
           .next();
       await sleep(20_000);
-      assert.is(downloads, Math.ceil((1.5 * TOKEN_LIMITS.streamBytes.subject) / 500_000));
       assert.is(describe(await call("eve", "follow")), "BUSY");
       await eve.close();
       await sleep(15_000);
       assert.is(describe(await call("eve", "follow")), "stream");
     }),
 );
+
+test("the streams of a user above the limit on their memory get a smaller window, and still reach their end", () =>
+  withObservedExecutor(room, async ({ call, connectUser }) => {
+    const stream = (await connectUser("eve")).actor<typeof room>("room", "1").readLines(2_000);
+    const items = stream[Symbol.asyncIterator]();
+    await items.next();
+    while (describe(await call("eve", "follow", { args: encodeValue([MAPS]) })) === "stream");
+    for (let i = 1; i < 1_024; i++) await items.next();
+    await sleep(100);
+    assert.is(lines, 1_024 + WINDOW_ITEMS / 4);
+    while ((await items.next()).done !== true);
+  }));
+
+test("a user above the limit on open calls can cancel these calls, and no others", () =>
+  withObservedExecutor(room, async ({ call }) => {
+    const open = Array.from({ length: TOKEN_LIMITS.calls.subject }, (_, i) =>
+      call("eve", "wait", { conversation: `${i}` }),
+    );
+    const cancel = async (conversation: string) =>
+      describe(await call("eve", "wait", { kind: "cancel", conversation, attempt: 2 }));
+    await sleep(100);
+    assert.equal([await cancel("unknown"), await cancel("0")], ["moved", "UNKNOWN_OUTCOME"]);
+    await Promise.all(open);
+  }));
 
 test.run();

@@ -165,8 +165,21 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "platform/security/token-limits.ts",
-        find: "(this.#used.get(subject) ?? 0) < factor * this.#max.subject && ",
-        replace: "",
+        find: "used < maxUsed && this.#total < (used < all * SMALL_FRACTION ? all : all / 2)",
+        replace: "this.#total < all",
+      },
+    ],
+  },
+  {
+    name: "few-users-take-second-half",
+    rule: "Once half of a shared limit is used, only users who hold little of it are admitted.",
+    ...ADVERSARY,
+    caughtBy: ["floods-contained"],
+    edits: [
+      {
+        file: "platform/security/token-limits.ts",
+        find: "(used < all * SMALL_FRACTION ? all : all / 2)",
+        replace: "all",
       },
     ],
   },

@@ -522,7 +522,7 @@ export class ActorCalls implements CallOwner {
     for (const call of [...this.#open.values()]) {
       if (call.dueMs > nowMs) this.#setDue(call, call.dueMs);
       else if (call.keepAlive !== null) void this.#sendKeepAlive(call, call.keepAlive);
-      else if (call.forPage !== null && this.#repetitions.ownWaitMs(userOf(call)) > 0) this.#setDue(call, nowMs);
+      else if (call.forPage !== null && this.#repetitions.waitMs(userOf(call)) > 0) this.#setDue(call, nowMs);
       else if (nowMs < call.deadlineMs || call.hasEnded) this.#send(call);
     }
   }

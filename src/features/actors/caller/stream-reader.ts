@@ -6,7 +6,7 @@ import { decodeValue } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
-import { WINDOW_BYTES, WINDOW_ITEMS } from "../stream-messages.ts";
+import { REPORTED_SHARE, WINDOW_BYTES, WINDOW_ITEMS } from "../stream-messages.ts";
 import { StreamReceiver, type StreamSource } from "./stream-receiver.ts";
 
 export interface StreamReaderOptions extends StreamSource {
@@ -22,11 +22,6 @@ interface Waiter {
 }
 
 const DONE: IteratorResult<unknown> = { done: true, value: undefined };
-/**
- * The reader reports to the executor each time it has consumed this fraction of `WINDOW_ITEMS` or `WINDOW_BYTES`, so
- * that the executor sends more.
- */
-const REPORTED_SHARE = 1 / 4;
 
 export class StreamReader implements AsyncIterableIterator<unknown> {
   readonly receiver: StreamReceiver;

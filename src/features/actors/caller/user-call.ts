@@ -69,7 +69,8 @@ export class ForwardedCall {
       name,
       version: 1,
       method,
-      args,
+      // An executor admits a cancellation even above the user's limits.
+      args: given.isCancelled ? new Uint8Array() : args,
       onBehalfOf,
       ...(isLoad === true && { isLoad }),
     } as const;

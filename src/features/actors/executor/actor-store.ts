@@ -89,7 +89,7 @@ const MAX_UNSAVED_BYTES = 256 * 1024;
 const sizeOfAttempt = ({ conversation, root = "" }: CallAttempt): number =>
   100 + textBytes(conversation) + textBytes(root);
 /**
- * The work that is counted for a user whose call has made a save fail with `REPEATED`. A user can cause that at will, by
+ * The penalty for a user whose call has made a save fail with `REPEATED`. A user can cause that at will, by
  * forging the numbers of its calls, and the other calls of the actor then have to be sent again.
  */
 const REJECTED_SAVE_MS = 250;
@@ -361,7 +361,7 @@ export class ActorStore {
         } catch (error) {
           const { code, details: conversation } = error instanceof Rejection ? error : { code: null, details: null };
           if (code === "REPEATED")
-            ended.find(({ call }) => call?.conversation === conversation)?.call?.usage?.addTime(REJECTED_SAVE_MS);
+            ended.find(({ call }) => call?.conversation === conversation)?.call?.usage?.addPenalty(REJECTED_SAVE_MS);
           const isLost = this.#owner.isLost() || code === "LOST" || hasCode(error, "CLOSED", "UNKNOWN_OUTCOME");
           // `REPEATED` and `REVOKED` may concern only one call of the save, so all callers are asked to send their
           // calls again.

@@ -8,6 +8,7 @@ import { withoutContext } from "../../../platform/runtime/async/async-context.ts
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
+import { HANDLED_BYTES_PER_MS } from "../../../platform/security/token-limits.ts";
 import { formatStack } from "../../../platform/stack.ts";
 import type { AnyActor } from "../definition.ts";
 import { isSentCall } from "../machine/state.ts";
@@ -66,7 +67,7 @@ export async function callMethod(
     return { result, state: context.state, effects: context.takeFinalEffects() };
   } catch (error) {
     // An aborted method might ignore its signal and keep its memory, so the rate limits how often a user can cause that.
-    if (from.isAborted) usage?.addBytes(usage.memoryBytes);
+    if (from.isAborted) usage?.addPenalty(usage.memoryBytes / HANDLED_BYTES_PER_MS);
     from.abort(FAILED); // Cancels the method's open calls of other actors, and prevents new calls.
     throw error;
   } finally {

@@ -9,7 +9,7 @@ import { ERROR_CODES, isErrorCode } from "../../../platform/errors.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
-import { HANDLED_BYTES_PER_MS, TOKEN_LIMITS, TokenLimit, TokenRate } from "../../../platform/security/token-limits.ts";
+import { HANDLED_BYTES_PER_MS, SharedRate, TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
 import { isTraceparent } from "../../../transport/protocol/entry.ts";
 import { BYTES, COUNT, list, text } from "../../shared/arguments.ts";
 import type { Forwarded } from "../../topics/protocol.ts";
@@ -74,8 +74,8 @@ class Period {
     this.#resultBytes = new TokenLimit(TOKEN_LIMITS.resultBytes(quotaBytes));
   }
 
-  hasCapacity(user: string, factor = 1): boolean {
-    return this.#actors.hasCapacity(user, factor) && this.#resultBytes.hasCapacity(user, factor);
+  hasCapacity({ user, name }: ActorCall): boolean {
+    return (this.#names.has(name) || this.#actors.hasCapacity(user)) && this.#resultBytes.hasCapacity(user);
   }
 
   addActor({ user, name }: ActorCall): void {
@@ -125,7 +125,7 @@ export class RemoteCalls {
   readonly #calls = new TokenLimit(TOKEN_LIMITS.calls);
   readonly #callBytes = new TokenLimit(TOKEN_LIMITS.callBytes);
   readonly #methodBytes = new TokenLimit(TOKEN_LIMITS.methodBytes);
-  readonly #rate: TokenRate;
+  readonly #rate: SharedRate;
   /**
    * The open attempts of each call, by its id. They are counted together, because the executor keeps a call's first
    * attempt in memory even after a later attempt has arrived.
@@ -137,7 +137,7 @@ export class RemoteCalls {
   constructor(environment: ClientEnvironment, run: (call: ActorCall) => Promise<ActorResponse>) {
     this.#environment = environment;
     this.#run = run;
-    this.#rate = new TokenRate(environment.clock);
+    this.#rate = new SharedRate(environment.clock);
   }
 
   /** Never rejects. */
@@ -149,9 +149,9 @@ export class RemoteCalls {
     const nowMs = this.#environment.clock.nowMs();
     if (nowMs >= this.#period.endMs) this.#period = new Period(nowMs + PERIOD_MS, quotaBytes);
     // A user above a limit gets `MOVED`, and tries again. An error would wrongly say that the call's earlier attempts
-    // have changed nothing. Cancelling has twice the limits, so that it still works when they are reached.
-    if (!this.#hasCapacity(user, call.kind === "cancel" ? 2 : 1)) return MOVED;
-    this.#period.addActor(call);
+    // have changed nothing.
+    if (!this.#hasCapacity(call)) return MOVED;
+    if (call.kind !== "cancel") this.#period.addActor(call);
     const attempts = this.#addAttempt(call, body.byteLength);
     const response = await this.#run({ ...call, usage: this.#usageOf(call, user, attempts) });
     this.#removeAttempt(call, attempts);
@@ -159,9 +159,11 @@ export class RemoteCalls {
     return withoutInternals(response, call);
   }
 
-  #hasCapacity(user: string, factor: number): boolean {
-    if (this.#period.hasCapacity(user, factor))
-      return this.#calls.hasCapacity(user, factor) && this.#callBytes.hasCapacity(user, factor);
+  #hasCapacity(call: ActorCall): boolean {
+    const { kind, user } = call;
+    // A user above a limit can still cancel each open call, because the cancellation replaces the call's attempt.
+    if (kind === "cancel" && this.#attempts.get(idOf(call))?.count === 1) return true;
+    if (this.#period.hasCapacity(call)) return this.#calls.hasCapacity(user) && this.#callBytes.hasCapacity(user);
     (this.#environment.warn ?? warn)(
       "token-limits",
       `The calls of user "${user}" wait for up to a minute, because this user, or all users together, have called too ` +
@@ -192,7 +194,7 @@ export class RemoteCalls {
 
   #usageOf(call: ActorCall, user: string, attempts: OpenAttempts): CallUsage {
     const rate = this.#rate;
-    const hasCapacity = (): boolean => this.#period.hasCapacity(user) && this.#methodBytes.hasCapacity(user);
+    const hasCapacity = (): boolean => this.#period.hasCapacity(call) && this.#methodBytes.hasCapacity(user);
     return {
       get canStart() {
         return rate.waitMs(user) <= 0 && hasCapacity();
@@ -209,6 +211,7 @@ export class RemoteCalls {
       },
       addTime: (workMs) => rate.add(user, workMs),
       addBytes: (bytes) => rate.add(user, bytes / HANDLED_BYTES_PER_MS),
+      addPenalty: (workMs) => rate.addPenalty(user, workMs),
       reserveResult: (bytes) => this.#period.reserveResult(call, bytes),
     };
   }

@@ -11,7 +11,14 @@ import type { Clock } from "../../../platform/runtime/environment.ts";
 import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
 import type { Turns } from "../../shared/turns.ts";
 import { type ActorCall, type ActorResponse, failed, InvalidCall, idOf, KEEP_ALIVE_MS, MOVED } from "../messages.ts";
-import { STREAM, type StreamItems, type StreamRequest, WINDOW_BYTES, WINDOW_ITEMS } from "../stream-messages.ts";
+import {
+  REPORTED_SHARE,
+  STREAM,
+  type StreamItems,
+  type StreamRequest,
+  WINDOW_BYTES,
+  WINDOW_ITEMS,
+} from "../stream-messages.ts";
 import type { ActorStore } from "./actor-store.ts";
 import type { CallContext } from "./call-context.ts";
 import type { AcceptedCalls } from "./call-sequencer.ts";
@@ -33,8 +40,6 @@ type SaveItem = (item: Uint8Array) => Promise<void> | null;
 
 /** The maximum number of streams in one process. */
 const MAX_STREAMS = 10_000;
-/** At this multiple of `TOKEN_LIMITS.streamBytes`, a method waits until its caller has read each item. */
-const ITEMS_FACTOR = 1.5;
 /** The largest encoded item. It has to fit into one message together with up to `WINDOW_BYTES` of other items. */
 const MAX_ITEM_BYTES = 512 * 1024;
 /** A stream ends if its caller sends nothing for this time. */
@@ -286,8 +291,9 @@ export class Stream {
 
   get #isFull(): boolean {
     if (this.hasLeft) return false;
-    if (this.#sizes.length > 0 && !this.#memory.hasCapacity(this.run.call.user, ITEMS_FACTOR)) return true;
-    return this.#reader === null || this.#sizes.length >= WINDOW_ITEMS || this.#bytes >= WINDOW_BYTES;
+    // A user above the limit gets the smallest window for which the caller still reports its progress.
+    const share = this.#memory.hasCapacity(this.run.call.user) ? 1 : REPORTED_SHARE;
+    return this.#reader === null || this.#sizes.length >= share * WINDOW_ITEMS || this.#bytes >= share * WINDOW_BYTES;
   }
 
   async #waitForReader(): Promise<void> {

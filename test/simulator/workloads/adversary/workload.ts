@@ -41,10 +41,11 @@ const PAGE = pageRole("write");
 const READING_PAGE = pageRole("read");
 /** A secret with a subject, which can call actors only as that subject. */
 const IMPOSTOR = writerRole("impostor");
-/** Small enough that a flood would take all connections of a gateway, if one user had no limit. */
+/** Small enough that a flood would take all connections of a gateway, if ten users had only their own limits. */
 const MAX_CONNECTIONS = 48;
 /** The share of runs that end with a flood. */
 const FLOOD_CHANCE = 0.3;
+const FEW_USERS = 10;
 const FLOODED_NAMES = 4;
 const MAX_ATTACK_MS = 200;
 const WAIT_MS = 1_000;
@@ -212,30 +213,31 @@ class AdversaryWorkload implements FeatureWorkload {
   }
 
   /**
-   * Takes all connections that a gateway gives, sends many requests, and never reads. If one user does that, another user
-   * must still get its work done. If many users do that, the program must still get its work done with the same client.
+   * Takes all connections that a gateway gives, sends many requests, and never reads. If up to ten users do that, another
+   * user must still get its work done. If many users do that, the program must still get its work done with the same client.
    */
   async #checkFlood(worker: Worker): Promise<void> {
     const { report, network, startProcess } = this.#context;
     const { client, prng } = worker;
-    const isOneUser = prng.chance(0.5);
+    const userCount = prng.pick([1, FEW_USERS, MAX_CONNECTIONS]);
+    const areFew = userCount <= FEW_USERS;
     const { gateway, url } = startGateway(worker, client, GATEWAY_PORT + 1, { maxConnections: MAX_CONNECTIONS });
     const host = { process: startProcess("flooder", prng.fork()), prng };
     const flooders = Array.from(
       { length: MAX_CONNECTIONS },
-      (_, i) => new PageAdversary(host, url, pageRole("read", `flooder ${isOneUser ? 0 : i}`), report),
+      (_, i) => new PageAdversary(host, url, pageRole("read", `flooder ${i % userCount}`), report),
     );
     while (!flooders.every((one) => one.isAccepted || one.isClosed)) await worker.sleep(CONTROL_INTERVAL_MS);
     network.cut(worker.process.name, host.process.name);
     for (const flooder of flooders) {
       for (let i = 1; i <= FLOODED_NAMES; i++) flooder.send(createRequests(10 * i, `${ADVERSARY}/${i}/`));
     }
-    const victim = isOneUser ? this.#createVictim(worker, "user/3", LAST_WAIT_MS, url) : null;
+    const victim = areFew ? this.#createVictim(worker, "user/3", LAST_WAIT_MS, url) : null;
     try {
       if (victim !== null) for (const operation of OPERATIONS) await operation(victim);
       await Promise.all([client.watch(PUBLIC.key).next(), client.put(PUBLIC.key, "")]);
     } catch (error) {
-      report("floods-contained", `a call of ${isOneUser ? "another user" : "the program"} fails: ${error}`);
+      report("floods-contained", `a call of ${areFew ? "another user" : "the program"} fails: ${error}`);
     }
     await victim?.client.close();
     host.process.kill(true);
