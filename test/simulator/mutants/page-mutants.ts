@@ -173,6 +173,15 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "user-makes-method-interleave",
+    rule: "A caller learns from the executor which method interleaves, and not from a call whose id a user chooses.",
+    ...PAGES,
+    caughtBy: ["actors-exact"],
+    edits: [
+      { file: "features/actors/caller/calls.ts", find: "add(response.method)", replace: "add(methodOf(call.fields))" },
+    ],
+  },
+  {
     name: "gateway-hides-gap",
     rule: "A gateway passes its own gaps on to its pages.",
     ...PAGES,

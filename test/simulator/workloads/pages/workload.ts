@@ -4,8 +4,12 @@
  */
 
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
+import { NO_VALUE } from "../../../../src/pages/protocol.ts";
 import { DEFAULT_LIMITS } from "../../../../src/platform/limits.ts";
+import { createToken } from "../../cluster/secrets.ts";
 import type { Worker } from "../../workload.ts";
+import { createCall, PageAdversary } from "../adversary/page-adversary.ts";
+import { nameOf } from "../features/actor-journal.ts";
 import { ActorLog } from "../features/actor-log.ts";
 import {
   abortAfter,
@@ -303,6 +307,7 @@ class PageWorkload implements FeatureWorkload {
       void this.#keys.watch(tab, room, abortAfter(worker, LAST_FAULT_MS));
       await Promise.all(Array.from({ length: MAX_CALLS }, () => this.#keys.write(worker, room)));
     }
+    await this.#reuseCallIds(worker, tab, room);
     await this.#interruptGateway(worker, tab, room);
     if (prng.chance(0.5)) return this.#revoke(worker, tab, room);
     await this.#changeToken(tab, SHORT_LIFE_MS);
@@ -310,6 +315,29 @@ class PageWorkload implements FeatureWorkload {
     await worker.sleep(4 * SHORT_LIFE_MS);
     await this.#sendToAll(worker);
     await worker.sleep(CHECK_INTERVAL_MS);
+  }
+
+  /**
+   * Lets another user send a method that interleaves and an ordinary method with the same ids, over two connections. The
+   * calls of the page must keep their order afterwards. The forged arguments are not valid, so no method runs.
+   */
+  async #reuseCallIds(worker: Worker, tab: Tab, room: string): Promise<void> {
+    const url = tab.server?.url;
+    if (url === undefined) return;
+    const token = createToken({ subject: "forger", allow: { actors: [nameOf(room)] } });
+    const role = { name: "a token of a forger", token, isValid: true, canCall: true };
+    const [first, second] = [0, 1].map(() => new PageAdversary(worker, url, role, () => {}));
+    await worker.sleep(CHECK_INTERVAL_MS);
+    for (let id = 1; id <= LAST_ROUNDS; id++) {
+      const call = { ...createCall(id, nameOf(room)), value: NO_VALUE };
+      first?.send([{ ...call, method: "peek" }]);
+      await worker.sleep(worker.prng.skewed(0, MAX_CALL_DISTANCE_MS));
+      second?.send([{ ...call, method: "add" }]);
+      await worker.sleep(CHECK_INTERVAL_MS);
+      for (const forger of [first, second]) forger?.send([{ type: "end", id }]);
+    }
+    for (const forger of [first, second]) forger?.close();
+    await Promise.all(Array.from({ length: MAX_CALLS }, () => this.#calls.call(tab, room)));
   }
 
   /** Lets a gateway miss a message, while its page stays connected. */
