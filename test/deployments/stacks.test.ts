@@ -32,6 +32,7 @@ const VERSIONS: Readonly<Record<string, string>> = {
   react: "19.3.1",
   "react-dom": "19.3.1",
   typescript: "7.1.2",
+  valibot: "1.5.0",
   vite: "8.4.6",
 };
 
@@ -43,8 +44,8 @@ const SERVERS = ["hono-server.ts", "deno-server.ts", "bun-server.ts"];
 const [DENO, BUN] = [binOf(PROJECT, "deno"), binOf(PROJECT, "bun")];
 const ENV = { NEXT_TELEMETRY_DISABLED: "1", DENO_NO_UPDATE_CHECK: "1" };
 const LONG = { timeoutMs: 600_000 };
-/** Longer than the limit of a server for one message. */
-const LONG_TEXT = "x".repeat(20_000);
+/** The longest line that the room accepts. */
+const LONG_TEXT = "x".repeat(500);
 const HONO_APP = `
   import { serveStatic } from "@hono/node-server/serve-static";
   import { Hono } from "hono";
@@ -199,7 +200,7 @@ test.slow(
     const files = [...GUIDE.matchAll(/^```tsx?\n(?:\/\/ (\S+)\n)?/gm)].map(([, name = "without a name"]) => name);
     assert.equal(files.sort(), [...SHARED, ...VITE, ...NEXT, ...SERVERS].sort());
     const code = files.map((name) => programOf(name, NAME).replaceAll(/\/\/ (?!@ts).*/g, "")).join("");
-    assert.equal(code.match(/(?<!\[\]) as |\bany\b|@ts-/g), null);
+    assert.equal(code.match(/(?<!\[\]|\*) as |\bany\b|@ts-/g), null);
     // Separately, because the types of Bun and Next.js change global types. `next build` checks the files of Next.js.
     await runTool(await createProject([...VITE, "hono-server.ts"]), "tsc");
     await runTool(await createProject(["bun-server.ts"]), "tsc");
