@@ -222,7 +222,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
         globalThis.location = new URL("http://127.0.0.1:3000/");
         const app = express();
         app.use((request, response, next) => {
-          request.user = { id: "ann", rooms: ["lobby"] };
+          request.user = { id: "ann", rooms: ["lobby", ""] };
           next();
         });
         const server = app.listen(3000, "127.0.0.1");
@@ -230,8 +230,9 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
         await node.client.put("news/1", "hello");`,
       after: `
         console.log((await client.get("news/1")).value);
-        console.log((await client.get("users/bob/name").catch((error) => error)).code);`,
-      check: (_url, running) => running.text(/^hello\nFORBIDDEN$/m),
+        console.log((await client.get("users/bob/name").catch((error) => error)).code);
+        console.log((await client.actor("room", "other").read().catch((error) => error)).code);`,
+      check: (_url, running) => running.text(/^hello\nFORBIDDEN\nFORBIDDEN$/m),
     },
   ],
   "src/guides/how-to/secure-a-cluster.md": [
