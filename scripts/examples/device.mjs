@@ -7,14 +7,19 @@
  */
 
 import { EventEmitter, once } from "node:events";
+import * as v from "valibot";
 import { defineActor } from "../../src/client.ts"; // In your program: "conclave/client".
 import { testCluster } from "../../src/tools/testing/index.ts"; // In production: `join` or `connect`.
 
 const SILENCE_MS = 500;
 
+const settings = v.strictObject({ brightness: v.pipe(v.number(), v.minValue(0), v.maxValue(100)) });
+
 const device = defineActor({
   name: "device",
   state: () => ({ isOnline: false, reported: {}, desired: {} }),
+  args: { report: v.tuple([settings]), set: v.tuple([settings]), read: v.tuple([]) },
+  private: ["silent"],
   methods: {
     /** Called by the device. Returns the settings that the device should change. */
     report({ state, schedule, cancel, broadcast }, reported) {

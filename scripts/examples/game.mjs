@@ -5,7 +5,8 @@
  */
 
 import { setTimeout } from "node:timers/promises";
-import { defineActor } from "../../src/client.ts"; // In your program: "conclave/client".
+import * as v from "valibot";
+import { createSecret, defineActor, Rejection } from "../../src/index.ts"; // In your program: "conclave".
 import { testCluster } from "../../src/tools/testing/index.ts"; // In production: `join` or `connect`.
 
 const [PLAYERS, GOAL, TICK_MS] = [2, 20, 100];
@@ -13,15 +14,19 @@ const [PLAYERS, GOAL, TICK_MS] = [2, 20, 100];
 const race = defineActor({
   name: "race",
   state: () => ({ players: new Map(), ticks: 0, winner: null }),
+  args: { enter: v.tuple([]), steer: v.tuple([v.picklist([1, 2, 3])]), winner: v.tuple([]) },
+  private: ["tick"],
   methods: {
-    enter({ state, schedule, broadcast }, player) {
-      if (state.players.size >= PLAYERS) throw new Error("the race is full");
-      state.players.set(player, { at: 0, speed: 1 });
-      broadcast(`${player} has entered`);
+    enter({ state, caller, schedule, broadcast }) {
+      if (state.players.has(caller)) return;
+      if (state.players.size >= PLAYERS) throw new Rejection("RACE_IS_FULL");
+      state.players.set(caller, { at: 0, speed: 1 });
+      broadcast(`${caller} has entered`);
       if (state.players.size === PLAYERS) schedule({ delayMs: TICK_MS }, "tick");
     },
-    steer({ state }, player, speed) {
-      state.players.get(player).speed = speed;
+    steer({ state, caller }, speed) {
+      if (!state.players.has(caller)) throw new Rejection("NOT_ENTERED");
+      state.players.get(caller).speed = speed;
     },
     tick({ state, schedule, broadcast }) {
       state.ticks++;
@@ -37,12 +42,20 @@ const race = defineActor({
   },
 });
 
-const cluster = await testCluster({ actors: [race] });
+const cluster = await testCluster({ actors: [race], secret: createSecret() });
+
+/** Connects as the page of a player does. The subject of the token is the `caller` of the methods. */
+async function connectPlayer(subject) {
+  const accessToken = cluster.client.accessToken({ subject, allow: { actors: ["race/today"] }, expiresInMs: 600_000 });
+  return (await cluster.connectPage({ accessToken })).actor("race", "today");
+}
+
+const [ann, bob] = [await connectPlayer("ann"), await connectPlayer("bob")];
 const today = cluster.client.actor(race, "today");
 await today.subscribe((text) => console.log(text));
-await today.enter("ann");
-await today.enter("bob");
-await today.steer("bob", 2);
+await ann.enter();
+await bob.enter();
+await bob.steer(2);
 await setTimeout(3 * TICK_MS);
 cluster.kill("n1"); // Actors that ran on n1 continue in the other processes.
 while ((await today.winner()) === null) await setTimeout(TICK_MS);
