@@ -23,11 +23,14 @@ export async function signUp(client, { name, password }) {
   return (await client.cas(`passwords/${name}`, { revision: 0 }, value)).swapped;
 }
 
-/** Returns the value for a cookie, or null if the name or the password is wrong. */
-export async function logIn(client, { name, password }) {
+export async function isPasswordRight(client, { name, password }) {
   const saved = (await client.get(`passwords/${name}`))?.value;
-  if (saved === undefined) return null;
-  if (!timingSafeEqual(await hashOf(password, saved.subarray(0, 16)), saved.subarray(16))) return null;
+  return saved !== undefined && timingSafeEqual(await hashOf(password, saved.subarray(0, 16)), saved.subarray(16));
+}
+
+/** Returns the value for a cookie, or null if the user logs in too often, because each login is stored for a day. */
+export async function logIn(client, name) {
+  if (!(await client.rateLimiter("cookies", { limit: 100, windowMs: DAY_MS }).take(name)).allowed) return null;
   const cookie = randomBytes(32).toString("hex");
   await client.put(keyOf(cookie), name, { ttlMs: DAY_MS });
   return cookie;

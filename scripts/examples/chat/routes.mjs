@@ -3,7 +3,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { json } from "node:stream/consumers";
 import * as v from "valibot";
-import { credentialsSchema, findUser, logIn, logOut, signUp } from "./logins.mjs";
+import { credentialsSchema, findUser, isPasswordRight, logIn, logOut, signUp } from "./logins.mjs";
 import { user } from "./user.mjs";
 
 const TYPES = { html: "text/html", css: "text/css", mjs: "text/javascript", js: "text/javascript" };
@@ -55,8 +55,9 @@ export async function respond(request, client, proxies) {
   const { issues, output: credentials } = v.safeParse(credentialsSchema, await json(request).catch(() => null));
   if (issues !== undefined) return [400, issues[0].message];
   if (url === "/sign-up" && !(await signUp(client, credentials))) return [409, "The name is taken."];
-  const login = await logIn(client, credentials);
-  if (login === null) return [401, "The name or the password is wrong."];
+  if (!(await isPasswordRight(client, credentials))) return [401, "The name or the password is wrong."];
+  const login = await logIn(client, credentials.name);
+  if (login === null) return [429, "You have logged in too often. Wait 15 minutes."];
   await client.actor(user, credentials.name).activate();
   const secure = origin.startsWith("https:") ? "; Secure" : "";
   return [200, "", { "set-cookie": `login=${login}; HttpOnly; SameSite=Strict${secure}` }];
