@@ -19,10 +19,14 @@ const move = (edit, { start, end, insert }) => {
 };
 
 const whole = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
+const editSchema = v.pipe(
+  v.object({ start: whole, end: whole, insert: v.pipe(v.string(), v.maxLength(100_000)) }),
+  v.check(({ start, end }) => start <= end),
+);
 const document = defineActor({
   name: "document",
   state: () => ({ text: "", revision: 0, edits: [] }),
-  args: { edit: v.tuple([whole, v.object({ start: whole, end: whole, insert: v.string() })]) },
+  args: { edit: v.tuple([whole, editSchema]) },
   methods: {
     /**
      * Applies an edit from a page that has the text at `revision`. Returns the edits that the page missed, and its own.
@@ -55,9 +59,8 @@ const port = Number(process.env["PORT"] ?? 7401);
 const server = createServer();
 const node = await join({ server, actors: [document], oneHost: true });
 server.on("request", (request, response) => {
-  // A page keeps its subject for all of its tokens, because a repeated call is recognized only for the same subject.
-  const [, subject] = /^\/token\/([\w-]{1,64})$/.exec(request.url) ?? [];
-  if (subject !== undefined) return response.end(node.client.accessToken({ ...grant, subject }));
+  const subject = request.socket.remoteAddress; // Limits apply per subject, so a visitor must not choose it.
+  if (request.url === "/token") return response.end(node.client.accessToken({ ...grant, subject }));
   const [type, content] = FILES[request.url] ?? ["text/plain", "not found"];
   response.setHeader("content-type", type).end(content);
 });

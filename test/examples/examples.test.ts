@@ -451,7 +451,7 @@ async function readEdits(
   const nothing = { start: 0, end: 0, insert: "" };
   const edit = (_context: unknown, _revision: number, own: typeof nothing) => ({ edits: [own] });
   const document = defineActor({ name: "document", state: () => ({}), methods: { edit } });
-  const accessToken = await (await fetch(`http://127.0.0.1:${port}/token/test`)).text();
+  const accessToken = await (await fetch(`http://127.0.0.1:${port}/token`)).text();
   const client = await connectPage({ nodes: [`ws://127.0.0.1:${port}/conclave`], accessToken });
   try {
     return (await client.actor<typeof document>("document", id).edit(0, nothing)).edits;
