@@ -308,13 +308,18 @@ const chat = (browser: Browser): Promise<void> =>
     await bob.getByRole("link", { name: "lobby" }).click();
     await bob.getByRole("heading", { name: "lobby" }).waitFor();
     assert.equal([await readLines(bob, 1), loads], [["eve: hi"], 0]);
+
+    await eve.evaluate('for (let i = 0; i < 50; i++) (say.elements.text.value = "flood"), say.requestSubmit()');
+    await eve.getByText("you write too fast").first().waitFor();
+    await submit(bob, "say", "still here");
+    await eve.locator("#lines").getByText("still here").waitFor();
     await client.close();
     await server.kill("SIGTERM");
     assert.equal([(await server.exited).code, server.errors.replace(SLOW_START, "")], [0, ""]);
   });
 
 const checkChatPage = (browser: Browser): Promise<void> =>
-  withChat(async ({ origin, server, client }) => {
+  withChat(async ({ origin, server }) => {
     const ann = await browser.newPage();
     await ann.clock.install();
     await ann.goto(origin);
@@ -328,20 +333,9 @@ const checkChatPage = (browser: Browser): Promise<void> =>
     const name = await guest.locator("#me b").textContent();
     await seeUsers(ann, `ann ${name}`);
 
-    const readLastIndex = async (): Promise<number> => {
-      const [status] = await client.cluster.status();
-      assert.ok(status !== undefined && "lastIndex" in status);
-      return status.lastIndex;
-    };
     await guest.getByLabel("Message", { exact: true }).fill("hello");
     await ann.getByText(`${name} is typing`).waitFor();
     await ann.getByText(`${name} is typing`).waitFor({ state: "detached" });
-    await guest.evaluate(CHAT_CONSOLE);
-    const lastIndex = await readLastIndex();
-    for (let i = 0; i < 100; i++) await guest.evaluate('room("lobby").type()');
-    const entries = (await readLastIndex()) - lastIndex; // The renewals of leases are entries too.
-    assert.ok(entries < 50, `100 calls of type() have written ${entries} entries`);
-    await guest.evaluate("client.close()");
 
     await submit(guest, "say", "long".repeat(100));
     await submit(guest, "create", "plans");

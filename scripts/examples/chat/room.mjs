@@ -2,11 +2,12 @@
  * A room. Its id is "lobby", or the name of its creator and a title, such as "ann:plans".
  *
  * Pages call these methods directly. The access token decides which rooms a page can call, so the methods need not check
- * that. A page can send anything, so every argument has a schema, and every list has a limit.
+ * that. A page can send anything, so every method has a schema, and every list and every broadcast has a limit.
  */
 
 import * as v from "valibot";
 import { defineActor } from "../../../src/client.ts"; // In your program: "conclave/client".
+import { limitRate } from "./limit.mjs";
 import { nameSchema, user } from "./user.mjs";
 
 const KEPT_LINES = 100;
@@ -21,19 +22,27 @@ const keyOf = (number) => String(number).padStart(10, "0"); // Rows are sorted a
 export const room = defineActor({
   name: "room",
   state: () => ({ count: 0 }),
-  args: { say: v.tuple([lineSchema]), invite: v.tuple([nameSchema]) },
+  args: { read: v.tuple([]), say: v.tuple([lineSchema]), type: v.tuple([]), invite: v.tuple([nameSchema]) },
+  // A user leaves only after 10 seconds, which limits how often these hooks broadcast.
   onJoin: ({ users, broadcast }) => broadcast({ users }),
   onLeave: ({ users, broadcast }) => broadcast({ users }),
   methods: {
     read: ({ rows, users }) => ({ lines: Array.from(rows.list(), ([, line]) => line), users }),
-    say({ state, rows, caller, broadcast }, { id, text }) {
-      const line = { id, text, author: caller, timeMs: Date.now() }; // `caller` is the subject of the token.
+    say({ state, rows, caller, now, broadcast }, { id, text }) {
+      limitRate({ caller, now });
+      const line = { id, text, author: caller, timeMs: now }; // `caller` is the subject of the token.
       rows.set(keyOf(++state.count), line);
       if (rows.size > KEPT_LINES) rows.delete(keyOf(state.count - KEPT_LINES));
       broadcast({ line });
     },
     /** Changes nothing, and so writes nothing to the log. */
-    type: ({ caller, broadcast }) => broadcast({ typist: caller }),
-    invite: ({ id, actor }, name) => actor(user, name).addInvitation(id),
+    type({ caller, now, broadcast }) {
+      limitRate({ caller, now });
+      broadcast({ typist: caller });
+    },
+    invite({ id, caller, now, actor }, name) {
+      limitRate({ caller, now });
+      return actor(user, name).addInvitation(id);
+    },
   },
 });

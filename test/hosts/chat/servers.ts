@@ -83,6 +83,8 @@ export class Servers {
       "server.mjs": `import { postgres } from "conclave/postgres";\n${server}${PRINT_STATUS}`,
       "room.mjs": read("room.mjs"),
       "user.mjs": read("user.mjs"),
+      // The users of these tests write as fast as the room responds.
+      "limit.mjs": read("limit.mjs").replace(/MAX_CALLS = \d+/, "MAX_CALLS = Infinity"),
       "routes.mjs": read("routes.mjs"),
       "primary.mjs": PRIMARY,
     });

@@ -2,6 +2,8 @@
 
 import { showOutbox } from "./view.mjs";
 
+const FAILURES = { UNKNOWN_OUTCOME: "Might not have been sent", TOO_FAST: "Not sent, because you write too fast" };
+
 const lines = new Map();
 let openRoomId;
 
@@ -16,7 +18,7 @@ export async function send(room, author, text) {
     await room.say({ id: line.id, text });
     line.isSaved = true;
   } catch (error) {
-    line.failure = error.code === "UNKNOWN_OUTCOME" ? "Might not have been sent" : "Not sent";
+    line.failure = FAILURES[error.code] ?? "Not sent";
     update();
   }
 }

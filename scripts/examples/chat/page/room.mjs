@@ -39,7 +39,7 @@ export function openRoom(client, name, roomId) {
   find("#say").oninput = () => {
     if (client.state !== "connected" || Date.now() - typedMs < TYPING_EVERY_MS) return;
     typedMs = Date.now();
-    room.type().catch(() => {});
+    room.type().catch(() => {}); // A notice that fails, for example with TOO_FAST, needs no error message.
   };
   onSubmit("#say", ({ text }) => {
     typedMs = 0;
