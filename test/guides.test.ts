@@ -63,6 +63,17 @@ test("no guide, message or generated file has a command that could fetch another
   );
 });
 
+test("no token in a guide, an example or a doc comment allows all actors of a type", () => {
+  const wide = /\bactors(: | = )(\{ \w+: )?\[[^\]]*["`]([^"`\s]*\/)?["`]\s*[,\]]/;
+  const codeOf = (file: string): string =>
+    file.endsWith(".md") ? matchesIn(textOf(file), /^```\w+\n([\s\S]*?)^```$/gm).join("") : textOf(file);
+  assert.equal(
+    [...GUIDES, ...find("scripts/examples/**/*", "src/**/*.ts")].filter((file) => wide.test(codeOf(file))),
+    [],
+    'name each actor, as in "room/lobby", because a user with "room/" can create any number of rooms',
+  );
+});
+
 test("the guide to errors has a remedy for each code, or says that a program does not get it", () => {
   const [handled = "", internal = ""] = textOf("src/guides/reference/errors.md").split("## Errors between processes");
   const codes = [...matchesIn(handled, /^\| `(\w+)` \| .+ \| .+ \|$/gm), ...matchesIn(internal, /`(\w+)`/g)];
