@@ -157,7 +157,7 @@ test("the callbacks of join and createGateway run in the context in which they w
   const url = `ws://127.0.0.1:${port}/conclave`;
   const server = asOtherTenant(() => createServer().listen(port, "127.0.0.1"));
   afterTest(() => server.close());
-  const grant = { allow: { keys: ["a"] }, expiresAt: Date.now() + 600_000 };
+  const grant = { subject: "ann", allow: { keys: ["a"] }, expiresAt: Date.now() + 600_000 };
   await using node = await register("join(onEvent)", (onEvent) => {
     const probe = createProbe("join(authenticate)", tenant.getStore());
     const authenticate = async () => probe() ?? grant;

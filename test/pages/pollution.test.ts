@@ -32,7 +32,7 @@ test(
         assert.is(await greet(token), "WRONG_SECRET", token);
       for (const token of tokens) assert.is(await (await open(token)).ask({ type: "get", key: "a" }), "FORBIDDEN");
     },
-    { authenticate: async (token) => (token === "session" ? {} : null) },
+    { authenticate: async (token) => (token === "session" ? { id: "eve" } : null) },
   ),
 );
 

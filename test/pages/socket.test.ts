@@ -28,7 +28,7 @@ test("a server with a derived secret serves the tokens of that secret, and those
   using web = await listen();
   const client = await cluster.connect({ secret: deriveSecret(parseSecret(secret), { right: "read", allow: "all" }) });
   const grant = { allow: { keys: ["news"] }, expiresInMs: 60_000 };
-  const authenticate = async (token: string) => (token === "session" ? { allow: grant.allow } : null);
+  const authenticate = async (token: string) => (token === "session" ? { subject: "ann", allow: grant.allow } : null);
   await using gateway = await createGateway(client, { authenticate });
   new WebSocketServer({ server: web.server }).on("connection", gateway.accept);
   await cluster.client.put("news", "x".repeat(100_000));

@@ -148,7 +148,7 @@ test(
 const MANY_ROOMS = Array.from({ length: 5_000 }, (_, i) => `room/${i}`);
 const SESSIONS: Readonly<Record<string, unknown>> = {
   ann: { subject: "ann", allow: { actors: MANY_ROOMS } },
-  expired: { expiresAt: 1 },
+  expired: { subject: "ann", expiresAt: 1 },
   revoked: { id: "revoked" },
   program: { right: "write", allow: "all" },
   administrator: { right: "admin" },
@@ -178,6 +178,21 @@ test(
       assert.match(warnings[0] ?? "", "the password of the database is wrong");
     },
     { actors: [room], authenticate },
+  ),
+);
+
+test(
+  "a grant with neither a subject nor an id is rejected, because all its users would count as one",
+  withGateway(
+    async ({ greet }) => {
+      const warnings = collectWarningsStartingWith("`authenticate` has failed");
+      assert.is(await greet("session"), "UNREACHABLE");
+      assert.match(warnings[0] ?? "", "Return a `subject` or an `id`");
+      const secret = secretFor({ right: "write" });
+      assert.is(await greet(append(secret, { allow: ALL })), "WRONG_SECRET");
+      assert.is(await greet(append(secret, { allow: ALL, id: "ann" })), "accepted");
+    },
+    { authenticate: async () => ({ allow: ALL }) },
   ),
 );
 

@@ -15,7 +15,7 @@ import { PageGateway } from "./gateway.ts";
 export interface GatewayOptions {
   /**
    * Checks a token that Conclave has not issued, for example a session token of your users. Returns what the user is
-   * allowed to do, or null if the token is not valid.
+   * allowed to do, with a `subject` or an `id`, or null if the token is not valid.
    */
   readonly authenticate?: ((token: string) => Promise<Grant | null>) | undefined;
 }

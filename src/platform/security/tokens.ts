@@ -24,6 +24,10 @@ export type Authenticate = (token: string) => Promise<Grant | null>;
 const MAX_OPEN_CHECKS = 500;
 const MAX_QUOTED_LENGTH = 100;
 
+const NOT_ACCEPTED = "The server does not accept the token. Log in again.";
+const NEEDS_USER =
+  "Its result names no user, so all such users would share their limits and their calls. Return a `subject` or an `id`.";
+
 export class TokenVerifier {
   readonly #getSecurity: () => Security | undefined;
   readonly #authenticate: Authenticate | undefined;
@@ -43,10 +47,11 @@ export class TokenVerifier {
     const isOwn = hasSecretPrefix(token);
     const grants = token.length > MAX_SECRET_LENGTH ? [] : isOwn ? this.#readOwn(token) : await this.#readOther(token);
     const names = grants.at(-1)?.names ?? null;
-    if (names === null) throw new ConclaveError("WRONG_SECRET", "The server does not accept the token. Log in again.");
     const identity = identityOf(grants);
     const { caller, secretIds, expiresAt } = identity;
-    const subject = caller ?? grants.at(-1)?.id ?? "anonymous";
+    // `accessToken` gives each token an id, but the holder of a secret can compute a token without one.
+    const subject = caller ?? grants.at(-1)?.id ?? null;
+    if (names === null || subject === null) throw new ConclaveError("WRONG_SECRET", NOT_ACCEPTED);
     return { subject, secretIds, expiresAt, names: hasRight(identity, "write") ? names : { ...names, callActor: [] } };
   }
 
@@ -65,6 +70,7 @@ export class TokenVerifier {
       const grant = (await this.#authenticate?.(token)) ?? null;
       const checked = grant === null ? null : checkGrant(grant);
       if (checked?.names === null) throw new TypeError(`\`allow\` must list names. ${NOT_FOR_TOKENS}`);
+      if (checked?.subject === null && checked.id === null) throw new TypeError(NEEDS_USER);
       return checked === null ? [] : [checked];
     } catch (cause) {
       warn("authenticate-failed", `\`authenticate\` has failed: ${messageOf(cause)}`);
