@@ -33,8 +33,7 @@ export interface ClusterNode {
   status(): NodeStatus;
   /**
    * Handles a request to the server in the option `server`, if the request is for the health checks `/conclave/livez`
-   * and `/conclave/readyz`. A node whose URL has that path also serves its metrics and its live page there. Returns false
-   * for all other requests, which the program has to handle. Call it before anything reads the body. It never throws.
+   * and `/conclave/readyz`. Returns false for all other requests, which the program has to handle. It never throws.
    * Without the option `server`, it always returns false.
    */
   handleRequest(request: HttpRequest, response: HttpResponse): boolean;

@@ -1,6 +1,5 @@
 /** The environment of a node that `join` starts, with the secrets and certificates that its options name. */
 
-import type { Config } from "../platform/config/index.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
@@ -11,8 +10,6 @@ import { readSecretVariables } from "../platform/security/secret-variables.ts";
 import { hasSecurityOptions } from "../platform/security/security.ts";
 
 export interface EnvironmentOptions extends SecurityOptions {
-  readonly id: string;
-  readonly server?: object | null | undefined;
   readonly environment?: Environment;
 }
 
@@ -21,8 +18,8 @@ export interface EnvironmentOptions extends SecurityOptions {
  * calls
  * @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` if a security option can't take effect
  */
-export function environmentOf(options: EnvironmentOptions, config: Config, read?: SecretReader): Environment {
-  const { id, server, secret, tls, insecure, environment = realEnvironment } = ownFields(options);
+export function environmentOf(options: EnvironmentOptions, read?: SecretReader): Environment {
+  const { secret, tls, insecure, proxies = [], environment = realEnvironment } = ownFields(options);
   if (Array.isArray(secret) && secret.length === 0 && readSecretVariables().some((value) => value !== undefined)) {
     throw new ConclaveError("SECRET_INVALID", EMPTY_SECRETS);
   }
@@ -31,23 +28,15 @@ export function environmentOf(options: EnvironmentOptions, config: Config, read?
   if (tls !== undefined && !checksPeers && !insecure) {
     throw new ConclaveError("SECRET_REQUIRED", TLS_WITHOUT_SECRET);
   }
-  checkProxies(options);
-  const hasOwnPort = server === undefined || config.directories.some(({ node }) => node === id);
-  if (tls?.cert !== undefined && !hasOwnPort) throw invalidArgument(UNUSED_CERTIFICATE);
+  if (proxies.length > 0) throw invalidArgument(UNUSED_PROXIES);
   // Do not spread the environment: the `security` getter of the real one reads CONCLAVE_SECRET, even if `secret`
   // overrides it.
   const { clock, random, network, disk, memoryBytes, resolver, processName, warn, wrapHandler } = environment;
   return { clock, random, network, disk, memoryBytes, resolver, processName, security, warn, wrapHandler };
 }
 
-/** @throws ConclaveError `INVALID_ARGUMENT` */
-export function checkProxies(options: Pick<EnvironmentOptions, "server" | "proxies">): void {
-  const { server, proxies = [] } = ownFields(options);
-  if (proxies.length > 0 && server === undefined) throw invalidArgument(UNUSED_PROXIES);
-}
-
 /** @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` */
-export function securityOf(options: Omit<EnvironmentOptions, "id">, read?: SecretReader): Environment["security"] {
+export function securityOf(options: EnvironmentOptions, read?: SecretReader): Environment["security"] {
   const { environment } = ownFields(options);
   const existing = environment && ownField(environment, "security");
   if (!hasSecurityOptions(options, existing) && existing) return existing;
@@ -63,7 +52,3 @@ const TLS_WITHOUT_SECRET =
   "mutual TLS.";
 
 const UNUSED_PROXIES = "`proxies` only has an effect with a `server`. Pass your HTTP server, or leave `proxies` out.";
-
-const UNUSED_CERTIFICATE =
-  "`tls.cert` has no effect, because `server` decides whether to use TLS. Give the certificate to an HTTPS server, or " +
-  "leave `server` out.";

@@ -17,12 +17,12 @@ import { ownField, ownFields } from "../platform/security/own-fields.ts";
 import type { Security } from "../platform/security/security.ts";
 import type { RelayRoute } from "../transport/link/index.ts";
 import { ActorSystem, harmless } from "../transport/mailbox/index.ts";
-import { checkProxies, securityOf } from "./environment.ts";
+import { securityOf } from "./environment.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import type { JoinOptions } from "./options.ts";
 
 /** Avoids a constant for the default, because `@vercel/nft` would deploy the folder of that name from the build host. */
-const gatewayPathOf = (options: Pick<JoinOptions, "path">): string => ownField(options, "path") ?? "/conclave";
+export const gatewayPathOf = (options: Pick<JoinOptions, "path">): string => ownField(options, "path") ?? "/conclave";
 
 export interface Gateway extends Pick<SharedNetwork, "handleRequest"> {
   close(): Promise<void>;
@@ -61,7 +61,6 @@ export function withoutGateway<Options extends Pick<JoinOptions, GatewayOption>>
 
 /** @throws ConclaveError `SECRET_REQUIRED`, `SECRET_INVALID`, `INVALID_ARGUMENT` */
 export function gatewaySecurityOf(...[options, read]: Parameters<typeof securityOf>): Security {
-  checkProxies(options);
   const security = securityOf(options, read);
   // A client without a secret would get all rights, and the node would take the gateway's word for them.
   if (security?.verifier !== undefined && !security.allowsNoSecret) return security;
@@ -72,23 +71,24 @@ const NEEDS_SECRET =
   'The option "server" needs the secret of the cluster, with which it checks the tokens of pages. Set CONCLAVE_SECRET ' +
   'in all processes to the output of "npx --no-install conclave secret", and not to "none" or the secret of a client.';
 
-/** Serves the pages that connect to the server of a program. */
-export function servePages(
-  network: Pick<SharedNetwork, "servePages">,
-  options: Pick<GatewayOptions, "client" | "config" | "security" | "authenticate" | "onEvent">,
-): PageGateway {
-  const { client, config, security, authenticate, onEvent = () => {} } = ownFields(options);
-  const { maxConnections } = deriveLimits(config.limits);
-  const pages = new PageGateway(client, { security, authenticate, maxConnections, onEvent: harmless(onEvent) });
-  network.servePages({ maxMessageBytes: MAX_CHUNK_BYTES, accept: (socket) => pages.acceptSocket(socket) });
-  return pages;
-}
-
 /** @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
 export async function startGateway(options: GatewayOptions): Promise<Gateway> {
-  const { server, config, environment, security, client, findRoute, onEvent } = ownFields(options);
+  const {
+    server,
+    config,
+    environment,
+    security,
+    client,
+    findRoute,
+    authenticate,
+    onEvent = () => {},
+  } = ownFields(options);
   const { maxConnections, maxMessageBytes, maxSendBufferBytes } = deriveLimits(config.limits);
-  const network = acceptOn(server as Server, gatewayPathOf(options));
+  const pages = new PageGateway(client, { security, authenticate, maxConnections, onEvent: harmless(onEvent) });
+  const network = acceptOn(server as Server, gatewayPathOf(options), {
+    maxMessageBytes: MAX_CHUNK_BYTES,
+    accept: (socket) => pages.acceptSocket(socket),
+  });
   const system = new ActorSystem({
     // Without the name of the process, because unauthenticated clients get the hello too.
     environment: { clock: environment.clock, random: environment.random, network, security },
@@ -97,10 +97,9 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
     linkLimits: { maxMessageBytes, maxSendBufferBytes },
     findRelay: async (target, signal) => ({ ...(await findRoute(signal)), target }),
     onEvent: (event) => {
-      if (event.type === "link-rejected" || event.type === "protocol-error") onEvent?.(event);
+      if (event.type === "link-rejected" || event.type === "protocol-error") onEvent(event);
     },
   });
-  const pages = servePages(network, options);
   const findObstacle = (): string | null => {
     if (client.leader === null) return "this process knows no leader";
     return pages.cluster.isLost ? "this process can't read from the cluster" : null;

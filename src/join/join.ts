@@ -2,24 +2,23 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import type { Server } from "node:http";
 import { type Client, connect, type NodeStatus } from "../client.ts";
 import { nameCaller, nameCallers } from "../platform/caller.ts";
-import { type Config, portOf } from "../platform/config/index.ts";
-import { type ConclaveError, invalidArgument } from "../platform/errors.ts";
+import { type Config, hostOf, portOf } from "../platform/config/index.ts";
+import type { ConclaveError } from "../platform/errors.ts";
 import { bindCallbacks, withoutContext } from "../platform/runtime/async/async-context.ts";
 import { withResolvers } from "../platform/runtime/async/resolvers.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
-import { addressOf } from "../platform/runtime/network/network.ts";
 import { warn } from "../platform/runtime/process/warning.ts";
 import { loadSecurityFiles } from "../platform/security/create-security.ts";
 import { ownFields } from "../platform/security/own-fields.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { startEmbeddedNode, startOnThisThread } from "./embedded-node.ts";
 import { environmentOf } from "./environment.ts";
-import { type Gateway, gatewaySecurityOf, servePages, startGateway, withoutGateway } from "./gateway.ts";
+import { type Gateway, gatewaySecurityOf, startGateway, withoutGateway } from "./gateway.ts";
 import { isNextBuild, joinNothing } from "./next-build.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
+import { joinBesideServer } from "./node-port.ts";
 import { joinOneHost } from "./one-host/join.ts";
 import { isOneHost, type OneHostOptions } from "./one-host/options.ts";
 import { checkJoinOptions, configOf, type JoinHooks, type JoinOptions } from "./options.ts";
@@ -89,31 +88,27 @@ export async function joinWithHooks(given: JoinOptions | ReplicaOptions, hooks: 
   return joinCluster(given, await configOf(given), hooks);
 }
 
-/**
- * Whether the option `server` gets a gateway, because the node has a port of its own. A node whose URL has a path, or the
- * port on which the server already listens, listens on that server itself.
- *
- * @throws ConclaveError `INVALID_ARGUMENT`
- */
-function needsGateway(options: JoinOptions, config: Config): boolean {
-  const { server, path, host, id, url = config.nodes.find((node) => node.id === id)?.url } = ownFields(options);
-  if (server === undefined) return false;
-  if (url === undefined) throw invalidArgument(`Beside "server", join needs the URL of ${id}. Pass it as "url".`);
-  const ownPath = new URL(url).pathname;
-  if (ownPath === "/" && addressOf(server as Server).port !== portOf(url)) return true;
-  if (host === undefined && (path ?? ownPath) === ownPath) return false;
-  const name = host === undefined ? "path" : "host";
-  throw invalidArgument(
-    `The option "${name}" of join has no effect, because the URL of this node leads to "server". Leave it out.`,
-  );
+function joinCluster(options: JoinOptions, config: Config, hooks: JoinHooks): Promise<ClusterNode> {
+  const { id, url: ownUrl, host: ownHost } = ownFields(options);
+  const configured = ownUrl === undefined ? config.nodes.find((node) => node.id === id) : undefined;
+  const url = ownUrl ?? configured?.url;
+  // A node without a URL uses the stored URL of its first start, which was checked then.
+  const own =
+    url === undefined ? null : { url, host: hostOf({ url, host: ownHost ?? configured?.host }), port: portOf(url) };
+  return joinBesideServer(options, own, (onClosed) => startClusterNode(options, config, hooks, onClosed));
 }
 
-async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks): Promise<ClusterNode> {
-  const { id, server } = given;
+async function startClusterNode(
+  given: JoinOptions,
+  config: Config,
+  hooks: JoinHooks,
+  onClosed: () => void,
+): Promise<ClusterNode> {
+  const { id, server } = ownFields(given);
   const readSecret = await loadSecurityFiles(given);
-  const security = needsGateway(given, config) ? gatewaySecurityOf(given, readSecret) : null;
-  const options = security === null ? given : withoutGateway(given);
-  const environment = environmentOf(options, config, readSecret);
+  const security = server ? gatewaySecurityOf(given, readSecret) : null;
+  const options = server ? withoutGateway(given) : given;
+  const environment = environmentOf(options, readSecret);
   let isStopped = false;
   const { promise: stopped, resolve } = withResolvers<ConclaveError | null>();
   const stop = (reason: ConclaveError | null): void => {
@@ -145,6 +140,7 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
       await (await starting).close();
     } finally {
       listeners?.remove();
+      onClosed();
       stop(null);
     }
   };
@@ -168,8 +164,6 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
         return { url, network: node.network, security: environment.security };
       };
       gateway = await startGateway({ ...given, server, config, environment, security, client, node, findRoute });
-    } else if (node.sharedServer !== undefined && environment.security?.verifier !== undefined) {
-      servePages(node.sharedServer, { ...given, config, client, security: environment.security });
     }
   } catch (error) {
     await closeOnce().catch(() => {});
@@ -198,7 +192,7 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
       return stopped;
     },
     status,
-    handleRequest: (gateway ?? node.sharedServer)?.handleRequest ?? (() => false),
+    handleRequest: gateway?.handleRequest ?? (() => false),
     close: closeOnce,
     [Symbol.asyncDispose]: closeOnce,
   });

@@ -5,7 +5,6 @@ import type { Config } from "../platform/config/index.ts";
 import type { ConclaveError } from "../platform/errors.ts";
 import type { Environment, Network } from "../platform/runtime/environment.ts";
 import type { Loopback } from "../platform/runtime/network/loopback.ts";
-import type { SharedNetwork } from "../platform/runtime/network/shared-server.ts";
 import type { ThreadFile } from "../platform/runtime/thread/files.ts";
 import type { DiscoveryOptions } from "../server/options.ts";
 import type { JoinHooks, JoinOptions } from "./options.ts";
@@ -49,8 +48,6 @@ export interface EmbeddedNode {
   readonly url: string;
   /** The network for the program's client. It reaches this node without a socket. */
   readonly network: Network;
-  /** Only a node on the server of the program has this. */
-  readonly sharedServer?: Pick<SharedNetwork, "handleRequest" | "servePages"> | undefined;
   status(): NodeStatus;
   /** Returns the reason with which `/readyz` of the node fails, or null. */
   whyNotReady(): Promise<string | null>;

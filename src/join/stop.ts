@@ -31,9 +31,7 @@ export function leaveAtStop(
     return result;
   });
   started.catch(() => {}); // `join` rejects with the error.
-  // A started node begins to leave synchronously, because the program's own signal listener runs next, and might close
-  // the shared server.
-  const leave = async (): Promise<boolean> => (node ?? (await started)).leave();
+  const leave = async (): Promise<boolean> => (await started).leave();
   const leaveAndClose = async (): Promise<void> => {
     // Leave before closing, because the program might crash once its client is closed. If leaving fails, skip `close`,
     // which would only try again.

@@ -67,7 +67,7 @@ export class NodeControls {
   }
 
   /** Resolves when another node leads, an election timeout has passed, or no other node can be elected. */
-  async transferLeadership(): Promise<void> {
+  async #transferLeadership(): Promise<void> {
     const { clock, raft, submit } = this.#context;
     const endMs = clock.nowMs() + raft.config.electionTimeoutMaxMs;
     for (let retryMs = 0; this.#canTransfer && clock.nowMs() < endMs; await sleep(clock, TRANSFER_POLL_MS)) {
@@ -91,7 +91,7 @@ export class NodeControls {
   /** Rejects new commands, and transfers leadership or writes a last snapshot. */
   async prepareToStop(): Promise<void> {
     this.#context.state.stepService("close");
-    await this.transferLeadership();
+    await this.#transferLeadership();
     const { admission, proposals, snapshots } = this.#parts;
     if (!admission.isDiskFull()) await snapshots.prepareToStop(() => proposals.pendingCount > 0);
   }

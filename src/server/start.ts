@@ -152,7 +152,6 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
     return {
       status: () => running.status(),
       whyNotReady: () => running.whyNotReady(),
-      transferLeadership: () => running.transferLeadership(),
       keepsVote: () => running.keepsVote(),
       settle: async (awaitsReadiness = () => options.discovery !== undefined) => {
         const endMs = clock.nowMs() + MAX_SETTLE_MS;

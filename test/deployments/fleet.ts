@@ -25,7 +25,7 @@ export const APP = `
   import { join } from "conclave";
 
   const log = (type, fields) => console.log(JSON.stringify({ type, ...fields }));
-  const { hasListener = true, sharesPort, ...options } = JSON.parse(process.argv[2]);
+  const { hasListener = true, ...options } = JSON.parse(process.argv[2]);
   const server = createServer(async (request, response) => {
     if (request.method !== "POST") return response.writeHead(404).end();
     const [method, ...args] = await json(request);
@@ -34,7 +34,7 @@ export const APP = `
     response.end(JSON.stringify(body));
   }).listen(3000);
   const startMs = performance.now();
-  const node = await join({ ...options, server: sharesPort && server });
+  const node = await join(options);
   node.stopped.then((error) => error && log("stopped", { code: error.code }));
   if (hasListener) {
     process.once("SIGTERM", async () => {

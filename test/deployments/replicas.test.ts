@@ -235,24 +235,6 @@ fleetTest("replicas with the claim of the guide found one cluster without a comm
   await fleet.untilVoters(client, 1);
 });
 
-fleetTest("replicas that share the port of their server are founded and replaced", async (fleet) => {
-  const discover = "app.internal:3000/conclave";
-  const command = app({ discover, sharesPort: true, insecure: true });
-  const blue = [1, 2, 3].map(() => fleet.launch(command));
-  await Promise.all(
-    blue.map((replica) => warning(replica, /conclave bootstrap --discover app.internal:3000\/conclave/)),
-  );
-  await bootstrap(fleet, ["bootstrap", "--discover", discover, "--insecure"]);
-  await Promise.all(blue.map((replica) => fleet.serve(replica)));
-  const client = await fleet.connect({ nodes: [`ws://${discover}`], insecure: true });
-  await fleet.untilVoters(client, 3);
-  await client.put("greeting", "hello");
-  await times(3, () => fleet.serve(fleet.launch(command)));
-  await stop(fleet, blue);
-  await fleet.untilVoters(client, 3);
-  assert.is((await client.get("greeting"))?.value, "hello");
-});
-
 fleetTest("fixed peers grow from 1 to 3, restart and lose their leader without a failed call", async (fleet) => {
   const peers = { a: "ws://a:7101", b: "ws://b:7101", c: "ws://c:7101" };
   const hosts = Object.keys(peers).map((id) => new Host(id));

@@ -43,7 +43,6 @@ const DEPLOYMENTS: Readonly<Record<string, Deployment>> = {
   "one host": { row: "[one host]", layout: "ports" },
   "node:cluster": { row: "[one host]", layout: "workers" },
   "fixed hosts": { row: "[fixed hosts]", layout: "hosts" },
-  "fixed hosts whose nodes share the server": { row: "[fixed hosts]", layout: "hosts", sharesServer: true },
   replicas: { layout: "hosts" },
   PostgreSQL: { row: "[PostgreSQL]", layout: "hosts" },
   "PostgreSQL with direct links": { row: "PostgreSQL with", layout: "hosts" },

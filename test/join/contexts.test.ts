@@ -153,7 +153,7 @@ function createFolder(): string {
 
 test("the callbacks of join and createGateway run in the context in which they were passed", async () => {
   probes.clear();
-  const [port] = await choosePorts(1);
+  const [port, nodePort] = await choosePorts(2);
   const url = `ws://127.0.0.1:${port}/conclave`;
   const server = asOtherTenant(() => createServer().listen(port, "127.0.0.1"));
   afterTest(() => server.close());
@@ -163,7 +163,7 @@ test("the callbacks of join and createGateway run in the context in which they w
     const authenticate = async () => probe() ?? grant;
     return join({
       id: "a",
-      peers: { a: url },
+      peers: { a: `ws://127.0.0.1:${nodePort}` },
       server,
       dataDir: createFolder(),
       secret: createSecret(),

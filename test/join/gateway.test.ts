@@ -63,10 +63,9 @@ interface WebServer {
 }
 
 /** Each call acts like a process of its own. The server listens on all addresses, as after `app.listen(3000)`. */
-async function startServer(given: object): Promise<WebServer> {
-  const { serverPort = 0, ...options }: { readonly serverPort?: number } = given;
+async function startServer(options: object): Promise<WebServer> {
   const server = createServer();
-  await once(server.listen(serverPort), "listening");
+  await once(server.listen(0), "listening");
   afterTest(() => server.close().closeAllConnections());
   Reflect.deleteProperty(globalThis, Symbol.for("conclave.oneHost"));
   const node = await join({ server, actors: [counter], ...options });
@@ -83,12 +82,6 @@ const DEPLOYMENTS: Readonly<Record<string, () => Promise<object[]>>> = {
     const peers = Object.fromEntries((await freePorts(3)).map((port, i) => [`n${i}`, `ws://127.0.0.1:${port}`]));
     return Object.keys(peers).map((id) => ({ id, peers, dataDir: createFolder(), secret: SECRET }));
   },
-  "with nodes on the servers": async () => {
-    const ports = await freePorts(3);
-    const peers = Object.fromEntries(ports.map((port, i) => [`n${i}`, `ws://127.0.0.1:${port}/conclave`]));
-    const options = { peers, secret: SECRET, insecure: true };
-    return ports.map((serverPort, i) => ({ ...options, id: `n${i}`, dataDir: createFolder(), serverPort }));
-  },
   "on PostgreSQL": async () => {
     const [{ url }, schema] = [await getPostgres(), `s${Math.floor(Math.random() * 1e9)}`];
     return Array.from({ length: 3 }, () => ({ storage: postgres(url, { schema }), secret: SECRET }));
@@ -97,8 +90,6 @@ const DEPLOYMENTS: Readonly<Record<string, () => Promise<object[]>>> = {
 
 for (const [where, createOptions] of Object.entries(DEPLOYMENTS)) {
   for (const thread of [false, true]) {
-    // A node on the server of the program has no thread.
-    if (thread && where === "with nodes on the servers") continue;
     const add = thread || !["on one host", "on fixed hosts"].includes(where) ? test.slow : test;
     add(
       `${where}, a page at any server has the rights of its token, and outlasts the leader${thread ? "'s thread" : ""}`,
@@ -156,6 +147,33 @@ test("`authenticate` checks the tokens of pages at the chosen path", async () =>
   const own = url.replace("/conclave", "/app/live");
   assert.is(await (await openPage(own, "session")).actor<typeof counter>("counter", "ann").add(), 1);
   assert.is(await codeOf((await openPage(own, "forged")).get("a")), "WRONG_SECRET");
+  await node.close();
+});
+
+test("`authenticate` needs a secret, and a program without credentials can't write through `server` over loopback", async () => {
+  const authenticate = async () => ({ subject: "ann", allow: GRANT.allow });
+  const oneHost = { oneHost: true, dataDir: createFolder() };
+  for (const deployment of [
+    { ...oneHost, secret: "none" },
+    { id: "a", peers: { a: "ws://127.0.0.1:1" }, dataDir: createFolder() },
+    { discover: "127.0.0.1:1", host: "127.0.0.1", dataDir: createFolder() },
+    { storage: postgres("postgres://127.0.0.1:1/unused") },
+  ]) {
+    assert.is(await codeOf(startServer({ ...deployment, authenticate })), "SECRET_REQUIRED");
+  }
+  const { node, url } = await startServer({ ...oneHost, authenticate });
+  await using program = await connect({ nodes: [url] });
+  assert.is(await codeOf(program.put("a", "1", { timeoutMs: 60_000 })), "SECRET_REQUIRED");
+  assert.is(await node.client.get("a"), null);
+  await node.close();
+});
+
+test("a program can close its server before the node, while a client is connected through that server", async () => {
+  const { node, server, url } = await startServer({ oneHost: true, dataDir: createFolder(), secret: SECRET });
+  await using program = await connect({ nodes: [url], secret: SECRET, timeoutMs: 60_000 });
+  await program.put("a", "1");
+  await new Promise((resolve) => server.close(resolve));
+  assert.is((await node.client.get("a"))?.value, "1");
   await node.close();
 });
 

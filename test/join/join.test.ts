@@ -1,11 +1,9 @@
 /** Tests of `join`. */
 
 import { once } from "node:events";
-import { createServer, type Server } from "node:http";
-import { connect as connectTcp } from "node:net";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { bootstrap, type ClusterNode, type ConclaveError, connect, join, Rejection } from "../../src/index.ts";
+import { type ConclaveError, connect, join, Rejection } from "../../src/index.ts";
 import { defineChanges, defineMachine } from "../../src/machine/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { codeOf, Events } from "../support/network.ts";
@@ -16,16 +14,6 @@ import { Tape } from "../support/tape.ts";
 import { choosePorts } from "../support/virtual-time.ts";
 
 const test = virtualSuite("embed: join");
-
-/** Returns the response of a server to an upgrade request for a path. */
-async function requestUpgrade(port: number, at: string): Promise<string> {
-  const socket = connectTcp(port, "127.0.0.1");
-  const key = "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==";
-  socket.write(`GET ${at} HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n${key}\r\n\r\n`);
-  let response = "";
-  for await (const bytes of socket) response += bytes;
-  return response;
-}
 
 type Transfer = { readonly from: string; readonly to: string; readonly amount: number };
 
@@ -170,92 +158,6 @@ test("a closed node does not report itself as leader", () =>
     assert.equal([node.status().role, node.status().leader], ["stopped", null]);
   }));
 
-test.real("a node shares a server and its port with the program", () =>
-  withNodes({ nodes: 1, machines: [bank] }, async ({ start, peers }) => {
-    const port = Number(new URL(peers["n1"] ?? "").port);
-    const server = createServer((_request, response) => response.end("hello"));
-    await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve));
-    const url = `ws://127.0.0.1:${port}/conclave`;
-    const node = await start("n1", { peers: { n1: url }, server });
-    await node.client.machine(bank).open({ name: "ann", balance: 1 });
-    const client = await connect({ nodes: [url] });
-    assert.is(await client.machine(bank).balance({ name: "ann" }), 1);
-    assert.is(await (await fetch(`http://127.0.0.1:${port}/`)).text(), "hello");
-    await node.close();
-    assert.is(await (await fetch(`http://127.0.0.1:${port}/`)).text(), "hello");
-    server.closeAllConnections();
-    await new Promise<void>((resolve) => server.close(() => resolve()));
-    await client.close();
-  }),
-);
-
-test.real("a node that shares a server joins a bootstrapped cluster, without the third node", () =>
-  withNodes({ nodes: 3, machines: [bank] }, async ({ start, peers: { n1 = "", n2 = "", n3 = "" }, folder }) => {
-    const server = createServer();
-    await new Promise<void>((resolve) => server.listen(Number(new URL(n2).port), "127.0.0.1", resolve));
-    const peers = { n1, n2: `${n2}/conclave`, n3 };
-    const other = await start("n2", { peers, server });
-    await bootstrap({ id: "n1", peers, dataDir: folder });
-    const first = await start("n1", { peers });
-    await first.client.machine(bank).open({ name: "ann", balance: 1 });
-    assert.is(await other.client.machine(bank).balance({ name: "ann" }), 1);
-    await other.close();
-    server.closeAllConnections();
-    await new Promise<void>((resolve) => server.close(() => resolve()));
-  }),
-);
-
-test.real("a program can close its server before the node that shares it", () =>
-  withNodes({ nodes: 1, machines: [bank] }, async ({ start, peers }) => {
-    const port = Number(new URL(peers["n1"] ?? "").port);
-    const server = createServer();
-    await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve));
-    const url = `ws://127.0.0.1:${port}/conclave`;
-    const node = await start("n1", { peers: { n1: url }, server });
-    const client = await connect({ nodes: [url] });
-    await client.put("a", "1");
-    await new Promise<void>((resolve) => server.close(() => resolve()));
-    assert.is((await node.client.get("a"))?.value, "1");
-    await node.close();
-    await client.close();
-  }),
-);
-
-test.real("when the leader's program closes its server, requests in progress succeed, and another node leads", () =>
-  withNodes({ nodes: 3, machines: [bank] }, async ({ start, peers, leader, node }) => {
-    const servers = new Map<string, Server>();
-    const urls = Object.fromEntries(Object.entries(peers).map(([id, url]) => [id, `${url}/conclave`]));
-    const startOn = async (id: string): Promise<void> => {
-      const server = createServer(async ({ url }, response) => {
-        if (url !== "/") return void response.end(); // Another node connects before this one has started.
-        await finished.promise;
-        response.end(String(await nodes.get(id)?.client.counter("visits").add()));
-      });
-      servers.set(id, server);
-      await new Promise<void>((resolve) => server.listen(Number(new URL(peers[id] ?? "").port), "127.0.0.1", resolve));
-      nodes.set(id, await start(id, { peers: urls, server }));
-    };
-    const nodes = new Map<string, ClusterNode>();
-    const finished = Promise.withResolvers<void>();
-    await Promise.all(Object.keys(peers).map(startOn));
-    const first = node(await leader());
-    const other = [...nodes.values()].find((node) => node !== first);
-    await other?.client.put("a", "1");
-    const response = fetch(peers[first.id]?.replace("ws", "http") ?? "");
-    const server = servers.get(first.id);
-    await once(server ?? createServer(), "request");
-    server?.close();
-    while (first.isLeader) await new Promise<void>((resolve) => setImmediate(resolve));
-    await other?.client.put("a", "2");
-    finished.resolve();
-    assert.is(await (await response).text(), "1");
-    for (const [id, node] of nodes) {
-      await node.close();
-      servers.get(id)?.close().closeAllConnections();
-    }
-  }),
-);
-
 test("an error of a state machine becomes one process warning if there is no onEvent", () =>
   withNodes({ nodes: 1, machines: [bank] }, async ({ start }) => {
     const apply = (): never => {
@@ -277,25 +179,6 @@ test("an error of a state machine becomes one process warning if there is no onE
     assert.is(warning, "A state machine has failed: custom.apply: a bug");
     assert.is(warnings.all.length, 1);
   }));
-
-test.real("a node does not affect other WebSockets of the server", () =>
-  withNodes({ nodes: 1, machines: [bank] }, async ({ start, peers }) => {
-    const port = Number(new URL(peers["n1"] ?? "").port);
-    const server = createServer();
-    await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve));
-    await start("n1", { peers: { n1: `ws://127.0.0.1:${port}/conclave` }, server });
-    const own: string[] = [];
-    server.on("upgrade", ({ url }, socket) => {
-      if (url !== "/own") return;
-      own.push(url);
-      socket.end("HTTP/1.1 400 Own\r\n\r\n");
-    });
-    assert.match(await requestUpgrade(port, "/own"), /^HTTP\/1\.1 400 Own/);
-    assert.equal(own, ["/own"]);
-    server.closeAllConnections();
-    server.close();
-  }),
-);
 
 test("a node runs the directory that the configuration assigns to it", () =>
   withNodes({ nodes: 2, machines: [bank] }, async ({ folder, nodes, peers }) => {

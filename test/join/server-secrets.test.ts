@@ -1,4 +1,4 @@
-/** Clusters with secrets whose nodes share the HTTP servers of their programs. */
+/** Programs that reach a cluster with a secret through the HTTP servers of other programs. */
 
 import { mkdtempSync, rmSync } from "node:fs";
 import * as http from "node:http";
@@ -18,18 +18,19 @@ const test = suite("embed: servers and secrets");
 
 const SECRET = createSecret();
 
-/** Runs a test with two nodes that share servers, and the URLs of the nodes. */
+/** Runs a test with two nodes, and the URLs of their gateways. */
 async function withServers(
   createServer: () => http.Server,
   options: Partial<JoinOptions>,
   body: (nodes: readonly ClusterNode[], urls: readonly string[]) => Promise<void>,
 ): Promise<void> {
   const dataDir = mkdtempSync(path.join(os.tmpdir(), "conclave-servers-"));
-  const ports = await freePorts(2);
+  const allPorts = await freePorts(4);
+  const ports = allPorts.slice(2);
   const servers = ports.map(() => createServer());
   const scheme = servers[0] instanceof https.Server ? "wss" : "ws";
   const urls = ports.map((port) => `${scheme}://localhost:${port}/conclave`);
-  const peers = Object.fromEntries(urls.map((url, i) => [`n${i + 1}`, url]));
+  const peers = Object.fromEntries(allPorts.slice(0, 2).map((port, i) => [`n${i + 1}`, `ws://127.0.0.1:${port}`]));
   const nodes: ClusterNode[] = [];
   try {
     for (const [i, server] of servers.entries()) {
@@ -45,7 +46,7 @@ async function withServers(
   }
 }
 
-const HTTPS = "nodes with secrets can share HTTPS servers whose certificates are not from the cluster";
+const HTTPS = "a program connects through HTTPS servers whose certificates are not from the cluster";
 if (runtime === "bun" || tls.setDefaultCACertificates === undefined)
   test.skip(HTTPS, "this runtime can't trust the certificate of the test");
 else {
@@ -68,7 +69,7 @@ else {
   });
 }
 
-test("nodes with secrets can share HTTP servers if `insecure` allows plain text, and clients still need a secret", () =>
+test("a program connects through HTTP servers if `insecure` allows plain text, and still needs a secret", () =>
   withServers(
     () => http.createServer(),
     { insecure: true },

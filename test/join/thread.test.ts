@@ -5,7 +5,6 @@
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, renameSync, rmSync } from "node:fs";
-import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import * as path from "node:path";
 import { Worker } from "node:worker_threads";
@@ -161,7 +160,6 @@ test("a node that can't have a thread runs on that of its program, unless `threa
   const endEarly = (): void => onNextWorker((worker) => queueMicrotask(() => void worker.terminate()));
   const cases: readonly (readonly [RegExp, Partial<JoinOptions>, (() => void)?])[] = [
     [/"machine" needs/, { machine: () => new Tape() }],
-    [/"server" needs/, { server: createServer(), url: "ws://127.0.0.1:1/conclave" }],
     [/"environment" needs/, { environment: realEnvironment }],
     [/it has exited/, {}, endEarly],
   ];

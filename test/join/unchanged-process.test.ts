@@ -99,8 +99,8 @@ async function useFeatures(client: Client, folder: string): Promise<void> {
 test("no global changes while each kind of join uses every feature, and no listener remains afterwards", async () => {
   const folder = mkdtempSync(path.join(tmpdir(), "conclave-process-"));
   afterTest(() => rmSync(folder, { recursive: true, force: true }));
-  const [port, sharedPort, replicaPort] = await choosePorts(3);
-  const server = http.createServer().listen(sharedPort, "127.0.0.1");
+  const [port, otherPort, replicaPort] = await choosePorts(3);
+  const server = http.createServer().listen(0, "127.0.0.1");
   afterTest(() => server.close());
   await once(server, "listening");
   // Deno loads these parts of itself at their first use.
@@ -125,7 +125,7 @@ test("no global changes while each kind of join uses every feature, and no liste
   const shapes = [
     { oneHost: true },
     { id: "a", peers: { a: `ws://127.0.0.1:${port}` }, secret, thread: true },
-    { id: "a", peers: { a: `ws://127.0.0.1:${sharedPort}/conclave` }, secret, server },
+    { id: "a", peers: { a: `ws://127.0.0.1:${otherPort}` }, secret, server },
     { discover: `127.0.0.1:${replicaPort}`, claim: () => true, secret },
   ] as const;
   const use = async (shape: (typeof shapes)[number]): Promise<ClusterNode> => {
@@ -169,7 +169,13 @@ test("a node only adds listeners to the program's server, and removes them when 
   const [before, listeners] = [describe(), listListeners()];
 
   const secret = createSecret();
-  await using node = await join({ id: "a", peers: { a: `ws://${address}` }, dataDir, secret, server });
+  await using node = await join({
+    id: "a",
+    peers: { a: `ws://127.0.0.1:${await choosePorts(1)}` },
+    dataDir,
+    secret,
+    server,
+  });
   await using client = await connect({ nodes: [`ws://${address}`], secret });
   await client.put("key", "1");
   assert.is((await fetch(`http://${address}/livez`)).status, 200);

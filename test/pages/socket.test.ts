@@ -68,10 +68,9 @@ for (const method of ["end", "destroy"] as const) {
   test(`the server warns if a framework calls \`${method}\` on the socket of a page`, async () => {
     using web = await listen();
     const path = `/${method}`;
-    const network = acceptOn(web.server, path);
+    const network = acceptOn(web.server, path, { maxMessageBytes: 1_000, accept: () => {} });
     const options = { host: "", port: 0, allowedOrigins: [], maxConnections: 1, maxMessageBytes: 1_000 };
     const listener = await network.listen(options, () => {});
-    network.servePages({ maxMessageBytes: 1_000, accept: () => {} });
     web.server.on("upgrade", (_request, socket) => setImmediate(() => socket[method]()));
     const warned = once(process, "warning");
     await using _page = await connect({

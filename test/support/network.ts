@@ -262,6 +262,9 @@ export const LISTEN: ListenOptions = {
   maxConnections: 100,
 };
 
+/** For a gateway whose tests open only links. */
+export const NO_PAGES = { maxMessageBytes: 1_000, accept: (socket: AcceptedSocket): void => socket.terminate() };
+
 const openListeners = new Set<Listener>();
 
 /** Closes the servers that failed tests have left open, which would keep the process running. For `test.after`. */

@@ -28,7 +28,6 @@ import { isNotFoundError, lostLockError, toDiskError } from "../../storage/index
 import { findSharedFolder } from "../data-dir.ts";
 import { type EnvironmentOptions, environmentOf } from "../environment.ts";
 import { gatewaySecurityOf } from "../gateway.ts";
-import { NODE_ID, sharedConfigOf } from "../takeover/node.ts";
 import type { HeldNodeLock, Holder, NodeLock } from "../takeover/takeover.ts";
 import { registerProcess } from "./processes.ts";
 import { isOffered, requestSecret, type SecretOffer } from "./secret-exchange.ts";
@@ -62,7 +61,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
    */
   #secret = createSecret();
   /** The objects that have to follow `#secret`, each with its other options. */
-  readonly #securities = new Map<Security, Omit<EnvironmentOptions, "id">>();
+  readonly #securities = new Map<Security, EnvironmentOptions>();
   #environment: Environment | null = null;
   readonly #processId = realEnvironment.random.id();
   #registered: ReturnType<typeof registerProcess> | null = null;
@@ -112,7 +111,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
    */
   get environment(): Environment {
     this.#environment ??= {
-      ...environmentOf({ id: NODE_ID, secret: "none" }, sharedConfigOf({})),
+      ...environmentOf({ secret: "none" }),
       security: this.createSecurity({}),
       processId: this.#processId,
     };
@@ -124,7 +123,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
    *
    * @throws ConclaveError `INVALID_ARGUMENT`
    */
-  createSecurity(options: Omit<EnvironmentOptions, "id">): Security {
+  createSecurity(options: EnvironmentOptions): Security {
     const security = gatewaySecurityOf({ ...options, secret: this.#secret });
     this.#securities.set(security, options);
     return security;

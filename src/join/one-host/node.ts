@@ -65,7 +65,7 @@ export const nodeStarter =
     };
     const options = { ...rest, id: NODE_ID, dataDir: folder.path, secret, onOffer, onEvent };
     const config = sharedConfigOf(given);
-    const environment = environmentOf(options, config);
+    const environment = environmentOf(options);
     const hooks = {
       downtime: { hostId: folder.id, idleMs: 0 },
       sharedNode: describeSharedNode(folder.path, environment),

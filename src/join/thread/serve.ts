@@ -46,7 +46,7 @@ export function serveNode<Own>(startNode: Shape<Own>["start"]): void {
     const functions = data.functions.map((name) => [name, (...args: unknown[]) => askProgram("call", name, args)]);
     const options = { ...data.options, ...Object.fromEntries(functions) };
     const lock: Disk["lock"] = async (folder) => toDirectLock(await bridge.ask("lock", folder), async () => {});
-    const real = environmentOf(options, config, (path) => secrets.get(path) ?? "");
+    const real = environmentOf(options, (path) => secrets.get(path) ?? "");
     const environment = { ...real, disk: { ...directDisk, lock }, memoryBytes };
     const onFatal = (error: Error): void => {
       shareStatus();

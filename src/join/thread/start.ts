@@ -6,7 +6,7 @@ import { portOf } from "../../platform/config/index.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { type DataLock, lockFolder } from "../../platform/runtime/disk/data-lock.ts";
 import type { Network } from "../../platform/runtime/environment.ts";
-import { addressOf } from "../../platform/runtime/network/loopback.ts";
+import { isSameHost } from "../../platform/runtime/network/loopback.ts";
 import { ownPorts, thisProcess } from "../../platform/runtime/network/network.ts";
 import { tracing } from "../../platform/runtime/process/tracing.ts";
 import { warningOutput } from "../../platform/runtime/process/warning.ts";
@@ -27,7 +27,7 @@ type ThreadOfShape = Omit<Shape, "start">;
 /**
  * The options that bind the node to the program's thread. The node uses them synchronously, and they can't be copied.
  */
-const BOUND_OPTIONS = ["machine", "server", "environment"] as const;
+const BOUND_OPTIONS = ["machine", "environment"] as const;
 type BoundOptions = { readonly [Name in (typeof BOUND_OPTIONS)[number] | "thread"]?: unknown };
 
 /**
@@ -150,7 +150,7 @@ async function startNodeIn(
     given.onFatal(crash);
   });
   const connect: Network["connect"] = (to, options, handlers) =>
-    !hasEnded && addressOf(to) === addressOf(url)
+    !hasEnded && isSameHost(to, url)
       ? sockets.connect(handlers, (other) => bridge.tell("accept", other))
       : network.connect(to, options, handlers);
   return {

@@ -40,8 +40,8 @@ export interface SecurityOptions {
   readonly proxies?: readonly string[] | undefined;
   /**
    * Accepts unencrypted connections, and accepts other hosts even without a secret. Use it only in a network that is
-   * secure by other means. If `server` gets a gateway, the option applies only to that gateway, and the links between
-   * nodes stay encrypted.
+   * secure by other means. Beside `server`, the option applies only to that server, and the links between nodes stay
+   * encrypted.
    */
   readonly insecure?: boolean | undefined;
 }

@@ -15,8 +15,6 @@ export interface Deployment {
   /** The beginning of the row in the guide's table. Without a row, the options are those of the guide's program. */
   readonly row?: string;
   readonly layout: "hosts" | "ports" | "workers";
-  /** Whether the nodes have no ports of their own. */
-  readonly sharesServer?: boolean;
 }
 
 export const DISCOVER_NAME = "app.internal";
@@ -153,14 +151,12 @@ export class Servers {
   }
 
   #findOptions(): string {
-    const { row, sharesServer } = this.#deployment;
+    const { row } = this.#deployment;
     const { guide } = this.#site;
     const options =
       row === undefined ? quote(DISCOVER, " })", guide) : quote(`| ${row}`, "` |\n", guide).split("| `")[1];
     assert.ok(options);
-    if (!sharesServer) return options;
-    // Nodes that share servers without TLS need `insecure`.
-    return `${options.replaceAll(":7101", `:${PORT}/conclave`)}, insecure: true`;
+    return options;
   }
 
   #processOf(slot: number): ServerProcess {

@@ -47,14 +47,6 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
   [joinWith({ machine: new Tape() }), 'The option "machine" of join must have the type function, not object.'],
   [joinWith({ peers: undefined, config, cluster: "b" }), 'The option "cluster" has no effect beside "config".'],
   [joinWith({ peers: undefined, config: Promise.resolve(config) }), "string or object, not Promise."],
-  [
-    joinWith({ server: createServer(), url: "ws://127.0.0.1:1/a", host: "127.0.0.1" }),
-    'The option "host" of join has no effect, because the URL of this node leads to "server".',
-  ],
-  [
-    joinWith({ server: createServer(), url: "ws://127.0.0.1:1/a", path: "/b" }),
-    'The option "path" of join has no effect, because the URL of this node leads to "server".',
-  ],
   [joinWith({ server: createServer(), path: "conclave" }), 'The option "path" of join must look like "/conclave"'],
   [joinWith({ path: "/conclave" }), 'The option "path" of join has no effect without "server".'],
   [joinWith({ server: { on: () => {}, listen: () => {} } }), "With Express, pass the result of `app.listen`."],

@@ -9,7 +9,7 @@ import { WebSocket, WebSocketServer } from "#ws";
 import type { AcceptedSocket, ListenOptions } from "../../../src/platform/runtime/environment.ts";
 import { network } from "../../../src/platform/runtime/network/network.ts";
 import { admitRequest, createHttpServer } from "../../../src/platform/runtime/network/requests.ts";
-import { networkOn } from "../../../src/platform/runtime/network/shared-server.ts";
+import { acceptOn } from "../../../src/platform/runtime/network/shared-server.ts";
 import { UnauthenticatedConnections } from "../../../src/platform/runtime/network/unauthenticated.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import {
@@ -20,6 +20,7 @@ import {
   handlersFor,
   LISTEN,
   message,
+  NO_PAGES,
   RawSocket,
   type SocketEvent,
   serve,
@@ -32,10 +33,10 @@ const test = suite("runtime: acceptor");
 
 const security = createSecurity({ secret: SECRET });
 
-async function share(path: string, server = createServer()) {
+async function share(path: string, server = createServer(), pages = NO_PAGES) {
   afterTest(() => void server.close());
   await once(server.listen(0, "127.0.0.1"), "listening");
-  const shared = networkOn(server, path);
+  const shared = acceptOn(server, path, pages);
   server.on("request", shared.handleRequest);
   return shared;
 }
@@ -88,9 +89,8 @@ for (const place of ["its own port", "a shared server"]) {
   const path = isShared ? "/node" : "";
 
   const listen = async (at: string, options: Partial<ListenOptions>, accept = (_: AcceptedSocket) => {}) => {
-    const shared = isShared ? await share(at) : null;
     // The sockets of these tests name no subprotocol, so a shared server takes them for pages.
-    shared?.servePages({ ...LISTEN, ...options, accept });
+    const shared = isShared ? await share(at, createServer(), { ...LISTEN, ...options, accept }) : null;
     const listener = await (shared ?? network).listen({ ...LISTEN, ...options }, accept);
     afterTest(() => void listener.close());
     return listener.port;

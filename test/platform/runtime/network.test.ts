@@ -14,7 +14,7 @@ import { standardClock, standardRandom } from "../../../src/platform/runtime/clo
 import type { ListenOptions, Network, Page } from "../../../src/platform/runtime/environment.ts";
 import { toTlsUrl } from "../../../src/platform/runtime/network/connect.ts";
 import { network as ws } from "../../../src/platform/runtime/network/network.ts";
-import { networkOn } from "../../../src/platform/runtime/network/shared-server.ts";
+import { acceptOn } from "../../../src/platform/runtime/network/shared-server.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { createSecret } from "../../../src/platform/security/secret.ts";
 import { cpuMs } from "../../support/cpu-time.ts";
@@ -27,6 +27,7 @@ import {
   eventually,
   LISTEN,
   message,
+  NO_PAGES,
   RawSocket,
   runtime,
   serve,
@@ -290,7 +291,7 @@ listening("listening on a port in use fails with ADDRESS_IN_USE, and the message
 const badAddresses: Record<string, { readonly options: Partial<ListenOptions>; readonly message: RegExp }> = {
   "an address of another host": { options: { host: "192.0.2.1" }, message: /192\.0\.2\.1.*Set `host` to/ },
   "a host name without an address": { options: { host: "name.invalid" }, message: /name\.invalid.*set `host` to/i },
-  "a URL with wss://": { options: { isSecure: true }, message: /no secret for TLS.*CONCLAVE_SECRET.*as `server`/ },
+  "a URL with wss://": { options: { isSecure: true }, message: /no secret for TLS.*CONCLAVE_SECRET.*write ws:\/\// },
 };
 
 for (const [name, { options, message }] of Object.entries(badAddresses)) {
@@ -311,21 +312,17 @@ listening("an IPv6 address can have brackets, as in a URL", async () => {
   await listener.close();
 });
 
-listening("only one worker of a cluster listens on a port, and none attaches a node to a shared server", async () => {
+listening("only one worker of a cluster listens on a port", async () => {
   const [port] = await freePorts(1);
   cluster.setupPrimary({ exec: path.join(import.meta.dirname, "cluster-worker.ts"), args: [String(port)] });
-  const reports = new Events<{ readonly own: string; readonly shared: string }>();
+  const reports = new Events<string>();
   const workers = [cluster.fork(), cluster.fork()];
   try {
     for (const worker of workers) worker.on("message", (report) => reports.add(report));
     const codes = await reports.first(2);
     // On Bun, workers can't have a port for themselves.
     const listens = runtime === "bun" ? "ADDRESS_IN_USE" : "resolved";
-    assert.equal(codes.map(({ own }) => own).sort(), ["ADDRESS_IN_USE", listens]);
-    assert.equal(
-      codes.map(({ shared }) => shared),
-      ["ADDRESS_IN_USE", "ADDRESS_IN_USE"],
-    );
+    assert.equal(codes.toSorted(), ["ADDRESS_IN_USE", listens]);
   } finally {
     for (const worker of workers) worker.process.kill("SIGKILL");
   }
@@ -507,7 +504,7 @@ listening(
 
 listening("a request path with 200,000 slashes is handled in linear time", async () => {
   const http = createServer();
-  const listener = await networkOn(http, "/node").listen(LISTEN, () => {});
+  const listener = await acceptOn(http, "/node", NO_PAGES).listen(LISTEN, () => {});
   let received = 0;
   http.on("upgrade", () => received++);
   const startMs = cpuMs();

@@ -1,4 +1,4 @@
-/** Nodes that share the HTTP server of a program with its own WebSockets and requests. */
+/** Gateways that share the HTTP server of a program with its own WebSockets and requests. */
 
 import { once } from "node:events";
 import { createServer, type Server, ServerResponse } from "node:http";
@@ -9,11 +9,9 @@ import * as tls from "node:tls";
 import { Server as SocketIo } from "socket.io";
 import * as assert from "uvu/assert";
 import { WebSocketServer } from "ws";
-import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import type { Listener, ListenOptions } from "../../../src/platform/runtime/environment.ts";
-import { Loopback } from "../../../src/platform/runtime/network/loopback.ts";
 import { network } from "../../../src/platform/runtime/network/network.ts";
-import { networkOn, type SharedNetwork } from "../../../src/platform/runtime/network/shared-server.ts";
+import { acceptOn, type SharedNetwork } from "../../../src/platform/runtime/network/shared-server.ts";
 import { createServerCertificate } from "../../../src/platform/security/certificate.ts";
 import { createSecret, parseSecret } from "../../../src/platform/security/secret.ts";
 import {
@@ -25,6 +23,7 @@ import {
   handlersFor,
   LISTEN,
   message,
+  NO_PAGES,
   type SocketEvent,
   uncaught,
 } from "../../support/network.ts";
@@ -48,16 +47,16 @@ async function listening(server: Server): Promise<number> {
   return address.port;
 }
 
-interface Node {
+interface Gateway {
   readonly listener: Listener;
   readonly accepted: Events<End>;
   readonly handleRequest: SharedNetwork["handleRequest"];
 }
 
-/** Attaches a node to the server of a program. */
-async function attach(server: Server, path = "/conclave", pages: ListenOptions["pages"] = {}): Promise<Node> {
+/** Attaches a gateway to the server of a program. */
+async function attach(server: Server, path = "/conclave", pages: ListenOptions["pages"] = {}): Promise<Gateway> {
   const accepted = new Events<End>();
-  const { listen, handleRequest } = networkOn(server, path);
+  const { listen, handleRequest } = acceptOn(server, path, NO_PAGES);
   const listener = await listen({ ...LISTEN, pages }, (socket) => {
     const events = new Events<SocketEvent>();
     socket.handle(handlersFor(events));
@@ -90,21 +89,14 @@ const UPGRADE = [
   "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==",
 ];
 
-/** Lets the program handle each request that the node does not take. */
-const passRequests = (server: Server, { handleRequest }: Node): Server =>
+/** Lets the program handle each request that the gateway does not take. */
+const passRequests = (server: Server, { handleRequest }: Gateway): Server =>
   server.on("request", (request, response) => handleRequest(request, response) || response.end("program"));
 
-test("a node without a path of its own leaves the home page to the program", async () => {
-  const server = createServer();
-  const port = await listening(server);
-  passRequests(server, await attach(server, "/"));
-  assert.is(await (await fetch(`http://127.0.0.1:${port}/`)).text(), "program");
-});
-
 for (const isFirst of [true, false]) {
-  const order = `${isFirst ? "before" : "after"} the node`;
+  const order = `${isFirst ? "before" : "after"} the gateway`;
 
-  test(`a node works beside a WebSocketServer whose listener was added ${order}`, async () => {
+  test(`a gateway works beside a WebSocketServer whose listener was added ${order}`, async () => {
     const server = createServer();
     const port = await listening(server);
     const chat = new WebSocketServer({ noServer: true });
@@ -113,16 +105,16 @@ for (const isFirst of [true, false]) {
         if (request.url === "/chat") chat.handleUpgrade(request, socket, head, () => {});
       });
     if (isFirst) addChat();
-    const node = await attach(server);
+    const gateway = await attach(server);
     if (!isFirst) addChat();
     const ends = [await open(`ws://127.0.0.1:${port}/conclave`), await open(`ws://127.0.0.1:${port}/chat`)];
-    assert.equal([node.accepted.all.length, chat.clients.size], [1, 1]);
+    assert.equal([gateway.accepted.all.length, chat.clients.size], [1, 1]);
     for (const socket of chat.clients) socket.terminate();
-    await node.listener.close();
+    await gateway.listener.close();
     for (const end of ends) await closed(end);
   });
 
-  test(`a node warns of a listener that was added ${order}, and responds at the node's path`, async () => {
+  test(`a gateway warns of a listener that was added ${order}, and responds at the gateway's path`, async () => {
     const server = createServer();
     const port = await listening(server);
     const addGreedy = (): Server => server.on("upgrade", (_request, socket) => socket.write("program"));
@@ -131,54 +123,54 @@ for (const isFirst of [true, false]) {
     process.on("warning", onWarning);
     afterTest(() => void process.off("warning", onWarning));
     if (isFirst) addGreedy();
-    const node = await attach(server, `/${isFirst}`);
+    const gateway = await attach(server, `/${isFirst}`);
     if (!isFirst) addGreedy();
     await respondTo(port, [`GET /${isFirst} HTTP/1.1`, ...UPGRADE]);
     await warnings.when("the warning", (text) => text.includes("noServer"));
-    assert.equal(node.accepted.all, []);
+    assert.equal(gateway.accepted.all, []);
   });
 }
 
-test("Socket.IO does not close the connection of a node as an unanswered upgrade", async () => {
+test("Socket.IO does not close the connection of a gateway as an unanswered upgrade", async () => {
   const server = createServer();
   const port = await listening(server);
-  const node = await attach(server);
+  const gateway = await attach(server);
   new SocketIo(server, { serveClient: false, destroyUpgradeTimeout: 20 });
   const end = await open(`ws://127.0.0.1:${port}/conclave`);
-  // Socket.IO closes this later connection after it has checked the connection of the node.
+  // Socket.IO closes this later connection after it has checked the connection of the gateway.
   await respondTo(port, ["GET /other HTTP/1.1", ...UPGRADE]);
-  (await node.accepted.when("the connection")).socket.send(Uint8Array.of(1));
+  (await gateway.accepted.when("the connection")).socket.send(Uint8Array.of(1));
   assert.equal(await message(end), Uint8Array.of(1));
-  await node.listener.close();
+  await gateway.listener.close();
 });
 
 test("a request for a WebSocket that a framework also passes to handleRequest gets one response", async () => {
   const server = createServer();
   const port = await listening(server);
-  const node = await attach(server);
+  const gateway = await attach(server);
   const results: boolean[] = [];
-  server.on("upgrade", (request) => results.push(node.handleRequest(request, new ServerResponse(request))));
+  server.on("upgrade", (request) => results.push(gateway.handleRequest(request, new ServerResponse(request))));
   await open(`ws://127.0.0.1:${port}/conclave`);
   assert.equal(results, [true]);
-  await node.listener.close();
+  await gateway.listener.close();
 });
 
-test("a node accepts connections from a second server that forwards its upgrade requests", async () => {
+test("a gateway accepts connections from a second server that forwards its upgrade requests", async () => {
   // Fastify does so for the second address of "localhost".
   const [server, second] = [createServer(), createServer()];
   second.on("upgrade", server.emit.bind(server, "upgrade"));
   const port = await listening(second);
   const errors = await uncaught(async () => {
-    const node = await attach(server);
+    const gateway = await attach(server);
     const end = await open(`ws://127.0.0.1:${port}/conclave`);
-    await node.accepted.first(1);
-    await node.listener.close();
+    await gateway.accepted.first(1);
+    await gateway.listener.close();
     await closed(end);
   });
   assert.equal(errors, []);
 });
 
-test("nodes reject an upgrade at another path if the program has no listener for upgrades", async () => {
+test("gateways reject an upgrade at another path if the program has no listener for upgrades", async () => {
   const server = createServer();
   const port = await listening(server);
   await Promise.all([attach(server, "/a"), attach(server, "/b")]);
@@ -242,7 +234,7 @@ async function recordTraffic(isSecure: boolean, prepare: (server: Server, log: u
 }
 
 for (const isSecure of [false, true]) {
-  test(`an ${isSecure ? "HTTPS" : "HTTP"} server with listeners handles its requests as without a node`, async () => {
+  test(`an ${isSecure ? "HTTPS" : "HTTP"} server with listeners handles its requests as without a gateway`, async () => {
     const expected = await recordTraffic(isSecure, async (server, log) => addListeners(server, log));
     const actual = await recordTraffic(isSecure, async (server, log) => {
       await attach(server);
@@ -252,11 +244,11 @@ for (const isSecure of [false, true]) {
   });
 }
 
-test("a server can close while its node has connections, and responds to the requests in flight", async () => {
+test("a server can close while its gateway has connections, and responds to the requests in flight", async () => {
   const requests = new Events<() => void>();
   const server = createServer((_request, response) => requests.add(() => response.end("hello")));
   const port = await listening(server);
-  const node = await attach(server);
+  const gateway = await attach(server);
   const end = await open(`ws://127.0.0.1:${port}/conclave`);
   const response = respondTo(port, ["GET / HTTP/1.1", "Connection: close"]);
   const [respond] = await requests.first(1);
@@ -265,13 +257,13 @@ test("a server can close while its node has connections, and responds to the req
   respond?.();
   assert.match(await response, /hello/);
   await isClosed;
-  await node.listener.close();
+  await gateway.listener.close();
 });
 
-test("a connection that was accepted before the server closed no longer reaches the node", async () => {
+test("a connection that was accepted before the server closed no longer reaches the gateway", async () => {
   const server = createServer((_request, response) => response.end("hello"));
   const port = await listening(server);
-  const node = await attach(server);
+  const gateway = await attach(server);
   const socket = net.connect(port, "127.0.0.1");
   await once(server, "connection");
   const isClosed = new Promise<void>((resolve) => server.close(() => resolve()));
@@ -280,34 +272,34 @@ test("a connection that was accepted before the server closed no longer reaches 
   for await (const bytes of socket) response += String(bytes);
   assert.match(response, /^(HTTP\/1\.1 503 |$)/, "Bun breaks the connection");
   await isClosed;
-  assert.equal(node.accepted.all, []);
-  await node.listener.close();
+  assert.equal(gateway.accepted.all, []);
+  await gateway.listener.close();
 });
 
-test("the node serves requests for its pages, and the program all others", async () => {
+test("the gateway serves requests for its pages, and the program all others", async () => {
   const server = createServer();
   const port = await listening(server);
-  const node = await attach(server, "/conclave", { "/health": { right: "none", respond: () => ({ body: "ok" }) } });
-  passRequests(server, node);
+  const gateway = await attach(server, "/conclave", { "/health": { right: "none", respond: () => ({ body: "ok" }) } });
+  passRequests(server, gateway);
   const get = async (path: string): Promise<string> => (await fetch(`http://127.0.0.1:${port}${path}`)).text();
   const responses = async (): Promise<readonly string[]> => Promise.all(["/conclave/health", "/health", "/"].map(get));
   assert.equal(await responses(), ["ok", "program", "program"]);
-  await node.listener.close();
+  await gateway.listener.close();
   assert.equal(await responses(), ["program", "program", "program"]);
 });
 
 test("a request for a page that the program also handles causes no error", async () => {
   const server = createServer();
   const port = await listening(server);
-  const node = await attach(server, "/conclave", { "/health": { right: "none", respond: () => ({ body: "ok" }) } });
-  server.on("request", node.handleRequest).on("request", (_request, response) => response.end("program"));
+  const gateway = await attach(server, "/conclave", { "/health": { right: "none", respond: () => ({ body: "ok" }) } });
+  server.on("request", gateway.handleRequest).on("request", (_request, response) => response.end("program"));
   const errors = await uncaught(async () => {
     assert.is(await (await fetch(`http://127.0.0.1:${port}/conclave/health`)).text(), "program");
   });
   assert.equal(errors, []);
 });
 
-test("two nodes on one server need different paths", async () => {
+test("two gateways on one server need different paths", async () => {
   const server = createServer();
   await listening(server);
   const first = await attach(server, "/a");
@@ -316,26 +308,6 @@ test("two nodes on one server need different paths", async () => {
   await first.listener.close();
   const third = await attach(server, "/a");
   for (const { listener } of [second, third]) await listener.close();
-});
-
-test("the client of a node reaches another node on the same server", async () => {
-  const server = createServer();
-  const port = await listening(server);
-  const [own, other] = ["/own", "/other"].map((path) => `ws://127.0.0.1:${port}${path}`);
-  if (own === undefined || other === undefined) throw new Error("two URLs");
-  const network = networkOn(server, "/own");
-  const loopback = new Loopback(standardClock);
-  const [nodeNetwork, clientNetwork] = [loopback.forNode(network, own), loopback.forClient(network)];
-  const accepted = new Events<string>();
-  const listener = await nodeNetwork.listen(LISTEN, () => accepted.add("own"));
-  const node = await attach(server, "/other");
-  const end = connect(clientNetwork, other);
-  await end.events.when("the opening", isOpen);
-  assert.is(node.accepted.all.length, 1);
-  assert.equal(accepted.all, []);
-  await node.listener.close();
-  await listener.close();
-  await closed(end);
 });
 
 test("on an HTTP/2 server, the path of the WebSocket and the pages are served, and nothing throws", async () => {

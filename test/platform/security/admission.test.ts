@@ -2,8 +2,8 @@
 
 import { once } from "node:events";
 import { mkdtempSync } from "node:fs";
-import { createServer, type Server } from "node:http";
-import { connect as connectTcp, type NetConnectOpts } from "node:net";
+import { createServer } from "node:http";
+import { type AddressInfo, connect as connectTcp, type NetConnectOpts } from "node:net";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
@@ -17,9 +17,9 @@ import type { SecurityOptions } from "../../../src/platform/security/create-secu
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { SECURITY_DEFAULTS } from "../../../src/platform/security/security.ts";
 import { createAuthority, folder, hasOpenSsl } from "../../support/authority.ts";
-import { codeOf, Events } from "../../support/network.ts";
+import { codeOf } from "../../support/network.ts";
 import { SECRET, secretFor } from "../../support/secrets.ts";
-import { suite } from "../../support/suite.ts";
+import { afterTest, suite } from "../../support/suite.ts";
 
 const test = suite("security: admission");
 
@@ -142,7 +142,7 @@ async function statusesAt(
   address: NetConnectOpts,
   headers: readonly string[] = [],
   host = "localhost",
-  base = "/conclave",
+  base = "",
 ): Promise<number[]> {
   const statusOf = async (page: string, own: readonly string[] = []): Promise<number> => {
     const socket = connectTcp(address).on("error", () => {});
@@ -154,60 +154,44 @@ async function statusesAt(
   return [await statusOf("", UPGRADE), await statusOf("/metrics"), await statusOf("/livez")];
 }
 
-/** Starts a node before its server listens. */
-async function withServer(
-  options: Partial<JoinOptions>,
-  body: (server: Server, port: number, warnings: Events<string>) => Promise<void>,
-): Promise<void> {
+/** Starts a node, and returns its port. */
+async function startNode(options: Partial<JoinOptions>) {
   const [port = 0] = await freePorts(1);
-  const server = createServer();
-  const peers = { a: `ws://127.0.0.1:${port}/conclave` };
-  await using node = await join({ id: "a", peers, dataDir: mkdtempSync(`${folder}/data-`), server, ...options });
-  server.on("request", (request, response) => node.handleRequest(request, response) || response.writeHead(204).end());
-  const warnings = new Events<string>();
-  const onWarning = ({ message }: Error): void => warnings.add(message);
-  process.on("warning", onWarning);
-  try {
-    await body(server, port, warnings);
-  } finally {
-    process.off("warning", onWarning);
-    server.close();
-  }
+  const peers = { a: `ws://127.0.0.1:${port}` };
+  const node = await join({ id: "a", peers, dataDir: mkdtempSync(`${folder}/data-`), ...options });
+  return { node, address: { host: "127.0.0.1", port }, [Symbol.asyncDispose]: node.close };
 }
 
 const outerAddress = Object.values(os.networkInterfaces())
   .flat()
   .find((one) => one?.family === "IPv4" && !one.internal)?.address;
 
-const LATER = "a server that listens on all interfaces after `join` rejects other hosts, with a warning";
-if (outerAddress === undefined) test.skip(LATER, "this host has only the loopback interface");
-else {
-  test(LATER, async () => {
-    for (const [options, outer, local, warning] of [
-      [{}, [403, 403, 403], [101, 200, 200], /Set CONCLAVE_SECRET/],
-      [{ secret: SECRET }, [426, 426, 200], [101, 401, 200], /does not use TLS/],
-    ] as const) {
-      await withServer(options, async (server, port, warnings) => {
-        await once(server.listen(port, "0.0.0.0"), "listening");
-        assert.equal(await statusesAt({ host: outerAddress, port }), outer);
-        assert.equal(await statusesAt({ host: "127.0.0.1", port }), local);
-        assert.match((await warnings.first(1))[0] ?? "", warning);
-      });
-    }
-  });
-}
+test("a gateway without TLS rejects links from other hosts, Unix sockets and web pages, but serves health checks", async () => {
+  const server = createServer((request, response) => node.handleRequest(request, response) || response.end());
+  afterTest(() => void server.close());
+  await using started = await startNode({ server, secret: SECRET });
+  const { node } = started;
+  await once(server.listen(0, "0.0.0.0"), "listening");
+  const { port } = server.address() as AddressInfo;
+  // The program responds to the request for the metrics.
+  const check = async (address: NetConnectOpts, status: number): Promise<void> =>
+    assert.equal(await statusesAt(address, [], "evil.test", "/conclave"), [status, 200, 200]);
+  await check({ host: "127.0.0.1", port }, 101);
+  assert.is(
+    (await statusesAt({ host: "127.0.0.1", port }, ["Origin: http://localhost"], "localhost", "/conclave"))[0],
+    403,
+  );
+  if (outerAddress !== undefined) await check({ host: outerAddress, port }, 426);
+  if (process.platform === "win32") return;
+  await new Promise((resolve) => server.close(resolve));
+  await once(server.listen(path.join(folder, "socket")), "listening");
+  await check({ path: path.join(folder, "socket") }, 426);
+});
 
-test("a node without a secret rejects a local proxy, and the Unix socket on which its server listens afterwards", () =>
-  withServer({}, async (server, port) => {
-    await once(server.listen(port, "127.0.0.1"), "listening");
-    assert.equal(await statusesAt({ host: "127.0.0.1", port }, ["X-Forwarded-For: 192.0.2.1"]), [403, 403, 403]);
-    if (process.platform === "win32") return;
-    await new Promise((resolve) => server.close(resolve));
-    await once(server.listen(path.join(folder, "socket")), "listening");
-    assert.equal(await statusesAt({ path: path.join(folder, "socket") }), [403, 403, 403]);
-    const second = join({ id: "b", peers: { b: `ws://127.0.0.1:${port}/b` }, dataDir: folder, server });
-    assert.is(await codeOf(second), "SECRET_REQUIRED");
-  }));
+test("a node without a secret rejects a local proxy", async () => {
+  await using started = await startNode({});
+  assert.equal(await statusesAt(started.address, ["X-Forwarded-For: 192.0.2.1"]), [403, 403, 403]);
+});
 
 const REBOUND = [403, 403, 200];
 const OPEN = [101, 200, 200];
@@ -228,7 +212,7 @@ test("a node and a directory without a secret accept only host names that no oth
     [port, "a.test", "directory.test"],
     [directoryPort, "directory.test", "a.test"],
   ] as const) {
-    const statusesFor = (host: string) => statusesAt({ host: "127.0.0.1", port: at }, [], host, "");
+    const statusesFor = (host: string) => statusesAt({ host: "127.0.0.1", port: at }, [], host);
     for (const host of [`${own}:${at}`, "LOCALHOST", "app.localhost:1", "127.0.0.1:1", "[::1]:1", "app.test"]) {
       assert.equal(await statusesFor(host), OPEN, host);
     }
@@ -238,21 +222,17 @@ test("a node and a directory without a secret accept only host names that no oth
   }
 });
 
-test("the name in a request matters only without a secret, and not for the routes of the program", async () => {
+test("the name in a request matters while a node accepts connections without a secret", async () => {
   for (const [options, statuses] of [
     [{}, REBOUND],
     [{ secret: [SECRET, "none"] }, REBOUND],
     [{ insecure: true }, [101, 403, 200]],
-    [{ secret: SECRET }, [101, 401, 200]],
   ] as const) {
-    await withServer(options, async (server, port) => {
-      await once(server.listen(port, "127.0.0.1"), "listening");
-      const address = { host: "127.0.0.1", port };
-      assert.equal(await statusesAt(address, [], "evil.test"), statuses);
-      // A page gets no link, even from the host that it connects to.
-      assert.equal(await statusesAt(address, ["Origin: http://evil.test"], "evil.test"), [403, ...statuses.slice(1)]);
-      assert.equal((await statusesAt(address, [], "evil.test", "/program")).slice(1), [204, 204]);
-    });
+    await using started = await startNode(options);
+    const { address } = started;
+    assert.equal(await statusesAt(address, [], "evil.test"), statuses);
+    // A page gets no link, even from the host that it connects to.
+    assert.equal(await statusesAt(address, ["Origin: http://evil.test"], "evil.test"), [403, ...statuses.slice(1)]);
   }
 });
 

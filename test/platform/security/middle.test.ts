@@ -5,6 +5,7 @@ import * as https from "node:https";
 import * as net from "node:net";
 import * as tls from "node:tls";
 import * as assert from "uvu/assert";
+import { freePorts } from "../../../scripts/bench/ports.ts";
 import { type ConnectOptions, connect, type JoinOptions, join } from "../../../src/index.ts";
 import { network } from "../../../src/platform/runtime/network/network.ts";
 import { CERTIFICATE_NAME } from "../../../src/platform/security/encryption.ts";
@@ -232,20 +233,20 @@ const tlsTests: Readonly<Record<string, () => Promise<void>>> = {
     assert.is(connections, 0);
   },
 
-  "a node that requires certificates of clients does not start on the server of a program, which may accept clients without one":
+  "a node that requires certificates of clients does not start beside the server of a program, which may accept clients without one":
     async () => {
       const files = createAuthority("mutual")("n1");
       const { cert = "", key = "" } = files;
       const server = https.createServer({ cert: readFileSync(cert), key: readFileSync(key) });
-      const port = await listenOn(server.unref());
+      await listenOn(server.unref());
       const options = {
         id: "n1",
-        peers: { n1: `wss://127.0.0.1:${port}/conclave` },
+        peers: { n1: `wss://127.0.0.1:${await freePorts(1)}` },
         dataDir: folder,
         server,
-        secret: [],
+        secret: SECRET,
       };
-      assert.is(await codeOf(join({ ...options, tls: { ...files, requestCertificates: true } })), "INVALID_ARGUMENT");
+      assert.is(await codeOf(join({ ...options, tls: { ...files, requestCertificates: true } })), "LISTEN_FAILED");
     },
 };
 

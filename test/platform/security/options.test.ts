@@ -196,11 +196,6 @@ else {
     }
     const tls = { cert, key, ca };
     await rejects(start({ insecure: true, tls: { ...tls, requestCertificates: true } }), ...UNUSED_MUTUAL);
-    await rejects(
-      start({ secret: SECRET, tls, server: createServer(), url: `${URL_OF_NODE}/conclave` }),
-      "INVALID_ARGUMENT",
-      /`tls.cert` has no effect/,
-    );
   });
 }
 

@@ -12,12 +12,21 @@ import * as assert from "uvu/assert";
 import { environmentOf } from "../../../src/join/environment.ts";
 import { configOfSettings } from "../../../src/join/options.ts";
 import { network } from "../../../src/platform/runtime/network/network.ts";
-import { networkOn } from "../../../src/platform/runtime/network/shared-server.ts";
+import { acceptOn } from "../../../src/platform/runtime/network/shared-server.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { CERTIFICATE_NAME } from "../../../src/platform/security/encryption.ts";
 import { readSecretVariables } from "../../../src/platform/security/secret-variables.ts";
-import { closed, closeServers, connect, LISTEN, serve, statusOf, upgradeFrom } from "../../support/network.ts";
+import {
+  closed,
+  closeServers,
+  connect,
+  LISTEN,
+  NO_PAGES,
+  serve,
+  statusOf,
+  upgradeFrom,
+} from "../../support/network.ts";
 import { SECRET, secretFor } from "../../support/secrets.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 
@@ -62,7 +71,7 @@ for (const fields of [{ isTrusted: true }, { security: { allowsNoSecret: true, i
 
 test("an inherited address does not turn a Unix socket into loopback", async () => {
   const server = createServer();
-  const shared = networkOn(server, "/node");
+  const shared = acceptOn(server, "/node", NO_PAGES);
   server.on("request", shared.handleRequest);
   const listener = await shared.listen({ ...LISTEN, pages: { "/page": page } }, () => {});
   afterTest(() => void listener.close().then(() => server.close()));
@@ -96,13 +105,13 @@ test("a configuration inherits no allowed origins", () => {
 
 test("inherited options do not weaken the security of a node", () => {
   pollute({ insecure: true, proxies: ["192.0.2.1"], security: { allowsNoSecret: true } });
-  const own = environmentOf({ id: "a", secret: SECRET }, configOfSettings({})).security;
+  const own = environmentOf({ secret: SECRET }).security;
   assert.equal([own?.isInsecure, own?.allowsNoSecret, own?.encryption?.allowsPlainText], [false, false, false]);
 });
 
 test("an environment keeps the security that it inherits from another environment", () => {
   const environment = Object.create({ ...realEnvironment, security });
-  assert.is(environmentOf({ id: "a", environment }, configOfSettings({})).security, security);
+  assert.is(environmentOf({ environment }).security, security);
 });
 
 test.after(closeServers);

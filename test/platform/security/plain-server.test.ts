@@ -18,15 +18,15 @@ const CREDENTIALS: Readonly<Record<string, ConnectOptions>> = {
   "a derived secret": { secret: DERIVED },
 };
 
-async function listenOn(server: net.Server, port = 0): Promise<number> {
+async function listenOn(server: net.Server): Promise<number> {
   afterTest(() => void server.close());
-  await once(server.listen(port, "127.0.0.1"), "listening");
+  await once(server.listen(0, "127.0.0.1"), "listening");
   return (server.address() as net.AddressInfo).port;
 }
 
-async function startOnServer({ start, peers }: Nodes, options: Partial<JoinOptions> = {}) {
+async function startOnServer({ start }: Nodes, options: Partial<JoinOptions> = {}) {
   const server = createServer();
-  const port = await listenOn(server, Number(new URL(peers["n1"] ?? "").port));
+  const port = await listenOn(server);
   const { client } = await start("n1", { server, ...options });
   return { client, port };
 }
@@ -68,7 +68,7 @@ test("a process that relays connections to a shared server sees neither secrets 
       pass(near, far);
       pass(far, near);
     });
-    const nodes = [`ws://127.0.0.1:${await listenOn(relay)}`];
+    const nodes = [`ws://127.0.0.1:${await listenOn(relay)}/conclave`];
     for (const credentials of Object.values(CREDENTIALS)) {
       const remote = await cluster.connect({ nodes, ...credentials });
       assert.ok((await remote.get("a"))?.value === value);
@@ -79,17 +79,17 @@ test("a process that relays connections to a shared server sees neither secrets 
     await eventually("the end of all connections", () => openCount === 0);
   }));
 
-for (const [name, secret] of Object.entries({ "another secret": createSecret(), "no secret": "none" })) {
-  test(`a client gets WRONG_SECRET from a node on a shared server that has ${name}`, () =>
-    withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
-      await startOnServer(cluster, { secret });
-      assert.is(await codeAfterRejection(await cluster.connect({ secret: SECRET })), "WRONG_SECRET");
-    }));
-}
+test("a client gets WRONG_SECRET from a gateway that has another secret", () =>
+  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
+    const { port } = await startOnServer(cluster, { secret: createSecret() });
+    const client = await cluster.connect({ nodes: [`ws://127.0.0.1:${port}/conclave`], secret: SECRET });
+    assert.is(await codeAfterRejection(client), "WRONG_SECRET");
+  }));
 
 test("an upgrade to TLS does not hide a proxy from a node that also accepts processes without a secret", () =>
-  withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
-    const { port } = await startOnServer(cluster, { secret: [SECRET, "none"] });
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, peers }) => {
+    await start("n1", { secret: [SECRET, "none"] });
+    const port = Number(new URL(peers["n1"] ?? "").port);
     const upgrade = { connection: "Upgrade", upgrade: "TLS/1.3" };
     assert.is(await statusOf(port, upgrade), 101);
     assert.is(await statusOf(port, { ...upgrade, "x-forwarded-for": "192.0.2.1" }), 403);

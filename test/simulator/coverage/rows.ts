@@ -58,7 +58,7 @@ export const EXCLUDED_FUNCTIONS: Readonly<Record<string, RegExp>> = {
   "warnings of the process": /^(features\/\S+ (#warn|warnOf\w+)|join\/warnings.ts report)$/,
   "called only by the adapters of cron packages": /^features\/schedule\/client.ts (followTestClock|get timeMs)$/,
   "checks of the options for secrets and TLS": /^join\/environment.ts $/,
-  "real servers": /^join\/(embedded-node.ts onServerClose|join.ts findRoute)$/,
+  "real servers": /^join\/(node-port.ts .*|join.ts findRoute)$/,
   "real disks": /^platform\/config\/config.ts (readConfig|describeReadError)$/,
 };
 

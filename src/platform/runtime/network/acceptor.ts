@@ -42,8 +42,7 @@ export interface PageListener extends SocketOptions {
 /** The parts of an `Acceptor` on the server of a program. */
 export interface SharedServer {
   isClosing(): boolean;
-  /** Returns null while no gateway serves pages. */
-  getPages(): PageListener | null;
+  readonly pages: PageListener;
   /** Called if other code of the program ends a connection that has become a WebSocket. */
   onTaken(): void;
 }
@@ -95,7 +94,7 @@ export class Acceptor {
     if (rejection !== null) rejectUpgrade(stream, ...rejection);
     else if (upgradeOf(request) === TLS_PROTOCOL && channel.tls === "none") this.#startTls(connection, channel);
     else {
-      const receiver = this.#isPage(request) ? this.#shared?.getPages() : null;
+      const receiver = this.#isPage(request) ? this.#shared?.pages : null;
       const { maxMessageBytes, accept } = receiver ?? { ...this.#options, accept: this.#accept };
       // `ws` reads this option during `handleUpgrade`, which completes at once.
       this.#server.options.maxPayload = maxMessageBytes;
@@ -146,10 +145,7 @@ export class Acceptor {
     // With `insecure`, skip the check of `Host`, because programs can use any name, such as that of a service.
     const hostDenial = security?.isInsecure ? null : findHostDenial(request, this.#options);
     if (hostDenial !== null) return [403, hostDenial];
-    if (this.#shared?.isClosing()) return [503, "the server is closing"];
-    if (!this.#isPage(request) || this.#shared?.getPages() !== null) return null;
-    if (security?.verifier === undefined) warn("page-without-secret", PAGES_NEED_SECRET);
-    return [503, "the server serves no pages now"];
+    return this.#shared?.isClosing() ? [503, "the server is closing"] : null;
   }
 
   #startTls(connection: Socket, channel: Channel): void {
@@ -200,10 +196,6 @@ const describePlainText = ({ address }: Channel): string =>
 const PAGES_NEED_GATEWAY =
   'A page was rejected, because it has connected to a node or a directory. Use "conclave/browser" with the URL of your ' +
   "own server, and pass that server to join as `server`, or its sockets to `createGateway`.";
-
-const PAGES_NEED_SECRET =
-  "A page was rejected, because this process has no secret to check its token. Set CONCLAVE_SECRET in all processes to " +
-  'the output of "npx --no-install conclave secret".';
 
 /** `close` follows each error. Without a listener, an error would end the process. */
 const ignore = (): void => {};

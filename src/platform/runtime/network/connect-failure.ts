@@ -61,8 +61,8 @@ const UNKNOWN_CERTIFICATE =
   "a certificate of your own, write wss://, or name its authority in `tls.ca`";
 
 const NO_TLS =
-  "it does not use TLS. Start it with the secret of the cluster. If it shares an HTTP server, use HTTPS, or `insecure` " +
-  "on both sides";
+  "it does not use TLS. Start it with the secret of the cluster. If it is a gateway, use HTTPS, or `insecure` on " +
+  "both sides";
 
 const REJECTED_HOST =
   "the server rejects this host (HTTP status 403). A node without a secret only accepts its own host, and only by an IP " +

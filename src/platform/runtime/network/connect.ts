@@ -42,7 +42,7 @@ function protectionsOf(url: string, security: Security | undefined): readonly Pr
   // With mutual TLS, trust only the configured authorities, because the certificate might be the only proof that the
   // other side is a node.
   if (encryption.requestsCertificates) return ["cluster"];
-  // A node that shares its program's HTTP server has the certificate of that server, or none, so try those cases too.
+  // A gateway has the certificate of its program's HTTP server, or none, so try those cases too.
   if (isSecure) return ["cluster", "public"];
   if (encryption.allowsPlainText) return ["cluster", "none"];
   // Even loopback needs TLS, because another user of this host can listen on the port while the node is down.

@@ -3,10 +3,9 @@
  * a process listens.
  */
 
-import type { IncomingMessage, Server } from "node:http";
-import { Server as HttpsServer } from "node:https";
+import type { IncomingMessage } from "node:http";
 import type { Socket } from "node:net";
-import { TLSSocket, Server as TlsServer } from "node:tls";
+import { TLSSocket } from "node:tls";
 import { ConclaveError } from "../../errors.ts";
 import { type Channel, isLocalOnly, LOOPBACK, normalAddress } from "../../security/admission.ts";
 import { ownField } from "../../security/own-fields.ts";
@@ -58,36 +57,23 @@ export function tlsOf(socket: Socket): Channel["tls"] {
   return isAuthorized && Object.hasOwn(socket.getPeerCertificate() ?? {}, "raw") ? "mutual" : "server";
 }
 
-/** On Bun, an HTTPS server is not a `tls.Server`. */
-export const usesTls = (server: Server): boolean => server instanceof TlsServer || server instanceof HttpsServer;
-
 /**
- * Returns why a process would reject the connections that reach a server, or null. This is only an early warning for
- * the operator. `admit` still checks each connection.
- *
- * @param host the address on which the server listens, or the path of its Unix socket
+ * Returns why a process would reject the connections that reach it at `host`, or null. This is only an early warning
+ * for the operator. `admit` still checks each connection.
  */
-export function findExposure(host: string, hasTls: boolean, security: Security | undefined): ConclaveError | null {
+export function findExposure(host: string, security: Security | undefined): ConclaveError | null {
   if (security !== undefined && !security.verifier && !security.allowsNoSecret) {
     return new ConclaveError("LISTEN_FAILED", NEEDS_CLUSTER_SECRET);
   }
-  if (LOOPBACK.test(host)) return null;
-  if (isLocalOnly(security)) {
-    const risk = `Other hosts can reach ${host}, and without a secret they could read and change everything.`;
-    return new ConclaveError("SECRET_REQUIRED", `${risk} ${security?.verifier ? REMOVE_NONE : SET_SECRET}`);
-  }
-  const isProtected = hasTls || security?.isInsecure || security?.isProxy !== undefined;
-  return isProtected ? null : new ConclaveError("LISTEN_FAILED", PLAIN_SERVER);
+  if (LOOPBACK.test(host) || !isLocalOnly(security)) return null;
+  const risk = `Other hosts can reach ${host}, and without a secret they could read and change everything.`;
+  return new ConclaveError("SECRET_REQUIRED", `${risk} ${security?.verifier ? REMOVE_NONE : SET_SECRET}`);
 }
 
 const SET_SECRET =
   'Set CONCLAVE_SECRET on every node to the output of "npx --no-install conclave secret", ' +
   "or allow this with `insecure`.";
 const REMOVE_NONE = 'Remove "none" from the secrets, or allow this with `insecure`.';
-
-const PLAIN_SERVER =
-  "Other hosts can reach this server, and it does not use TLS. Pass an HTTPS server, name the proxy that encrypts " +
-  "its connections with `proxies`, or allow plain text with `insecure`.";
 
 const NEEDS_CLUSTER_SECRET =
   "This process has the secret of a client. Nodes and directories need the secret of the cluster: CONCLAVE_SECRET.";

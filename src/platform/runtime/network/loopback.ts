@@ -7,19 +7,19 @@ import { connectInMemory, type MemoryListener } from "./memory-network.ts";
 export class Loopback {
   readonly #clock: Clock;
   /** Null while the node does not listen. */
-  #listener: (MemoryListener & { readonly address: string }) | null = null;
+  #listener: MemoryListener | null = null;
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
-  /** Returns the network for the node that listens at `url`. */
-  forNode(network: Network, url: string): Network {
+  /** Returns the network for the node. */
+  forNode(network: Network): Network {
     return {
       connect: network.connect,
       listen: async (options, accept) => {
         const { port, close } = await network.listen(options, accept);
-        this.#listener = { address: addressOf(url), options, accept };
+        this.#listener = { options, accept };
         return {
           port,
           close: async () => {
@@ -42,15 +42,13 @@ export class Loopback {
     return {
       listen: network.listen,
       connect: (to, options, handlers) =>
-        this.#listener !== null && addressOf(to) === this.#listener.address
+        this.#listener !== null && isSameHost(to, this.#listener.options.url)
           ? connectInMemory(this.#clock, options, handlers, this.#listener).socket
           : network.connect(to, options, handlers),
     };
   }
 }
 
-/** Includes the path, because several nodes can share a server. */
-export function addressOf(url: string): string {
-  const { host, pathname } = new URL(url);
-  return host + pathname.replace(/\/+$/, "");
-}
+/** Whether two URLs have the same host and port. */
+export const isSameHost = (url: string, other: string | undefined): boolean =>
+  other !== undefined && new URL(url).host === new URL(other).host;

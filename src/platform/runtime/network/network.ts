@@ -20,7 +20,7 @@ async function listen(given: ListenOptions, accept: (socket: AcceptedSocket) => 
   const options = ownFields(given);
   if (mayHaveSecret(options.host)) throw new ConclaveError("LISTEN_FAILED", `Invalid host ${REDACTED}. ${OTHER_HOST}`);
   const encryption = options.security?.encryption;
-  const exposure = findExposure(options.host, Boolean(encryption?.certificate), options.security);
+  const exposure = findExposure(options.host, options.security);
   if (exposure !== null) throw exposure;
   if (options.isSecure && !encryption?.certificate) throw new ConclaveError("LISTEN_FAILED", NEEDS_TLS);
   // Bun ignores `exclusive`, so workers of `node:cluster` would share the port.
@@ -77,7 +77,7 @@ export const addressOf = (server: NetServer): Partial<AddressInfo> => {
 
 const NEEDS_TLS =
   "This node has an address with wss://, and no secret for TLS. Set CONCLAVE_SECRET to the output of " +
-  '"npx --no-install conclave secret", or pass the HTTPS server of your program to `join` as `server`.';
+  '"npx --no-install conclave secret", or write ws:// for wss://.';
 
 const PORTS_ARE_SHARED =
   "On Bun, all workers of a cluster (node:cluster, pm2 in cluster mode) share their ports, so connections would reach " +

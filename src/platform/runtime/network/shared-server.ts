@@ -1,9 +1,8 @@
 /**
- * The network of a gateway or node that shares the HTTP server of a program. The server belongs to the program, so this
- * file only listens for its documented events, and reads its documented properties.
+ * The network of a gateway on the HTTP server of a program. The server belongs to the program, so this file only
+ * listens for its documented events, and reads its documented properties.
  */
 
-import cluster from "node:cluster";
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import { ConclaveError } from "../../errors.ts";
 import { ownFields } from "../../security/own-fields.ts";
@@ -12,7 +11,6 @@ import type { ListenOptions, Network, Timer } from "../environment.ts";
 import { warn } from "../process/warning.ts";
 import { Acceptor, type PageListener, type UpgradeListener } from "./acceptor.ts";
 import { connect } from "./connect.ts";
-import { findExposure, usesTls } from "./exposure.ts";
 import { addressOf } from "./network.ts";
 import { guardPages } from "./pages.ts";
 import { rejectUpgrade } from "./requests.ts";
@@ -23,29 +21,19 @@ const GOING_AWAY = 1001;
 const CLOSE_CHECK_MS = 100;
 
 export interface SharedNetwork extends Network {
-  /** Handles a request for one of the node's pages. Returns false for all other requests. */
+  /** Handles a request for one of the gateway's HTTP pages. Returns false for all other requests. */
   handleRequest(request: IncomingMessage, response: ServerResponse): boolean;
-  /** Passes the WebSockets of web pages to a gateway. Until then, they are rejected. */
-  servePages(pages: PageListener): void;
 }
 
-/**
- * Returns a network that accepts WebSockets at `path`, and has its pages below that path.
- *
- * @param onClose called when the program has closed the server. The connections stay open until its promise has resolved
- */
-export function acceptOn(server: Server, path: string, onClose = async (): Promise<void> => {}): SharedNetwork {
+/** Returns a network that accepts WebSockets at `path`, and has its HTTP pages below that path. */
+export function acceptOn(server: Server, path: string, pages: PageListener): SharedNetwork {
   let router: Router | null = null;
-  let pageListener: PageListener | null = null;
   const onTaken = (): void => {
     if (!listUpgradePaths(server).includes(undefined)) return;
     warn("upgrade-taken", `Conclave can't accept connections at ${path}. ${UPGRADE_IS_TAKEN}`);
   };
   return {
     connect,
-    servePages: (given) => {
-      pageListener = given;
-    },
     handleRequest: (request, response) => {
       if (upgrades.has(request)) return true;
       if (!router?.hasRoute(request)) return false;
@@ -56,17 +44,10 @@ export function acceptOn(server: Server, path: string, onClose = async (): Promi
       const options = ownFields(given);
       const obstacle = findObstacle(server, path, options);
       if (obstacle !== null) throw obstacle;
-      const closing = watchClosing(server, () => {
-        void onClose().then(() => sockets.closeSockets(GOING_AWAY, "the server is closing"));
-      });
-      const sockets = new Acceptor(options, accept, {
-        isClosing: closing.isClosing,
-        getPages: () => pageListener,
-        onTaken,
-      });
-      const pages = Object.entries(guardPages(options, sockets.unauthenticated)).map(([at, page]) => [path + at, page]);
-      // A node at the path "/" has no pages, because they would hide the pages of the program.
-      if (path !== "/") router = new Router(path, Object.fromEntries(pages));
+      const closing = watchClosing(server, () => sockets.closeSockets(GOING_AWAY, "the server is closing"));
+      const sockets = new Acceptor(options, accept, { isClosing: closing.isClosing, pages, onTaken });
+      const routes = Object.entries(guardPages(options, sockets.unauthenticated));
+      router = new Router(path, Object.fromEntries(routes.map(([at, page]) => [path + at, page])));
       const stopUpgrades = listenForUpgrades(server, path, sockets.onUpgrade, onTaken);
       return {
         port: addressOf(server).port ?? options.port,
@@ -81,48 +62,15 @@ export function acceptOn(server: Server, path: string, onClose = async (): Promi
   };
 }
 
-/** Like `acceptOn`, for a node that other nodes reach through the server. It also checks that they are able to. */
-export function networkOn(server: Server, path: string, onClose?: () => Promise<void>): SharedNetwork {
-  const network = acceptOn(server, path, onClose);
-  const listen: Network["listen"] = async (given, accept) => {
-    const options = ownFields(given);
-    if (cluster.isWorker) throw new ConclaveError("ADDRESS_IN_USE", SERVER_IS_SHARED);
-    const obstacle = findObstacle(server, path, options) ?? findExposureOf(server, options);
-    if (obstacle !== null) throw obstacle;
-    const { port, close } = await network.listen(options, accept);
-    // The program might listen later, or again at another address.
-    const warnIfExposed = (): void => {
-      const exposure = findExposureOf(server, options);
-      if (exposure === null) return;
-      warn("node-exposed", `The node at ${path} rejects connections from other hosts. ${exposure.message}`);
-    };
-    server.on("listening", warnIfExposed);
-    return {
-      port,
-      close: () => {
-        server.off("listening", warnIfExposed);
-        return close();
-      },
-    };
-  };
-  return { ...network, listen };
-}
-
 function findObstacle(server: Server, path: string, { security }: ListenOptions): ConclaveError | null {
   if (security?.encryption?.requestsCertificates) return new ConclaveError("LISTEN_FAILED", NEEDS_OWN_PORT);
   if (!listUpgradePaths(server).includes(withoutSlash(path))) return null;
-  const remedy = "Close the node that uses it, or choose another path.";
+  const remedy = "Close the node or the gateway that uses it, or choose another path.";
   return new ConclaveError("ADDRESS_IN_USE", `Path ${path} of this server is in use. ${remedy}`);
 }
 
-function findExposureOf(server: Server, options: ListenOptions): ConclaveError | null {
-  const address = server.address();
-  const host = typeof address === "string" ? address : (address?.address ?? options.host);
-  return findExposure(host, usesTls(server), options.security);
-}
-
 /**
- * The key under which the listener of a node has its path. It is the same in every copy of this module, because bundlers
+ * The key under which the listener of a gateway has its path. It is the same in every copy of this module, because bundlers
  * and dev servers load a module more than once.
  */
 const PATH = Symbol.for("conclave.path");
@@ -131,7 +79,7 @@ const PATH = Symbol.for("conclave.path");
 const listUpgradePaths = (server: Server): unknown[] =>
   server.listeners("upgrade").map((listener) => Reflect.get(listener, PATH));
 
-/** The requests for the WebSocket of a node. `@fastify/websocket` also passes them to the program's request hooks. */
+/** The requests for the WebSocket of a gateway. `@fastify/websocket` also passes them to the program's request hooks. */
 const upgrades = new WeakSet<IncomingMessage>();
 
 /** `close` follows each error. A closure in the listener would keep the request in memory for as long as its socket. */
@@ -165,7 +113,7 @@ function listenForUpgrades(server: Server, path: string, accept: UpgradeListener
 
 /**
  * Calls `onClosing` after each `server.close()`. This polls `listening`, because the server emits "close" only after all
- * connections have ended, including those of the node.
+ * connections have ended, including those of the gateway.
  */
 function watchClosing(server: Server, onClosing: () => void): { isClosing(): boolean; stop(): void } {
   /** Null until the server listens for the first time. */
@@ -188,10 +136,6 @@ function watchClosing(server: Server, onClosing: () => void): { isClosing(): boo
 
 const NEEDS_OWN_PORT =
   "The server of a program decides itself whether clients need a certificate. Leave out `server` to use `requestCertificates`.";
-
-const SERVER_IS_SHARED =
-  "All workers of a cluster (node:cluster, pm2 in cluster mode) share the port of this server, so connections to this " +
-  "node would reach any of them. Give each node a URL with a port of its own, and without a path.";
 
 const H2C_IS_REJECTED =
   'A request that offers HTTP/2 with "Upgrade: h2c" was rejected, because a server that accepts WebSockets can\'t ignore ' +

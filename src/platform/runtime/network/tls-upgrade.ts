@@ -1,6 +1,6 @@
 /**
- * TLS to a node that shares a program's HTTP server without TLS. The dialer asks for an upgrade to TLS at the node's
- * path, much as in RFC 2817. It then checks the node's certificate, and opens its WebSocket within TLS.
+ * TLS to a gateway whose HTTP server has no TLS. The dialer asks for an upgrade to TLS at the gateway's path, much as in
+ * RFC 2817. It then checks the cluster's certificate, and opens its WebSocket within TLS.
  */
 
 import type { ClientRequest } from "node:http";
