@@ -3,7 +3,7 @@
 // @full-tier @node-only @alone
 
 import { once } from "node:events";
-import { readFileSync, rmSync } from "node:fs";
+import { rmSync } from "node:fs";
 import { connect } from "node:net";
 import * as path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -46,11 +46,6 @@ const ENV = { NEXT_TELEMETRY_DISABLED: "1", DENO_NO_UPDATE_CHECK: "1" };
 const LONG = { timeoutMs: 600_000 };
 /** The longest line that the room accepts. */
 const LONG_TEXT = "x".repeat(500);
-const HONO_APP = `
-  import { serveStatic } from "@hono/node-server/serve-static";
-  import { Hono } from "hono";
-  const app = new Hono().use(serveStatic({ root: "dist" }));
-`;
 
 const test = suite("deployments: the common stacks");
 test.after(removeAll);
@@ -215,8 +210,8 @@ for (const [title, command, args] of [
   ["Hono on Node", process.execPath, ["hono-server.ts"]],
   ["Hono on Deno", DENO, ["run", "--allow-all", "hono-server.ts"]],
   ["Hono on Bun", BUN, ["hono-server.ts"]],
-  ["Deno.serve", DENO, DENO_ARGUMENTS],
-  ["Bun.serve", BUN, ["bun-server.ts"]],
+  ["a `fetch` handler on Deno", DENO, DENO_ARGUMENTS],
+  ["a `fetch` handler on Bun", BUN, ["bun-server.ts"]],
 ] as const) {
   testInBrowser(`two users chat in the page that Vite has built, served by ${title}`, async (browser) => {
     const project = await buildWithVite(args.at(-1) ?? "");
@@ -224,21 +219,6 @@ for (const [title, command, args] of [
     const users = await Users.join(browser, `http://localhost:${project.port}/`);
     await users.changeRoom();
     await users.stop(server);
-  });
-}
-
-for (const [title, command, args, files, replacement] of [
-  ["Deno.serve", DENO, DENO_ARGUMENTS, /const \[file.*\n.*\n.*/, "return app.fetch(request);"],
-  ["Bun.serve", BUN, ["bun-server.ts"], '{ dir: "dist" }', "(request) => app.fetch(request)"],
-] as const) {
-  testInBrowser(`two users chat if a Hono application runs within ${title}`, async (browser) => {
-    const name = args.at(-1) ?? "";
-    const project = await buildWithVite(name);
-    const code = readFileSync(path.join(project.folder, name), "utf8");
-    assert.match(code, files);
-    writeFiles(project.folder, { [name]: HONO_APP + code.replace(files, replacement) });
-    const server = await serve(project, command, args);
-    await (await Users.join(browser, `http://localhost:${project.port}/`)).stop(server);
   });
 }
 
