@@ -1,4 +1,4 @@
-/** The result of `join`, and the types of the HTTP server that `join` takes. */
+/** The result of `join`, and the types of the HTTP requests that it handles. */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
@@ -44,12 +44,6 @@ export interface ClusterNode {
 
 // The types of `node:http` that the public API needs. They are not imported, so that a page without the types of Node
 // can import the type of an actor from a file of the server.
-
-/** A server of `node:http` or `node:https`, or a secure server of `node:http2` with `allowHTTP1`. */
-export interface HttpServer {
-  readonly listening: boolean;
-  address(): string | { readonly address: string; readonly port: number } | null;
-}
 
 /** A request of `node:http` or `node:http2`. */
 interface HttpRequest {

@@ -1,18 +1,17 @@
 /**
  * The gateway on the HTTP server of a program. It serves pages with the client of this process. It relays programs to
- * the node of this process, or to the process that runs a shared node. The node therefore keeps its own port and its
- * thread.
+ * the node of this process, or to the process that runs a shared node.
  */
 
-import type { Server } from "node:http";
 import type { Client } from "../client.ts";
 import { PageGateway } from "../pages/gateway/gateway.ts";
-import { MAX_CHUNK_BYTES } from "../pages/protocol.ts";
+import { servePages } from "../pages/gateway/serve-pages.ts";
+import { gatewayPathOf } from "../pages/gateway/server-options.ts";
 import type { Config } from "../platform/config/index.ts";
 import { ConclaveError } from "../platform/errors.ts";
 import { deriveLimits } from "../platform/limits.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
-import { acceptOn, type SharedNetwork } from "../platform/runtime/network/shared-server.ts";
+import type { SharedNetwork } from "../platform/runtime/network/shared-server.ts";
 import { ownField, ownFields } from "../platform/security/own-fields.ts";
 import type { Security } from "../platform/security/security.ts";
 import type { RelayRoute } from "../transport/link/index.ts";
@@ -20,9 +19,6 @@ import { ActorSystem, harmless } from "../transport/mailbox/index.ts";
 import { securityOf } from "./environment.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import type { JoinOptions } from "./options.ts";
-
-/** Avoids a constant for the default, because `@vercel/nft` would deploy the folder of that name from the build host. */
-export const gatewayPathOf = (options: Pick<JoinOptions, "path">): string => ownField(options, "path") ?? "/conclave";
 
 export interface Gateway extends Pick<SharedNetwork, "handleRequest"> {
   close(): Promise<void>;
@@ -85,10 +81,7 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
   } = ownFields(options);
   const { maxConnections, maxMessageBytes, maxSendBufferBytes } = deriveLimits(config.limits);
   const pages = new PageGateway(client, { security, authenticate, maxConnections, onEvent: harmless(onEvent) });
-  const network = acceptOn(server as Server, gatewayPathOf(options), {
-    maxMessageBytes: MAX_CHUNK_BYTES,
-    accept: (socket) => pages.acceptSocket(socket),
-  });
+  const network = servePages(server, gatewayPathOf(options), pages);
   const system = new ActorSystem({
     // Without the name of the process, because unauthenticated clients get the hello too.
     environment: { clock: environment.clock, random: environment.random, network, security },

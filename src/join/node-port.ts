@@ -2,6 +2,7 @@
 
 import { type EventEmitter, errorMonitor } from "node:events";
 import type { Server } from "node:net";
+import { gatewayPathOf } from "../pages/gateway/server-options.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import type { Resolver } from "../platform/runtime/environment.ts";
 import { addressOf } from "../platform/runtime/network/network.ts";
@@ -12,7 +13,6 @@ import { normalAddress } from "../platform/security/admission.ts";
 import { ownFields } from "../platform/security/own-fields.ts";
 import { isWildcard } from "../server/discovery/search.ts";
 import type { ClusterNode } from "./cluster-node.ts";
-import { gatewayPathOf } from "./gateway.ts";
 import type { JoinOptions } from "./options.ts";
 
 /** The address on which a node listens. */

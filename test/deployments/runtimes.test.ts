@@ -67,18 +67,21 @@ for (const { name, command, args } of SERVERS) {
   });
 }
 
-test.slow("join rejects the server of Deno.serve or Bun.serve, and names the remedy", async () => {
+test.slow("join and createGateway reject the server of Deno.serve or Bun.serve, and name the remedy", async () => {
   const folder = await createFolder("shared-server");
   writeFiles(folder, {
     "main.js": `
-      import { join } from "conclave";
+      import { connect, createGateway, join } from "conclave";
       const fetch = () => new Response();
       const server = globalThis.Deno?.serve({ port: 0 }, fetch) ?? Bun.serve({ port: 0, fetch });
-      await join({ id: "a", peers: { a: "ws://127.0.0.1:3000/conclave" }, dataDir: "data", server });`,
+      await createGateway(await connect({ nodes: ["ws://127.0.0.1:1"] }), { server }).catch(console.error);
+      await join({ id: "a", peers: { a: "ws://127.0.0.1:1" }, dataDir: "data", server });`,
   });
   for (const running of [start(DENO, PEERS, folder), start(BUN, ["main.js"], folder)]) {
     await running.exited;
-    assert.match(running.errors, /ConclaveError: .*With Deno.serve or Bun.serve, leave "server" out/);
+    for (const name of ["createGateway", "join"]) {
+      assert.match(running.errors, new RegExp(`"server" of ${name} .* Deno.serve or Bun.serve, .*@hono/node-server`));
+    }
   }
 });
 

@@ -8,7 +8,6 @@ import * as path from "node:path";
 import { Cron } from "croner";
 import * as assert from "uvu/assert";
 import * as v from "valibot";
-import { WebSocketServer } from "#ws";
 import { runInOneProcess } from "../../src/adapters/croner.ts";
 import { cronCoordinator } from "../../src/adapters/node-cron.ts";
 import { Redlock } from "../../src/adapters/redlock.ts";
@@ -171,13 +170,9 @@ test("the callbacks of join and createGateway run in the context in which they w
       authenticate,
     });
   });
-  await using gateway = await register("createGateway(authenticate)", (probe) =>
-    createGateway(node.client, { authenticate: async () => probe() ?? grant }),
+  await using _gateway = await register("createGateway(authenticate)", (probe) =>
+    createGateway(node.client, { server, path: "/other", authenticate: async () => probe() ?? grant }),
   );
-  const sockets = asOtherTenant(() => new WebSocketServer({ noServer: true }));
-  server.on("upgrade", (request, stream, head) => {
-    if (request.url === "/other") sockets.handleUpgrade(request, stream, head, gateway.accept);
-  });
   await using first = await connectPage({ nodes: [url], accessToken: "a-token" });
   await using second = await connectPage({ nodes: [url.replace("conclave", "other")], accessToken: "a-token" });
   await asOtherTenant(() => Promise.all([first.get("a"), second.get("a"), node.client.cluster.compareStates()]));

@@ -82,8 +82,8 @@ const BROWSER_GUIDE = "src/guides/how-to/connect-a-browser.md";
 /** The first line of a block that continues the script of a guide's page. */
 const IN_PAGE = "// In the page\n";
 
-/** The program with `createGateway`. test/deployments/stacks.test.ts runs those for Deno and Bun. */
-const GATEWAY = "ws-gateway.mjs";
+/** The program with `createGateway`. */
+const GATEWAY = "gateway.mjs";
 
 /** The program around the changed lines in a guide. */
 const CLIENT = `

@@ -7,10 +7,10 @@ import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import * as path from "node:path";
+import type { Duplex } from "node:stream";
 import { gzipSync } from "node:zlib";
 import type { Browser } from "playwright-core";
 import * as assert from "uvu/assert";
-import { WebSocketServer } from "ws";
 import { createGateway, createSecret, defineActor } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
@@ -146,8 +146,9 @@ async function useOldBrowser(browser: Browser): Promise<void> {
     response.writeHead(200, { "content-type": type, "content-security-policy": POLICY, connection: "close" });
     response.end(files[url]);
   });
-  const gateway = await createGateway(client);
-  const sockets = new WebSocketServer({ server }).on("connection", (socket) => gateway.accept(socket));
+  const gateway = await createGateway(client, { server });
+  const sockets: Duplex[] = [];
+  server.on("upgrade", (_request, socket) => sockets.push(socket));
   await once(server.listen(0, "127.0.0.1"), "listening");
   const page = await browser.newPage();
   const errors: string[] = [];
@@ -165,7 +166,7 @@ async function useOldBrowser(browser: Browser): Promise<void> {
 
     cluster.kill((await cluster.leader()).id);
     await page.evaluate("void (globalThis.sums = Promise.all([1, 2, 3].map((by) => counter.add(by))))");
-    for (const socket of sockets.clients) socket.terminate();
+    for (const socket of sockets) socket.destroy();
     await client.put("key/b", "2");
     assert.equal(await page.evaluate("sums"), [3, 5, 8]);
     await Promise.all([see("key/b=2"), see("connected")]);

@@ -179,7 +179,7 @@ export const NODE_SERVERS = `
 import * as http from "node:http";
 import * as http2 from "node:http2";
 import * as https from "node:https";
-import { serve, upgradeWebSocket } from "@hono/node-server";
+import { serve } from "@hono/node-server";
 import { createGateway, join } from "conclave";
 import { Hono } from "hono";
 import type { Plugin } from "vite";
@@ -199,31 +199,14 @@ await join({ oneHost: true, server: app });
 // @ts-expect-error these are not the objects of node:http
 node.handleRequest(new Request(""), new Response());
 
-const gateway = await createGateway(node.client);
-app.get("/conclave", upgradeWebSocket(() => ({ onOpen: (_, socket) => gateway.accept(socket) })));
+await createGateway(node.client, { server: serve(app) });
+// @ts-expect-error a gateway needs a server
+await createGateway(node.client, {});
 `;
 
-export const BUN_SERVER = `
-import { connect, createGateway, type PageSocketEvents } from "conclave";
-
-const gateway = await createGateway(await connect({ nodes: [] }));
-Bun.serve<PageSocketEvents>({
-  fetch: () => new Response(),
-  websocket: {
-    open: (socket) => void (socket.data = gateway.accept(socket)),
-    message: (socket, data) => socket.data.onMessage(data),
-    close: (socket) => socket.data.onClose(),
-  },
-});
-`;
-
-export const DENO_SERVER = `
+export const FETCH_SERVER = `
+import { serve } from "@hono/node-server";
 import { connect, createGateway } from "conclave";
 
-const gateway = await createGateway(await connect({ nodes: [] }));
-Deno.serve((request) => {
-  const { socket, response } = Deno.upgradeWebSocket(request);
-  gateway.accept(socket);
-  return response;
-});
+await createGateway(await connect({ nodes: [] }), { server: serve({ fetch: () => new Response() }) });
 `;

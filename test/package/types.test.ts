@@ -7,7 +7,7 @@ import * as path from "node:path";
 import { suite } from "../support/suite.ts";
 import { createProject, npmInstall, PROJECT, pack, removeAll, run, SKIP_REASON } from "./packed.ts";
 import { TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
-import { BUN_SERVER, DENO_SERVER, NODE_SERVERS, ROOM, ROOM_PAGE, ROOM_PROGRAM, UNTYPED_PAGE } from "./typed-actors.ts";
+import { FETCH_SERVER, NODE_SERVERS, ROOM, ROOM_PAGE, ROOM_PROGRAM, UNTYPED_PAGE } from "./typed-actors.ts";
 
 const SLOW = { timeoutMs: 300_000 };
 const PACKAGES = [
@@ -27,8 +27,7 @@ const FILES = {
   "page.mts": TYPED_PAGE,
   "server.mts": TYPED_SERVER,
   "node-servers.mts": NODE_SERVERS,
-  "bun-server.mts": BUN_SERVER,
-  "deno-server.mts": DENO_SERVER,
+  "fetch-server.mts": FETCH_SERVER,
 };
 
 const STRICT = { target: "es2022", module: "nodenext", strict: true, declaration: true, noEmit: true };
@@ -43,7 +42,7 @@ const CHECKS: Record<string, [files: readonly (keyof typeof FILES)[], options: o
   "a page has the same types with `skipLibCheck`": [PAGES, { ...PAGE, skipLibCheck: true }],
   "a program has the types of its actors": [["room-program.mts", "server.mts"], { ...SERVER, ...STRICTER }],
   "the servers of Node, Hono and Vite need no cast": [["node-servers.mts"], { ...SERVER, skipLibCheck: true }],
-  "the sockets of Bun need no cast": [["bun-server.mts"], { ...SERVER, types: ["bun"], skipLibCheck: true }],
+  "a server on Bun needs no cast": [["fetch-server.mts"], { ...SERVER, types: ["bun"], skipLibCheck: true }],
 };
 
 async function install(): Promise<string> {
@@ -73,8 +72,8 @@ for (const [compiler, folder] of Object.entries({ "the project's TypeScript": PR
   }
 }
 
-add("with `deno check`, actors have their types, and the sockets of Deno need no cast", (project) =>
-  run(path.join(PROJECT, "node_modules", ".bin", "deno"), ["check", "room.mts", "deno-server.mts"], project),
+add("with `deno check`, actors have their types, and a server needs no cast", (project) =>
+  run(path.join(PROJECT, "node_modules", ".bin", "deno"), ["check", "room.mts", "fetch-server.mts"], project),
 );
 
 test.after(removeAll);

@@ -3,7 +3,6 @@
  * program.
  */
 
-import { EventEmitter } from "node:events";
 import * as assert from "uvu/assert";
 import { defineActor } from "../../src/index.ts";
 import { Feeds } from "../../src/pages/gateway/feeds.ts";
@@ -17,7 +16,6 @@ import {
   TO_PAGE_CODEC,
 } from "../../src/pages/protocol.ts";
 import { decodeValue } from "../../src/platform/codec/value-codec.ts";
-import { adoptSocket, type PageSocket } from "../../src/platform/runtime/network/adopt-socket.ts";
 import { TOKEN_LIMITS } from "../../src/platform/security/token-limits.ts";
 import { eventually } from "../support/network.ts";
 import { outcomeOf, tokenFor } from "../support/secrets.ts";
@@ -313,14 +311,10 @@ test(
 );
 
 test(
-  "connections without a token are limited in number, size and time, and do not keep a user out",
+  "connections without a token are limited in size and time, and do not keep a user out",
   withGateway(async ({ gateway, open }) => {
     const ann = await open(ANN);
-    const silent = numbers(1_100).map(() => new RawPage(gateway));
-    assert.is(
-      silent.findIndex(({ ending }) => ending === null),
-      100,
-    );
+    const silent = new RawPage(gateway);
     const hasty = new RawPage(gateway);
     hasty.send(
       { type: "hello", version: 1, token: EVE },
@@ -331,7 +325,7 @@ test(
     large.send({ type: "hello", version: 1, token: "x".repeat(3 * MAX_CHUNK_BYTES) });
     assert.equal([large.ending, await (await open(EVE)).ask(GET)], ["broken", "done"]);
     await sleep(30_000);
-    assert.ok(silent.every(({ ending }) => ending === "broken"));
+    assert.is(silent.ending, "broken");
     assert.is(await ann.ask(GET), "done");
   }),
 );
@@ -425,27 +419,6 @@ test.virtual.slow(
     await sleep(2_000);
     assert.ok(count > 600 && count < 1_000, `${count} attempts`);
   }, WITH_SINK),
-);
-
-test(
-  "a socket of another server is broken if it floods with text, pings or pongs, or ignores its close",
-  withGateway(async ({ gateway }) => {
-    const connect = (type: string, count: number) => {
-      const socket = Object.assign(new EventEmitter(), {
-        ...{ isBroken: false, bufferedAmount: 0, send: () => {}, close: () => {} },
-        terminate: () => Object.assign(socket, { isBroken: true }),
-      }) as EventEmitter & PageSocket & { isBroken: boolean };
-      const { onMessage } = adoptSocket(socket, (accepted) => gateway.acceptSocket(accepted));
-      socket.on("text", () => onMessage("text"));
-      for (let i = 0; i < count; i++) socket.emit(type);
-      return socket;
-    };
-    for (const type of ["text", "ping", "pong"]) assert.ok(connect(type, 1_000).isBroken, type);
-    const closed = connect("text", 1);
-    assert.not(closed.isBroken);
-    await sleep(1_500);
-    assert.ok(closed.isBroken);
-  }),
 );
 
 test.virtual.slow(

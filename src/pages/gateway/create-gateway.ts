@@ -1,18 +1,46 @@
-/** The public gateway, for the sockets of any server. */
+/** The gateway of a program that runs no node. */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import type { Client } from "../../features/client.ts";
+import { nameCaller } from "../../platform/caller.ts";
+import { findInvalidOrigin } from "../../platform/config/schema.ts";
 import { invalidArgument } from "../../platform/errors.ts";
-import { checkOptions } from "../../platform/options.ts";
+import { DEFAULT_LIMITS } from "../../platform/limits.ts";
+import { checkOptions, type OptionTypes } from "../../platform/options.ts";
+import { onAbort } from "../../platform/runtime/async/abort.ts";
 import { bindCallbacks, withoutContext } from "../../platform/runtime/async/async-context.ts";
-import { adoptSocket, type PageSocket, type PageSocketEvents } from "../../platform/runtime/network/adopt-socket.ts";
+import { WITHOUT_SECRETS } from "../../platform/security/authenticator.ts";
 import { ownFields } from "../../platform/security/own-fields.ts";
+import { parseProxies } from "../../platform/security/proxies.ts";
 import type { Grant } from "../../platform/security/rights.ts";
+import { SECURITY_DEFAULTS } from "../../platform/security/security.ts";
 import { PageGateway } from "./gateway.ts";
+import { servePages } from "./serve-pages.ts";
+import { checkServer, gatewayPathOf, type HttpServer } from "./server-options.ts";
 
 /** The options of `createGateway`. */
 export interface GatewayOptions {
+  /**
+   * The HTTP server of the program, from `node:http`, Express, Fastify (`app.server`) or `@hono/node-server`. Conclave
+   * listens for its event "upgrade". The program closes the server, before or after the gateway. Null, which Vite has in
+   * its middleware mode, is rejected.
+   */
+  readonly server: HttpServer | null;
+  /** The path at which `server` accepts pages. Default: "/conclave". */
+  readonly path?: string | undefined;
+  /**
+   * The IP addresses or ranges of the proxies in front of `server`, such as `["10.0.0.5", "10.1.0.0/16"]`. The gateway
+   * accepts unencrypted connections only from them, and from its own host.
+   */
+  readonly proxies?: readonly string[] | undefined;
+  /** Accepts unencrypted connections from all hosts. Use it only in a network that is secure by other means. */
+  readonly insecure?: boolean | undefined;
+  /**
+   * The origins of other sites whose pages can connect, such as `http://localhost:5173`. A page from the host that it
+   * connects to needs no entry here.
+   */
+  readonly allowedOrigins?: readonly string[] | undefined;
   /**
    * Checks a token that Conclave has not issued, for example a session token of your users. Returns what the user is
    * allowed to do, with a `subject` or an `id`, or null if the token is not valid.
@@ -20,55 +48,89 @@ export interface GatewayOptions {
   readonly authenticate?: ((token: string) => Promise<Grant | null>) | undefined;
 }
 
-/** Serves the pages that connect to one process, as returned by `createGateway`. */
+const GATEWAY_OPTIONS: OptionTypes<Partial<GatewayOptions>> = {
+  server: "object?", // `checkServer` names the remedy if it is missing.
+  path: "string?",
+  proxies: "string[]?",
+  insecure: "boolean?",
+  allowedOrigins: "string[]?",
+  authenticate: "function?",
+};
+
+/** Serves the pages that connect to one server, as returned by `createGateway`. */
 export interface Gateway {
-  /**
-   * Serves the page at the other end of a WebSocket, which your server has upgraded. With the sockets of `ws` and of
-   * `Deno.upgradeWebSocket`, there is nothing else to do. The sockets of `Bun.serve` have no events, so pass each message
-   * and the close on to the result. Hono's socket behaves like the socket of its runtime.
-   *
-   * @throws ConclaveError `INVALID_ARGUMENT` if the argument is not such a socket
-   */
-  accept(socket: PageSocket): PageSocketEvents;
   /**
    * Whether the gateway reaches the cluster. Use it for the health check of your server. After five seconds without
    * the cluster, the gateway closes its pages and rejects new ones, so that they connect to another server.
    */
   readonly isReady: boolean;
-  /** Closes the connections of all pages. Closing the client does that too. */
+  /** Closes the connections of all pages, and stops listening to the server. Closing the client does that too. */
   close(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
 }
 
 /**
- * Creates a gateway, which lets pages connect to any web server: it checks their tokens, and acts for them with this
- * client. With a server of `node:http`, you can pass that server to `join` instead.
+ * Creates a gateway, which lets pages connect to an HTTP server: it checks their tokens, and acts for them with this
+ * client. A program that calls `join` can pass its server to `join` instead, whose gateway also relays other programs.
  *
  * @example
  * ```ts
+ * import { createServer } from "node:http";
  * import { type Client, createGateway } from "conclave";
  *
- * const servePages = async (client: Client, server: { on(event: "connection", listener: (socket: WebSocket) => void): void }) => {
- *   const gateway = await createGateway(client);
- *   server.on("connection", (socket) => gateway.accept(socket));
+ * const servePages = async (client: Client) => {
+ *   const server = createServer();
+ *   await createGateway(client, { server });
+ *   server.listen(3000);
  * };
  * ```
  *
  * @param client has the secret of the cluster, or the derived secret from which the tokens were created
- * @throws ConclaveError `SECRET_REQUIRED` if the client has no secret; `INVALID_ARGUMENT`
+ * @throws ConclaveError `SECRET_REQUIRED` if the client has no secret; `ADDRESS_IN_USE` if the path has a gateway
+ * already; `INVALID_ARGUMENT`
  */
-export async function createGateway(client: Client, options: GatewayOptions = {}): Promise<Gateway> {
-  checkOptions("createGateway", options, { authenticate: "function?" });
+export async function createGateway(client: Client, options: GatewayOptions): Promise<Gateway> {
   if (typeof client?.["gatewayContext"] !== "object") {
     throw invalidArgument("createGateway needs a client of Conclave: `node.client`, or the result of `connect`.");
   }
-  const { authenticate } = ownFields(bindCallbacks(options));
-  const gateway = withoutContext(() => new PageGateway(client, { authenticate }));
-  const close = async (): Promise<void> => gateway.close();
+  checkOptions<Partial<GatewayOptions>>("createGateway", options ?? {}, GATEWAY_OPTIONS);
+  checkServer("createGateway", options ?? {});
+  const bound = bindCallbacks(options);
+  return nameCaller(withoutContext(() => startGateway(client, ownFields(bound))));
+}
+
+async function startGateway(client: Client, options: GatewayOptions): Promise<Gateway> {
+  const { server, proxies = [], insecure = false, allowedOrigins = [], authenticate } = options;
+  const problem = findInvalidOrigin({ allowedOrigins });
+  if (problem !== null) throw invalidArgument(`The option "${problem.field}" of createGateway ${problem.message}.`);
+  // Only says which connections need TLS. The secret of the client checks the tokens.
+  const security = {
+    ...SECURITY_DEFAULTS,
+    authenticator: WITHOUT_SECRETS,
+    isInsecure: insecure,
+    isProxy: parseProxies(proxies),
+  };
+  const pages = new PageGateway(client, { authenticate });
+  const { maxConnections, maxMessageBytes } = DEFAULT_LIMITS;
+  const listener = await servePages(server as HttpServer, gatewayPathOf(options), pages)
+    .listen({ host: "", port: 0, security, allowedOrigins, maxConnections, maxMessageBytes }, null)
+    .catch((error: unknown) => {
+      pages.close();
+      throw error;
+    });
+  const { closed } = pages.context;
+  const stopped = new Promise<void>((resolve) => {
+    const stop = (): void => resolve(listener.close());
+    if (closed.aborted) stop();
+    else onAbort(closed, stop);
+  });
+  const close = (): Promise<void> => {
+    pages.close();
+    return stopped;
+  };
   return {
-    accept: (socket) => withoutContext(() => adoptSocket(socket, (accepted) => gateway.acceptSocket(accepted))),
     get isReady() {
-      return gateway.isReady;
+      return pages.isReady;
     },
     close,
     [Symbol.asyncDispose]: close,

@@ -37,8 +37,6 @@ const TURN_MS = 5;
 const POLL_MS = 20;
 /** One timer serves all heartbeats within this time. */
 const BEAT_PRECISION_MS = 250;
-/** With more connections that have no accepted token, a new connection closes the oldest one. */
-const MAX_UNAUTHENTICATED = 1_000;
 /** The buffers of all pages together, without those up to `SMALL_BYTES`. See `updateBuffers`. */
 const MAX_BUFFERED_BYTES = 64 * 1024 * 1024;
 const SMALL_BYTES = 16 * 1024;
@@ -66,7 +64,6 @@ export class PageGateway implements Shared {
   readonly #closing = new AbortController();
   /** All pages, in the order of their next heartbeats. */
   readonly #pages = new Set<Page>();
-  readonly #unauthenticated = new Set<Page>();
   /** The pages that have work for the next turn, and those that are tried again at the next poll. */
   readonly #due = new Set<Page>();
   readonly #blocked = new Set<Page>();
@@ -130,9 +127,6 @@ export class PageGateway implements Shared {
       return;
     }
     this.#planBeat(page);
-    this.#unauthenticated.add(page);
-    const [oldest] = this.#unauthenticated;
-    if (this.#unauthenticated.size > MAX_UNAUTHENTICATED) oldest?.terminate();
   }
 
   /** Closes the connections of all pages, which then connect to another server. */
@@ -140,12 +134,8 @@ export class PageGateway implements Shared {
     this.#closing.abort();
   }
 
-  handleAccepted(page: Page): void {
-    this.#unauthenticated.delete(page);
-  }
-
   handleClosed(page: Page): void {
-    for (const pages of [this.#pages, this.#unauthenticated, this.#due, this.#blocked]) pages.delete(page);
+    for (const pages of [this.#pages, this.#due, this.#blocked]) pages.delete(page);
     this.#setBuffered(page, 0);
     if (this.#pages.size > 0) return;
     this.#beatAlarm.cancel();

@@ -85,7 +85,6 @@ export interface Shared extends Services {
   updateBuffers(page: Page): void;
   /** Emits an event, unless pages have caused too many, so that they can't fill the log. */
   report(event: ActorEvent): void;
-  handleAccepted(page: Page): void;
   handleClosed(page: Page): void;
 }
 
@@ -429,10 +428,7 @@ export class Page implements Requester {
   /** Ends the requests that the new token does not allow, and the calls of another user. */
   #setUser(user: User): void {
     const before = this.#user;
-    if (before === null) {
-      this.#socket.endHandshake();
-      this.shared.handleAccepted(this);
-    }
+    if (before === null) this.#socket.endHandshake();
     this.shared.limits.connections.add(before?.subject ?? null, -1);
     this.shared.limits.connections.add(user.subject, 1);
     this.#user = user;

@@ -195,7 +195,7 @@ function findUnknownNode({ directories, nodes }: Config): Problem | null {
 }
 
 /** Rejects an origin that is not spelled as browsers send it, because it would never match. */
-function findInvalidOrigin({ allowedOrigins }: Config): Problem | null {
+export function findInvalidOrigin({ allowedOrigins }: Pick<Config, "allowedOrigins">): Problem | null {
   // Apps and browser extensions have their own schemes, for which `URL` returns the origin "null".
   const isOrigin = (text: string): boolean =>
     /^[^/]+:\/\/[^/*]+$/.test(text) && URL.canParse(text) && [text, "null"].includes(new URL(text).origin);

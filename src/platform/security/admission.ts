@@ -1,6 +1,6 @@
 /**
- * Decides for each incoming connection whether it is admitted, and how it must authenticate. WebSocket connections and
- * HTTP pages get their `Verifier` from `admit`. Only this file grants rights to a connection that has no secret.
+ * Decides for each incoming connection whether it is admitted, and how it must authenticate. Links and HTTP pages
+ * get their `Verifier` from `admit`. Only this file grants rights to a connection that has no secret.
  */
 
 import { ConclaveError } from "../errors.ts";
@@ -50,7 +50,7 @@ export type AdmissionResult =
 
 /** @param security undefined if the process has no secret, and no other security option */
 export function admit(security: Security | undefined, channel: Channel): AdmissionResult {
-  const { verifier, encryption, isInsecure } = security ?? SECURITY_DEFAULTS;
+  const { verifier, encryption } = security ?? SECURITY_DEFAULTS;
   if (channel.isTrusted) return { type: "admitted", verifier: orAnyone(verifier) };
   if (encryption?.requestsCertificates && channel.tls !== "mutual") {
     return { type: "forbidden", reason: "this process requires the certificate of a client" };
@@ -62,9 +62,12 @@ export function admit(security: Security | undefined, channel: Channel): Admissi
   }
   if (verifier === undefined)
     return { type: "forbidden", reason: "this process does not have the secret of a cluster" };
-  const isProtected = channel.tls !== "none" || channel.isLoopback || channel.isFromProxy;
-  return isProtected || isInsecure ? { type: "admitted", verifier } : { type: "plain-text", reason: "TLS required" };
+  return needsTls(security, channel) ? { type: "plain-text", reason: "TLS required" } : { type: "admitted", verifier };
 }
+
+/** Whether a connection is unencrypted, although other hosts might read its secret or token. */
+export const needsTls = (security: Security | undefined, channel: Channel): boolean =>
+  channel.tls === "none" && !channel.isLoopback && !channel.isFromProxy && security?.isInsecure !== true;
 
 /** Whether a connection without a secret can get all rights. */
 export const allowsNoSecret = (security: Security | undefined): boolean =>

@@ -4,7 +4,6 @@ import { once } from "node:events";
 import { mkdtempSync } from "node:fs";
 import { createServer } from "node:http";
 import { type AddressInfo, connect as connectTcp, type NetConnectOpts } from "node:net";
-import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../../scripts/bench/ports.ts";
@@ -162,16 +161,12 @@ async function startNode(options: Partial<JoinOptions>) {
   return { node, address: { host: "127.0.0.1", port }, [Symbol.asyncDispose]: node.close };
 }
 
-const outerAddress = Object.values(os.networkInterfaces())
-  .flat()
-  .find((one) => one?.family === "IPv4" && !one.internal)?.address;
-
-test("a gateway without TLS rejects links from other hosts, Unix sockets and web pages, but serves health checks", async () => {
+test("a gateway without TLS rejects links from Unix sockets and web pages, but serves health checks", async () => {
   const server = createServer((request, response) => node.handleRequest(request, response) || response.end());
   afterTest(() => void server.close());
   await using started = await startNode({ server, secret: SECRET });
   const { node } = started;
-  await once(server.listen(0, "0.0.0.0"), "listening");
+  await once(server.listen(0, "127.0.0.1"), "listening");
   const { port } = server.address() as AddressInfo;
   // The program responds to the request for the metrics.
   const check = async (address: NetConnectOpts, status: number): Promise<void> =>
@@ -181,7 +176,6 @@ test("a gateway without TLS rejects links from other hosts, Unix sockets and web
     (await statusesAt({ host: "127.0.0.1", port }, ["Origin: http://localhost"], "localhost", "/conclave"))[0],
     403,
   );
-  if (outerAddress !== undefined) await check({ host: outerAddress, port }, 426);
   if (process.platform === "win32") return;
   await new Promise((resolve) => server.close(resolve));
   await once(server.listen(path.join(folder, "socket")), "listening");

@@ -5,12 +5,13 @@ import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
 import { createSecureContext, type SecureContext, TLSSocket } from "node:tls";
 import { type WebSocket, WebSocketServer } from "#ws";
-import { admit, type Channel } from "../../security/admission.ts";
+import { admit, type Channel, needsTls } from "../../security/admission.ts";
 import type { ServerCertificate } from "../../security/encryption.ts";
-import { TLS_DEFAULTS } from "../../security/own-fields.ts";
-import type { AcceptedSocket, ListenOptions, SocketOptions } from "../environment.ts";
+import { ownFields, TLS_DEFAULTS } from "../../security/own-fields.ts";
+import type { AcceptedSocket, ListenOptions } from "../environment.ts";
 import { warn } from "../process/warning.ts";
 import { getTlsGroups } from "./client-hello.ts";
+import { ONLY_PAGES } from "./connect-failure.ts";
 import { channelOf } from "./exposure.ts";
 import { limitInput } from "./input-limits.ts";
 import { findHostDenial, isAllowedOrigin, warnOfOrigin } from "./origins.ts";
@@ -34,15 +35,17 @@ const UPGRADE_TIMEOUT_MS = 10_000;
 
 export type UpgradeListener = (request: IncomingMessage, socket: Duplex, head: Buffer) => void;
 
-/** Takes the WebSockets of pages. */
-export interface PageListener extends SocketOptions {
+/** Takes one kind of WebSockets: those of pages, or the links of programs. */
+export interface Receiver extends Pick<ListenOptions, "maxMessageBytes" | "maxHandshakeBytes"> {
   accept(socket: AcceptedSocket): void;
 }
+
+type Rejection = readonly [status: number, reason: string];
 
 /** The parts of an `Acceptor` on the server of a program. */
 export interface SharedServer {
   isClosing(): boolean;
-  readonly pages: PageListener;
+  readonly pages: Receiver;
   /** Called if other code of the program ends a connection that has become a WebSocket. */
   onTaken(): void;
 }
@@ -50,7 +53,8 @@ export interface SharedServer {
 export class Acceptor {
   readonly unauthenticated: UnauthenticatedConnections;
   readonly #options: ListenOptions;
-  readonly #accept: (socket: AcceptedSocket) => void;
+  /** Null if only pages can connect. */
+  readonly #links: Receiver | null;
   readonly #shared: SharedServer | undefined;
   readonly #server: WebSocketServer;
   /** Reads the request that follows an upgrade to TLS. */
@@ -60,10 +64,10 @@ export class Acceptor {
   readonly #contexts = new WeakMap<ServerCertificate, SecureContext>();
   #authenticatedCount = 0;
 
-  constructor(options: ListenOptions, accept: (socket: AcceptedSocket) => void, shared?: SharedServer) {
+  constructor(options: ListenOptions, accept: Receiver["accept"] | null, shared?: SharedServer) {
     this.unauthenticated = new UnauthenticatedConnections(options.upgradeTimeoutMs ?? UPGRADE_TIMEOUT_MS);
     this.#options = options;
-    this.#accept = accept;
+    this.#links = accept && ownFields({ ...options, accept });
     this.#shared = shared;
     this.#server = new WebSocketServer({ ...SOCKET_OPTIONS, noServer: true });
     this.#withinTls.on("upgrade", this.onUpgrade);
@@ -90,22 +94,21 @@ export class Acceptor {
     const connection = request.socket;
     this.unauthenticated.add(connection);
     const channel = this.#channels.get(connection) ?? channelOf(request, this.#options.security);
-    const rejection = this.#findRejection(request, channel);
+    const isLink = headerOf(request, "sec-websocket-protocol") === LINK_PROTOCOL || upgradeOf(request) === TLS_PROTOCOL;
+    const receiver = isLink || this.#shared === undefined ? this.#links : this.#shared.pages;
+    if (receiver === null) {
+      rejectUpgrade(stream, ONLY_PAGES, "this server serves only pages");
+      return;
+    }
+    const rejection = this.#findRejection(request, channel, receiver !== this.#links);
     if (rejection !== null) rejectUpgrade(stream, ...rejection);
     else if (upgradeOf(request) === TLS_PROTOCOL && channel.tls === "none") this.#startTls(connection, channel);
     else {
-      const receiver = this.#isPage(request) ? this.#shared?.pages : null;
-      const { maxMessageBytes, accept } = receiver ?? { ...this.#options, accept: this.#accept };
       // `ws` reads this option during `handleUpgrade`, which completes at once.
-      this.#server.options.maxPayload = maxMessageBytes;
-      const open = (socket: WebSocket): void => accept(this.#open(socket, connection, channel, maxMessageBytes));
+      this.#server.options.maxPayload = receiver.maxMessageBytes;
+      const open = (socket: WebSocket): void => receiver.accept(this.#open(socket, connection, channel, receiver));
       this.#server.handleUpgrade(request, stream, head, open);
     }
-  }
-
-  #isPage(request: IncomingMessage): boolean {
-    const isLink = headerOf(request, "sec-websocket-protocol") === LINK_PROTOCOL || upgradeOf(request) === TLS_PROTOCOL;
-    return this.#shared !== undefined && !isLink;
   }
 
   /** Starts the closing handshake on every WebSocket. */
@@ -124,28 +127,38 @@ export class Acceptor {
     await Promise.all(all);
   }
 
-  #findRejection(request: IncomingMessage, channel: Channel): readonly [status: number, reason: string] | null {
-    const { security, maxConnections } = this.#options;
-    const origin = headerOf(request, "origin");
+  #findRejection(request: IncomingMessage, channel: Channel, isPage: boolean): Rejection | null {
     if (request.method !== "GET") return [405, "use GET"];
-    // A link can have all rights without a secret, so no web page may open one.
-    if (origin !== null && !this.#isPage(request)) {
-      warn("page-at-node", PAGES_NEED_GATEWAY);
-      return [403, "pages can't connect to a node"];
-    }
+    const denial = isPage ? this.#findPageDenial(request, channel) : this.#findLinkDenial(request, channel);
+    if (denial !== null) return denial;
+    if (this.#authenticatedCount >= this.#options.maxConnections) return [503, "too many connections"];
+    return this.#shared?.isClosing() ? [503, "the server is closing"] : null;
+  }
+
+  /** A browser tells the page no reason, so only the warnings show it. The gateway checks the token later. */
+  #findPageDenial(request: IncomingMessage, channel: Channel): Rejection | null {
+    const origin = headerOf(request, "origin");
     if (origin !== null && !isAllowedOrigin(origin, request, this.#options)) {
       warnOfOrigin(origin, request);
       return [403, "origin not allowed"];
     }
-    if (this.#authenticatedCount >= maxConnections) return [503, "too many connections"];
+    if (!needsTls(this.#options.security, channel)) return null;
+    warn("page-without-tls", describePlainText(channel));
+    return [REJECTION_STATUS["plain-text"], "TLS required"];
+  }
+
+  #findLinkDenial(request: IncomingMessage, channel: Channel): Rejection | null {
+    const { security } = this.#options;
+    // A link can have all rights without a secret, so no web page may open one.
+    if (headerOf(request, "origin") !== null) {
+      warn("page-at-node", PAGES_NEED_GATEWAY);
+      return [403, "pages can't connect to a node"];
+    }
     const admission = admit(security, channel);
-    // A browser tells the page no reason, so only this warning shows it.
-    if (admission.type === "plain-text" && this.#isPage(request)) warn("page-without-tls", describePlainText(channel));
     if (admission.type !== "admitted") return [REJECTION_STATUS[admission.type], admission.reason];
     // With `insecure`, skip the check of `Host`, because programs can use any name, such as that of a service.
     const hostDenial = security?.isInsecure ? null : findHostDenial(request, this.#options);
-    if (hostDenial !== null) return [403, hostDenial];
-    return this.#shared?.isClosing() ? [503, "the server is closing"] : null;
+    return hostDenial === null ? null : [403, hostDenial];
   }
 
   #startTls(connection: Socket, channel: Channel): void {
@@ -166,10 +179,10 @@ export class Acceptor {
     this.#withinTls.emit("connection", secure);
   }
 
-  #open(socket: WebSocket, connection: Socket, channel: Channel, maxMessageBytes: number): AcceptedSocket {
+  #open(socket: WebSocket, connection: Socket, channel: Channel, receiver: Receiver): AcceptedSocket {
     this.unauthenticated.cancelTimeout(connection);
     upgraded.add(connection);
-    const liftLimit = limitInput(connection, socket, { ...this.#options, maxMessageBytes });
+    const liftLimit = limitInput(connection, socket, receiver);
     if (this.#shared !== undefined) {
       // `ws` has left the state OPEN before it ends a connection itself.
       const check = (hadError = false): void => {
@@ -190,12 +203,12 @@ export class Acceptor {
 
 const describePlainText = ({ address }: Channel): string =>
   `A page was rejected, because its connection from ${address ?? "a Unix socket"} is not encrypted. If that is a proxy ` +
-  "that decrypts connections, pass its IP address or its range in the option `proxies` of join. Otherwise use an HTTPS " +
+  "that decrypts connections, pass its IP address or its range in the option `proxies`. Otherwise use an HTTPS " +
   "server, or pass `insecure: true` if the network is secure by other means.";
 
 const PAGES_NEED_GATEWAY =
   'A page was rejected, because it has connected to a node or a directory. Use "conclave/browser" with the URL of your ' +
-  "own server, and pass that server to join as `server`, or its sockets to `createGateway`.";
+  "own server, and pass that server to `join` or `createGateway` as `server`.";
 
 /** `close` follows each error. Without a listener, an error would end the process. */
 const ignore = (): void => {};

@@ -25,7 +25,7 @@ const MAX_SURPLUS_BYTES = 4 * 1024;
 export function limitInput(
   stream: Duplex,
   socket: WebSocket,
-  { maxMessageBytes, maxHandshakeBytes }: ListenOptions,
+  { maxMessageBytes, maxHandshakeBytes }: Pick<ListenOptions, "maxMessageBytes" | "maxHandshakeBytes">,
 ): AcceptedSocket["endHandshake"] {
   let handshakeBytesLeft = maxHandshakeBytes ?? Number.POSITIVE_INFINITY;
   /** The input since the last complete message. */

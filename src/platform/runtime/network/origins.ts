@@ -27,7 +27,7 @@ export function isAllowedOrigin(origin: string, request: IncomingMessage, option
 
 export function warnOfOrigin(origin: string, request: IncomingMessage): void {
   const [page, host] = [origin, headerOf(request, "host") ?? ""].map((text) => shorten(text, MAX_QUOTED_LENGTH));
-  const remedy = "If that page is yours, add its origin to `allowedOrigins`, an option of join";
+  const remedy = "If that page is yours, add its origin to the option `allowedOrigins`";
   const other = ", or let your proxy pass the header Host on";
   warn("origin-rejected", `A page of the origin ${page} was rejected at the host ${host}. ${remedy}${other}.`);
 }

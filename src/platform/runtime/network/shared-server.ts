@@ -7,9 +7,9 @@ import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import { ConclaveError } from "../../errors.ts";
 import { ownFields } from "../../security/own-fields.ts";
 import { runSoon, standardClock } from "../clock.ts";
-import type { ListenOptions, Network, Timer } from "../environment.ts";
+import type { AcceptedSocket, Listener, ListenOptions, Network, Timer } from "../environment.ts";
 import { warn } from "../process/warning.ts";
-import { Acceptor, type PageListener, type UpgradeListener } from "./acceptor.ts";
+import { Acceptor, type Receiver, type UpgradeListener } from "./acceptor.ts";
 import { connect } from "./connect.ts";
 import { addressOf } from "./network.ts";
 import { guardPages } from "./pages.ts";
@@ -21,12 +21,14 @@ const GOING_AWAY = 1001;
 const CLOSE_CHECK_MS = 100;
 
 export interface SharedNetwork extends Network {
+  /** @param accept takes the links of programs. With null, the server accepts only pages */
+  listen(options: ListenOptions, accept: ((socket: AcceptedSocket) => void) | null): Promise<Listener>;
   /** Handles a request for one of the gateway's HTTP pages. Returns false for all other requests. */
   handleRequest(request: IncomingMessage, response: ServerResponse): boolean;
 }
 
 /** Returns a network that accepts WebSockets at `path`, and has its HTTP pages below that path. */
-export function acceptOn(server: Server, path: string, pages: PageListener): SharedNetwork {
+export function acceptOn(server: Server, path: string, pages: Receiver): SharedNetwork {
   let router: Router | null = null;
   const onTaken = (): void => {
     if (!listUpgradePaths(server).includes(undefined)) return;
@@ -135,7 +137,8 @@ function watchClosing(server: Server, onClosing: () => void): { isClosing(): boo
 }
 
 const NEEDS_OWN_PORT =
-  "The server of a program decides itself whether clients need a certificate. Leave out `server` to use `requestCertificates`.";
+  "The server of a program decides itself whether clients need a certificate. To use `requestCertificates`, leave " +
+  "out `server`, and serve pages with `createGateway`.";
 
 const H2C_IS_REJECTED =
   'A request that offers HTTP/2 with "Upgrade: h2c" was rejected, because a server that accepts WebSockets can\'t ignore ' +
@@ -144,5 +147,5 @@ const H2C_IS_REJECTED =
 const UPGRADE_IS_TAKEN =
   'Another listener for the event "upgrade" of the server handles or closes them. Let that listener ignore this path. ' +
   "With the package ws, use `noServer: true` and `handleUpgrade`. With Next.js, pass a second server as its option " +
-  '`httpServer`, as the guide "use-pages-with-your-stack" shows. With another framework, let the framework upgrade ' +
-  "this path, and pass its sockets to `createGateway`, or pass a second server as `server`.";
+  '`httpServer`, as the guide "use-pages-with-your-stack" shows. With another framework, pass a second server, with ' +
+  "a port of its own, as `server`.";

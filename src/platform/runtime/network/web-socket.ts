@@ -3,7 +3,6 @@
 import { type RawData, WebSocket } from "#ws";
 import { standardClock } from "../clock.ts";
 import type { Socket, SocketHandlers, Timer } from "../environment.ts";
-import { shortened } from "./close-reason.ts";
 
 export const SOCKET_OPTIONS = {
   // Compression costs more than it gains for Conclave's messages, and binary frames hold no text to validate.
@@ -15,10 +14,7 @@ export const SOCKET_OPTIONS = {
   autoPong: false,
 } as const;
 
-/**
- * The WebSocket subprotocol of links. On the server of a program, it tells them from pages. Pages state none, because
- * a browser would fail the connection unless the server repeats it, which `Deno.serve` does not do by default.
- */
+/** The WebSocket subprotocol of links. On the server of a program, it tells them from pages, which state none. */
 export const LINK_PROTOCOL = "conclave";
 
 /** The time limit for the other side to complete a WebSocket closing handshake. After it, the connection is broken. */
@@ -56,6 +52,18 @@ export function terminate(socket: WebSocket): void {
   const parser = parserOf(socket);
   if (parser !== null) parser._loop = false;
   socket.terminate();
+}
+
+/** The longest reason of a closing frame (RFC 6455, section 5.5). */
+const MAX_REASON_BYTES = 123;
+
+/**
+ * Truncates a close reason to its limit. It leaves three bytes free, because a character that is cut in two becomes
+ * a replacement character of that size.
+ */
+function shortened(reason: string): string {
+  const bytes = new TextEncoder().encode(reason);
+  return bytes.length <= MAX_REASON_BYTES ? reason : new TextDecoder().decode(bytes.subarray(0, MAX_REASON_BYTES - 3));
 }
 
 export function wrap(socket: WebSocket): Socket {
