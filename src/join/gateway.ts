@@ -3,21 +3,22 @@
  * the node of this process, or to the process that runs a shared node.
  */
 
+import type { Server } from "node:http";
 import type { Client } from "../client.ts";
 import { PageGateway } from "../pages/gateway/gateway.ts";
-import { servePages } from "../pages/gateway/serve-pages.ts";
 import { gatewayPathOf } from "../pages/gateway/server-options.ts";
 import type { Config } from "../platform/config/index.ts";
 import { ConclaveError } from "../platform/errors.ts";
 import { deriveLimits } from "../platform/limits.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
-import type { SharedNetwork } from "../platform/runtime/network/shared-server.ts";
+import { acceptOn, type SharedNetwork } from "../platform/runtime/network/shared-server.ts";
 import { ownField, ownFields } from "../platform/security/own-fields.ts";
 import type { Security } from "../platform/security/security.ts";
 import type { RelayRoute } from "../transport/link/index.ts";
 import { ActorSystem, harmless } from "../transport/mailbox/index.ts";
 import { securityOf } from "./environment.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
+import { watchNodePort } from "./node-port.ts";
 import type { JoinOptions } from "./options.ts";
 
 export interface Gateway extends Pick<SharedNetwork, "handleRequest"> {
@@ -34,6 +35,8 @@ interface GatewayOptions extends Pick<JoinOptions, "path" | "onEvent" | "authent
   readonly client: Client;
   /** The node of this process, unless processes share a node. The gateway is ready only while this node is ready. */
   readonly node?: Pick<EmbeddedNode, "whyNotReady">;
+  /** The port on which the node of this process listens, if it has one that the program has chosen. */
+  readonly port?: number | undefined;
   /** @param signal aborted when the client has left */
   findRoute(signal: AbortSignal): Promise<Omit<RelayRoute, "target">>;
 }
@@ -69,19 +72,11 @@ const NEEDS_SECRET =
 
 /** @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
 export async function startGateway(options: GatewayOptions): Promise<Gateway> {
-  const {
-    server,
-    config,
-    environment,
-    security,
-    client,
-    findRoute,
-    authenticate,
-    onEvent = () => {},
-  } = ownFields(options);
+  const { server, config, environment, security, client, port, findRoute, authenticate } = ownFields(options);
+  const onEvent = harmless(ownField(options, "onEvent") ?? (() => {}));
   const { maxConnections, maxMessageBytes, maxSendBufferBytes } = deriveLimits(config.limits);
-  const pages = new PageGateway(client, { security, authenticate, maxConnections, onEvent: harmless(onEvent) });
-  const network = servePages(server, gatewayPathOf(options), pages);
+  const pages = new PageGateway(client, { security, authenticate, maxConnections, onEvent });
+  const network = acceptOn(server as Server, gatewayPathOf(options), pages.receiver);
   const system = new ActorSystem({
     // Without the name of the process, because unauthenticated clients get the hello too.
     environment: { clock: environment.clock, random: environment.random, network, security },
@@ -100,16 +95,18 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
   const whyNotReady = async (): Promise<string | null> =>
     (await ownField(options, "node")?.whyNotReady()) ?? findObstacle();
   const { allowedOrigins } = config;
-  const close = (): Promise<void> => {
-    pages.close();
-    return system.close();
-  };
   try {
     await system.listen({ host: "", port: 0, allowedOrigins, maxConnections, whyNotReady, getMetrics: null });
   } catch (error) {
     pages.close();
     throw error;
   }
+  const stopWatching = port === undefined ? null : watchNodePort(server as Server, port);
+  const close = (): Promise<void> => {
+    stopWatching?.();
+    pages.close();
+    return system.close();
+  };
   return { handleRequest: network.handleRequest, close };
 }
 

@@ -4,7 +4,7 @@
 
 import { type Client, connect, type NodeStatus } from "../client.ts";
 import { nameCaller, nameCallers } from "../platform/caller.ts";
-import { type Config, hostOf, portOf } from "../platform/config/index.ts";
+import { type Config, portOf } from "../platform/config/index.ts";
 import type { ConclaveError } from "../platform/errors.ts";
 import { bindCallbacks, withoutContext } from "../platform/runtime/async/async-context.ts";
 import { withResolvers } from "../platform/runtime/async/resolvers.ts";
@@ -18,7 +18,7 @@ import { environmentOf } from "./environment.ts";
 import { type Gateway, gatewaySecurityOf, startGateway, withoutGateway } from "./gateway.ts";
 import { isNextBuild, joinNothing } from "./next-build.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
-import { joinBesideServer } from "./node-port.ts";
+import { checkNodePort } from "./node-port.ts";
 import { joinOneHost } from "./one-host/join.ts";
 import { isOneHost, type OneHostOptions } from "./one-host/options.ts";
 import { checkJoinOptions, configOf, type JoinHooks, type JoinOptions } from "./options.ts";
@@ -88,23 +88,10 @@ export async function joinWithHooks(given: JoinOptions | ReplicaOptions, hooks: 
   return joinCluster(given, await configOf(given), hooks);
 }
 
-function joinCluster(options: JoinOptions, config: Config, hooks: JoinHooks): Promise<ClusterNode> {
-  const { id, url: ownUrl, host: ownHost } = ownFields(options);
-  const configured = ownUrl === undefined ? config.nodes.find((node) => node.id === id) : undefined;
-  const url = ownUrl ?? configured?.url;
-  // A node without a URL uses the stored URL of its first start, which was checked then.
-  const own =
-    url === undefined ? null : { url, host: hostOf({ url, host: ownHost ?? configured?.host }), port: portOf(url) };
-  return joinBesideServer(options, own, (onClosed) => startClusterNode(options, config, hooks, onClosed));
-}
-
-async function startClusterNode(
-  given: JoinOptions,
-  config: Config,
-  hooks: JoinHooks,
-  onClosed: () => void,
-): Promise<ClusterNode> {
-  const { id, server } = ownFields(given);
+async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks): Promise<ClusterNode> {
+  const { id, server, url: ownUrl = config.nodes.find((node) => node.id === id)?.url } = ownFields(given);
+  const checkPort = (): void => void (ownUrl && checkNodePort(given, portOf(ownUrl), ownUrl));
+  checkPort();
   const readSecret = await loadSecurityFiles(given);
   const security = server ? gatewaySecurityOf(given, readSecret) : null;
   const options = server ? withoutGateway(given) : given;
@@ -140,7 +127,6 @@ async function startClusterNode(
       await (await starting).close();
     } finally {
       listeners?.remove();
-      onClosed();
       stop(null);
     }
   };
@@ -163,10 +149,12 @@ async function startClusterNode(
         const url = (node.status().leader === null && client?.leader?.url) || node.url;
         return { url, network: node.network, security: environment.security };
       };
-      gateway = await startGateway({ ...given, server, config, environment, security, client, node, findRoute });
+      const parts = { config, environment, security, client, node, port: portOf(node.url), findRoute };
+      gateway = await startGateway({ ...given, server, ...parts });
     }
   } catch (error) {
     await closeOnce().catch(() => {});
+    checkPort(); // The server might have begun to listen after the first check.
     throw error;
   }
   /**

@@ -1,6 +1,6 @@
 /** A node whose URL leads to the option `server`. */
 
-import { errorMonitor, once } from "node:events";
+import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { createServer, type Server } from "node:http";
 import * as os from "node:os";
@@ -9,7 +9,6 @@ import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { postgres } from "../../src/backends/postgres/index.ts";
 import { type ClusterNode, join } from "../../src/index.ts";
-import { eventually } from "../support/network.ts";
 import { sharedPostgres } from "../support/postgres.ts";
 import { SECRET } from "../support/secrets.ts";
 import { afterTest, suite } from "../support/suite.ts";
@@ -75,14 +74,6 @@ test("join rejects the port on which the server begins to listen during the call
   await assertRejected(start(withPeers(`ws://localhost:${port}`)), server);
 });
 
-test("join rejects the port if the node has taken it first, and the server fails during the call", async () => {
-  const { port, server, start } = await setUp();
-  server.on("error", () => {});
-  const onEvent = ({ type }: { type: string }) => type === "listening" && server.listen(port, "127.0.0.1");
-  const options = { discover: `127.0.0.1:${port}`, host: "127.0.0.1", dataDir: createFolder(), claim: () => true };
-  await assertRejected(start({ ...options, onEvent }), server);
-});
-
 test("a server that tries the port of the node after join gets its error with the explanation, and a warning", async () => {
   const { port, server, start } = await setUp();
   const warnings = collectWarningsStartingWith(PROBLEM);
@@ -94,23 +85,21 @@ test("a server that tries the port of the node after join gets its error with th
 });
 
 test.slow(
-  "with PostgreSQL, join rejects the port of the server, also in a process that does not run the node",
+  "with PostgreSQL, a process that does not run the node warns if its server gets the port of the node",
   async () => {
     const shared = postgres((await getPostgres()).url, { schema: "node_port" });
     await using _holder = await join({ storage: shared, secret: SECRET });
     const { port, server, start } = await setUp();
-    const joining = start({ storage: shared, port });
-    await eventually("the check of the port", () => server.listenerCount(errorMonitor) > 0);
-    server.listen(port);
-    await assertRejected(joining, server);
+    const warnings = collectWarningsStartingWith(PROBLEM);
+    await using _node = await start({ storage: shared, port });
+    await once(server.listen(port), "listening");
+    assert.is(warnings.length, 1);
   },
 );
 
-test("a node can have another path, and the server's port at another IP address", async () => {
+test("a node can have another path", async () => {
   const { port, server, start } = await setUp();
-  // Only Linux has more than one loopback address by default.
-  const serverPort = process.platform === "linux" ? port : 0;
-  await once(server.listen(serverPort, serverPort === 0 ? "127.0.0.1" : "127.0.0.2"), "listening");
+  await once(server.listen(0, "127.0.0.1"), "listening");
   await using node = await start(withPeers(`ws://127.0.0.1:${port}/node`));
   await node.client.put("a", "1", { timeoutMs: 60_000 });
 });

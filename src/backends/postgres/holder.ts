@@ -33,7 +33,7 @@ export interface HolderOptions {
   /** See `HeldDatabaseLock`. */
   readonly isRecovery: boolean;
   readonly graceMs: number;
-  /** Null if the node listens only in the database. For `url`, see `NodePort`. */
+  /** Null if the node listens only in the database. For `url`, see `DirectPort`. */
   readonly direct: { readonly url: string | null } | null;
   /**
    * Takes the lock over from the program's thread, which renews it until then, because a thread can take long to start.

@@ -6,7 +6,7 @@ import { startEmbeddedNode } from "../../join/embedded-node.ts";
 import { environmentOf } from "../../join/environment.ts";
 import { gatewaySecurityOf, withoutGateway } from "../../join/gateway.ts";
 import type { EmbeddedNodeOptions } from "../../join/node-interface.ts";
-import { joinBesideServer, type NodePort } from "../../join/node-port.ts";
+import { checkNodePort } from "../../join/node-port.ts";
 import type { FollowOptions, JoinOptions } from "../../join/options.ts";
 import type { StorageOptions } from "../../join/storage.ts";
 import { followNode } from "../../join/takeover/client.ts";
@@ -58,33 +58,30 @@ export async function joinPostgres(
   const security = given.server ? gatewaySecurityOf(given, readSecret) : undefined;
   const environment = environmentOf(options, readSecret);
   const direct = findDirectPort(options, environment);
-  return joinBesideServer(given, direct, async (onClosing) => {
-    const tables = await openTables(database, schema, options.environment);
-    if (options.thread) await requireThread(shapeOf(tables), options);
-    const cluster = await closeIfFails(tables, async () => {
-      if (!(await tables.exist())) {
-        if (options.command !== undefined) throw noDataError(`schema ${tables.schema}`);
-        await tables.create();
-      }
-      await tables.checkRights();
-      return chooseClusterName(tables, config.cluster, options);
-    });
-    const { resolver = realResolver } = environment;
-    const lock = new DatabaseLock(tables, environment, resolver.getHostName() ?? "a replica");
-    const { maxKeyBytes, maxValueBytes, maxMessageBytes } = config.limits;
-    const { ttlMs, zone } = options;
-    const participant = new Participant<StorageOptions, HeldDatabaseLock>({
-      lock,
-      environment: { ...environment, network: lock.network },
-      clientOptions: { ttlMs, zone, maxKeyBytes, maxValueBytes, maxMessageBytes, maxRedialMs: MAX_REDIAL_MS },
-      outbox: new OutboxTable(tables),
-      starterOf: () =>
-        nodeStarter({ tables, options, config: { ...config, cluster }, environment, readSecret, direct }),
-      onClosing,
-    });
-    lock.getSeenIndex = () => Client.getLastSeenIndex(participant.client);
-    return participant.join(given, security);
+  if (direct !== null) checkNodePort(given, direct.port, direct.url);
+  const tables = await openTables(database, schema, options.environment);
+  if (options.thread) await requireThread(shapeOf(tables), options);
+  const cluster = await closeIfFails(tables, async () => {
+    if (!(await tables.exist())) {
+      if (options.command !== undefined) throw noDataError(`schema ${tables.schema}`);
+      await tables.create();
+    }
+    await tables.checkRights();
+    return chooseClusterName(tables, config.cluster, options);
   });
+  const { resolver = realResolver } = environment;
+  const lock = new DatabaseLock(tables, environment, resolver.getHostName() ?? "a replica");
+  const { maxKeyBytes, maxValueBytes, maxMessageBytes } = config.limits;
+  const { ttlMs, zone } = options;
+  const participant = new Participant<StorageOptions, HeldDatabaseLock>({
+    lock,
+    environment: { ...environment, network: lock.network },
+    clientOptions: { ttlMs, zone, maxKeyBytes, maxValueBytes, maxMessageBytes, maxRedialMs: MAX_REDIAL_MS },
+    outbox: new OutboxTable(tables),
+    starterOf: () => nodeStarter({ tables, options, config: { ...config, cluster }, environment, readSecret, direct }),
+  });
+  lock.getSeenIndex = () => Client.getLastSeenIndex(participant.client);
+  return participant.join({ ...given, port: direct?.port }, security);
 }
 
 /**
@@ -144,8 +141,15 @@ const closeIfFails = <T>(tables: PostgresTables, use: () => Promise<T>): Promise
     throw error;
   });
 
-/** Returns the port on which the node of this process also listens. */
-function findDirectPort({ host, port, url }: StorageOptions, { security }: Environment): NodePort | null {
+/** The port on which the node of this process also listens. */
+interface DirectPort {
+  readonly host: string;
+  readonly port: number;
+  /** The URL at which other replicas reach this port; null if it is unknown. */
+  readonly url: string | null;
+}
+
+function findDirectPort({ host, port, url }: StorageOptions, { security }: Environment): DirectPort | null {
   if (host === undefined && port === undefined && url === undefined) return null;
   const number = port ?? (url === undefined ? 0 : portOf(url));
   if (number === 0 || security === undefined) {
@@ -165,7 +169,7 @@ interface NodeParts {
   readonly config: Config;
   readonly environment: Environment;
   readonly readSecret: NonNullable<EmbeddedNodeOptions["readSecret"]>;
-  readonly direct: NodePort | null;
+  readonly direct: DirectPort | null;
 }
 
 const nodeStarter =

@@ -2,6 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import type { Server } from "node:http";
 import type { Client } from "../../features/client.ts";
 import { nameCaller } from "../../platform/caller.ts";
 import { findInvalidOrigin } from "../../platform/config/schema.ts";
@@ -10,13 +11,13 @@ import { DEFAULT_LIMITS } from "../../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { onAbort } from "../../platform/runtime/async/abort.ts";
 import { bindCallbacks, withoutContext } from "../../platform/runtime/async/async-context.ts";
+import { acceptOn } from "../../platform/runtime/network/shared-server.ts";
 import { WITHOUT_SECRETS } from "../../platform/security/authenticator.ts";
 import { ownFields } from "../../platform/security/own-fields.ts";
 import { parseProxies } from "../../platform/security/proxies.ts";
 import type { Grant } from "../../platform/security/rights.ts";
 import { SECURITY_DEFAULTS } from "../../platform/security/security.ts";
 import { PageGateway } from "./gateway.ts";
-import { servePages } from "./serve-pages.ts";
 import { checkServer, gatewayPathOf, type HttpServer } from "./server-options.ts";
 
 /** The options of `createGateway`. */
@@ -112,7 +113,7 @@ async function startGateway(client: Client, options: GatewayOptions): Promise<Ga
   };
   const pages = new PageGateway(client, { authenticate });
   const { maxConnections, maxMessageBytes } = DEFAULT_LIMITS;
-  const listener = await servePages(server as HttpServer, gatewayPathOf(options), pages)
+  const listener = await acceptOn(server as Server, gatewayPathOf(options), pages.receiver)
     .listen({ host: "", port: 0, security, allowedOrigins, maxConnections, maxMessageBytes }, null)
     .catch((error: unknown) => {
       pages.close();

@@ -10,12 +10,13 @@ import { retryUntilAvailable } from "../../platform/retry.ts";
 import { linkAbort } from "../../platform/runtime/async/abort.ts";
 import { Alarm } from "../../platform/runtime/async/alarm.ts";
 import type { AcceptedSocket } from "../../platform/runtime/environment.ts";
+import type { Receiver } from "../../platform/runtime/network/acceptor.ts";
 import { ownFields } from "../../platform/security/own-fields.ts";
 import type { Security } from "../../platform/security/security.ts";
 import { SharedRate, TOKEN_LIMITS, TokenLimit, TokenRate } from "../../platform/security/token-limits.ts";
 import { type Authenticate, TokenVerifier } from "../../platform/security/tokens.ts";
 import type { ActorEvent } from "../../transport/mailbox/index.ts";
-import { HEARTBEAT_MS } from "../protocol.ts";
+import { HEARTBEAT_MS, MAX_CHUNK_BYTES, MAX_OPENING_BYTES } from "../protocol.ts";
 import { ClusterView } from "./cluster-view.ts";
 import { Feeds } from "./feeds.ts";
 import { Page, type Shared } from "./page.ts";
@@ -42,6 +43,8 @@ const MAX_BUFFERED_BYTES = 64 * 1024 * 1024;
 const SMALL_BYTES = 16 * 1024;
 /** This many types of actors need no process that runs them, because pages can be back before the executors have started. */
 const MAX_UNCHECKED_TYPES = 64;
+/** Extra space for the headers of WebSocket frames, and for control frames. */
+const FRAMING_BYTES = 8 * 1024;
 const MAX_EVENTS_PER_MINUTE = 100;
 const MINUTE_MS = 60_000;
 
@@ -118,6 +121,12 @@ export class PageGateway implements Shared {
   /** Whether the gateway reaches the cluster. */
   get isReady(): boolean {
     return this.cluster.isCurrent;
+  }
+
+  /** Takes the WebSockets that the server of the program has upgraded for pages. */
+  get receiver(): Receiver {
+    const accept = (socket: AcceptedSocket): void => this.acceptSocket(socket);
+    return { maxMessageBytes: MAX_CHUNK_BYTES, maxHandshakeBytes: MAX_OPENING_BYTES + FRAMING_BYTES, accept };
   }
 
   acceptSocket(socket: AcceptedSocket): void {
