@@ -324,7 +324,7 @@ class PageWorkload implements FeatureWorkload {
   async #reuseCallIds(worker: Worker, tab: Tab, room: string): Promise<void> {
     const url = tab.server?.url;
     if (url === undefined) return;
-    const token = createToken({ subject: "forger", allow: { actors: [nameOf(room)] } });
+    const token = createToken({ id: "forger", allow: { actors: [nameOf(room)] } });
     const role = { name: "a token of a forger", token, isValid: true, canCall: true };
     const [first, second] = [0, 1].map(() => new PageAdversary(worker, url, role, () => {}));
     await worker.sleep(CHECK_INTERVAL_MS);
