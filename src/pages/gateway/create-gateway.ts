@@ -2,7 +2,6 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import type { Server } from "node:http";
 import type { Client } from "../../features/client.ts";
 import { nameCaller } from "../../platform/caller.ts";
 import { findInvalidOrigin } from "../../platform/config/schema.ts";
@@ -113,7 +112,7 @@ async function startGateway(client: Client, options: GatewayOptions): Promise<Ga
   };
   const pages = new PageGateway(client, { authenticate });
   const { maxConnections, maxMessageBytes } = DEFAULT_LIMITS;
-  const listener = await acceptOn(server as Server, gatewayPathOf(options), pages.receiver)
+  const listener = await acceptOn(server as Parameters<typeof acceptOn>[0], gatewayPathOf(options), pages.receiver)
     .listen({ host: "", port: 0, security, allowedOrigins, maxConnections, maxMessageBytes }, null)
     .catch((error: unknown) => {
       pages.close();
