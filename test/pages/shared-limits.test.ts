@@ -298,7 +298,7 @@ for (const [limit, createAttack] of Object.entries(ATTACKS)) {
     }));
 }
 
-test("accounts that keep each other's feeds alive get no more feeds, and everyone can join these feeds", () =>
+test("accounts that keep each other's feeds alive get no further feeds, and every user can join these feeds", () =>
   withScene(async ({ flood, ask }) => {
     const outcomes: (string | null)[] = [];
     for (const round of numbers(3)) {
