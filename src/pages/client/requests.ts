@@ -197,7 +197,7 @@ export class Requests implements ConnectionUser {
   }
 
   #handleResponse(request: Request, message: Extract<ToPage, { type: "opened" | "result" | "failed" }>): void {
-    const { id, handler } = request;
+    const { id, handler, hasEnded: wasCancelled } = request;
     if (message.type === "opened" && !request.hasEnded) {
       request.phase = "open";
       // A stream that continues on a new connection still waits for its next item.
@@ -212,7 +212,8 @@ export class Requests implements ConnectionUser {
     }
     // After a single small call, nothing waits for the `end`, so it travels with the next message.
     const isLarge = handler.isCall && handler.bytes + message.value.length > SMALL_CALL_BYTES;
-    if (this.isWaiting || isLarge || request.wasOpen || this.#all.size >= REQUEST_WINDOW) this.connection.flush();
+    const isSingle = !this.isWaiting && !wasCancelled && this.#all.size < REQUEST_WINDOW;
+    if (!isSingle || isLarge || request.wasOpen) this.connection.flush();
   }
 
   handleNoToken(): void {
