@@ -15,7 +15,7 @@ import {
   REQUEST_WINDOW,
   TO_PAGE_CODEC,
 } from "../../src/pages/protocol.ts";
-import { decodeValue } from "../../src/platform/codec/value-codec.ts";
+import { decodeValue, encodeValue } from "../../src/platform/codec/value-codec.ts";
 import { TOKEN_LIMITS } from "../../src/platform/security/token-limits.ts";
 import { eventually } from "../support/network.ts";
 import { outcomeOf, tokenFor } from "../support/secrets.ts";
@@ -158,6 +158,21 @@ test(
     assert.is(other.outcomeOf(waiting), null);
     eve.send({ type: "end", id: 1 });
     await eventually("the waiting call", () => other.outcomeOf(waiting) === "done");
+  }, WITH_SINK),
+);
+
+test(
+  "an idle page confirms the outcomes of the calls that it has cancelled, so that they do not delay its user",
+  withGateway(async ({ gateway, connectPage }) => {
+    gateway.limits.requests.add("ann", TOKEN_LIMITS.requests(0).subject - 10);
+    const [idle, other] = [await connectPage(ANN), await connectPage(ANN)];
+    const cancelling = new AbortController();
+    const hang = () => outcomeOf(idle.actor<typeof sink>("sink", "1", { signal: cancelling.signal }).hang());
+    const calls = Promise.all(numbers(10).map(hang));
+    await sleep(100);
+    cancelling.abort();
+    await calls;
+    await other.actor<typeof sink>("sink", "2", { timeoutMs: 1_000 }).count({});
   }, WITH_SINK),
 );
 
@@ -391,6 +406,25 @@ test(
 );
 
 test(
+  "a message counts fully toward the buffer of a user, however often that user subscribes to it",
+  withGateway(async ({ server, gateway, open }) => {
+    const subscribe: RawRequest = { type: "subscribe", name: "news", isActor: false };
+    const [stalled, other] = [await open(EVE), await open(EVE)];
+    for (const page of [stalled, other, other, other]) await page.ask(subscribe);
+    stalled.isReading = false;
+    let bufferedBytes = 0;
+    gateway.updateBuffers = (page) => {
+      bufferedBytes = page.bufferedBytes;
+    };
+    await server.publish("news", new Uint8Array(100_000));
+    await eventually("the messages", () => other.received.filter(({ type }) => type === "item").length === 3);
+    other.close();
+    await sleep(100);
+    assert.ok(bufferedBytes > 100_000, `${bufferedBytes} bytes`);
+  }),
+);
+
+test(
   "a page that sends new tokens again and again has to wait, and delays no other user",
   withGateway(async ({ gateway, open }) => {
     const eve = await open(EVE);
@@ -422,11 +456,35 @@ test.virtual.slow(
 );
 
 test.virtual.slow(
+  "a user who confirms calls can't make a gateway repeat the later calls faster than the user's rate",
+  withGateway(async ({ server, open }) => {
+    const eve = await open(EVE);
+    const { messenger } = server;
+    const send = messenger.send.bind(messenger);
+    let count = 0;
+    // With falling ids, the window of a sequence does not hold calls back.
+    const call = (id: number) =>
+      eve.call({ id, name: "sink/1", method: "count", value: encodeValue([{}]), conversation: `${id}` });
+    for (const i of numbers(50)) call(1_000 - i);
+    await eventually("the first responses", () => eve.responseCount === 50);
+    messenger.send = async (route, message, options) => {
+      if (!("args" in Object(message))) return send(route, message, options);
+      count++;
+      await sleep(1);
+      return 0; // The executor seems to be unreachable.
+    };
+    for (const i of numbers(200)) call(900 - i);
+    for (const i of numbers(49)) await sleep(10).then(() => eve.send({ type: "end", id: 951 + i }));
+    assert.ok(count < 1_500, `${count} attempts`);
+  }, WITH_SINK),
+);
+
+test.virtual.slow(
   "all users together can wake only a limited number of actors in a minute by subscribing",
   withGateway(async ({ gateway }) => {
     const feeds = new Feeds({ ...gateway.context, listen: () => new Promise(() => {}) }, gateway.cluster);
     const follower = { prefix: "", onValue: () => {}, onActive: () => {}, onError: () => {} };
-    const visit = async (i: number) => feeds.follow("actor", `sink/${i}`, `${i % 100}`, follower)();
+    const visit = async (i: number) => feeds.follow("actor", `sink/${i}`, { ...follower, subject: `${i % 100}` })();
     assert.equal(await exhaust((i) => outcomeOf(visit(i))), [64_000, "BUSY"]);
     await sleep(60_000);
     await visit(0);

@@ -141,7 +141,8 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
   actorsOfSubscriptions({ gateway }) {
     const feeds = new Feeds({ ...gateway.context, listen: () => new Promise(() => {}) }, gateway.cluster);
     const follower = { prefix: "", onValue: () => {}, onActive: () => {}, onError: () => {} };
-    const visit = async (user: string, i: number) => feeds.follow("actor", `room/${user}-${i}`, user, follower)();
+    const visit = async (user: string, i: number) =>
+      feeds.follow("actor", `room/${user}-${i}`, { ...follower, subject: user })();
     return {
       async take(account) {
         for (let i = 0; (await outcomeOf(visit(account, i))) === "done"; i++);

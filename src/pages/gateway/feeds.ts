@@ -25,11 +25,12 @@ export interface FeedValue {
   readonly bytes: Uint8Array;
   /** 0 unless the value is a change of a key. */
   readonly revision: number;
-  /** The number of pages that get the same bytes. */
-  readonly followerCount: number;
+  /** The number of users that get the same bytes. Counting pages would let one user hide the memory of its values. */
+  readonly userCount: number;
 }
 
 export interface Follower {
+  readonly subject: string | null;
   /** Only the changes of keys that begin with this prefix are passed on. It is empty for a subscription. */
   readonly prefix: string;
   onValue(value: FeedValue): void;
@@ -66,11 +67,11 @@ export class Feeds {
   }
 
   /** Returns a function that stops following the feed. @throws ConclaveError `BUSY` */
-  follow(kind: FeedKind, given: string, subject: string | null, follower: Follower): () => void {
+  follow(kind: FeedKind, given: string, follower: Follower): () => void {
     const name = kind === "prefix" ? given.slice(0, given.lastIndexOf("/") + 1) : given;
     const key = `${kind} ${name}`;
     const limit = kind === "prefix" ? this.#watches : this.#subscriptions;
-    const feed = this.#feeds.get(key) ?? this.#start(kind, name, subject, limit);
+    const feed = this.#feeds.get(key) ?? this.#start(kind, name, follower.subject, limit);
     this.#feeds.set(key, feed);
     feed.followers.add(follower);
     if (feed.isActive) follower.onActive();
@@ -168,6 +169,7 @@ function passTransaction(feed: Feed, changes: readonly Change[]): void {
 
 function pass(followers: readonly Follower[], message: unknown, revision: number): void {
   if (followers.length === 0) return;
-  const value = { bytes: compact(encodeValue(message)), revision, followerCount: followers.length };
+  const userCount = new Set(followers.map(({ subject }) => subject)).size;
+  const value = { bytes: compact(encodeValue(message)), revision, userCount };
   for (const follower of followers) follower.onValue(value);
 }

@@ -24,7 +24,7 @@ export class PageOutput {
   readonly #socket: Socket;
   readonly #rate: OutputRate;
   readonly #outbox = new Outbox(TO_PAGE_CODEC);
-  /** The part of the outbox that counts toward other pages, which share its values. */
+  /** The part of the outbox that counts toward other users, who share its values. */
   #sharedBytes = 0;
   #uncountedMs = 0;
   /** True if the user was above the rate after the most recent write. */
@@ -53,11 +53,11 @@ export class PageOutput {
     return this.#outbox.bufferedBytes - this.#sharedBytes;
   }
 
-  /** @param pageCount the number of pages that share the memory of the message's value */
-  add(message: ToPage, pageCount: number): void {
+  /** @param userCount the number of users that share the memory of the message's value */
+  add(message: ToPage, userCount: number): void {
     this.#outbox.add(message);
     this.#uncountedMs += MESSAGE_MS;
-    if ("value" in message) this.#sharedBytes += Math.floor(message.value.length * (1 - 1 / pageCount));
+    if ("value" in message) this.#sharedBytes += Math.floor(message.value.length * (1 - 1 / userCount));
   }
 
   /**

@@ -9,6 +9,7 @@ import { ConclaveError, hasCode, messageOf, shorten } from "../../platform/error
 import type { AcceptedSocket } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import {
+  ATTEMPT_MS,
   HANDLED_BYTES_PER_MS,
   type SharedRate,
   type TokenLimit,
@@ -138,9 +139,9 @@ export class Page implements Requester {
     return this.#inbox.bufferedBytes + this.#heldBytes + this.output.bufferedBytes;
   }
 
-  send(message: ToPage, pageCount = 1): void {
+  send(message: ToPage, userCount = 1): void {
     if (this.#isClosed) return;
-    this.output.add(message, pageCount);
+    this.output.add(message, userCount);
     this.shared.wake(this);
   }
 
@@ -327,11 +328,12 @@ export class Page implements Requester {
     this.#waiting.shift();
     this.#checked = null;
     this.#heldBytes -= sizeOf(request);
-    this.addBytes(sizeOf(request));
+    const costMs = request.type === "call" ? ATTEMPT_MS : COST_MS.request;
+    this.shared.work.add(user.subject, costMs + sizeOf(request) / HANDLED_BYTES_PER_MS);
     if (request.type === "token") {
       // A new token is checked against all open requests, and might call `authenticate`. It does not count as `work`,
       // because all pages renew at about the same time after a restart, and the requests of all users would wait.
-      this.shared.receiving.add(user.subject, COST_MS.connection + this.#open.size * COST_MS.message);
+      this.shared.receiving.add(user.subject, COST_MS.connection + this.#open.size * COST_MS.request);
       void this.#check(this.#acceptToken(request.token));
     } else this.#start(user, request, unknownType);
     return true;

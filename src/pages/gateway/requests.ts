@@ -34,8 +34,8 @@ export interface Requester {
   /** Null until the gateway has accepted a token. */
   readonly subject: string | null;
   readonly output: Pick<PageOutput, "isCongested" | "canCatchUp">;
-  /** @param pageCount the number of pages that share the memory of the message's value */
-  send(message: ToPage, pageCount?: number): void;
+  /** @param userCount the number of users that share the memory of the message's value */
+  send(message: ToPage, userCount?: number): void;
   /** Asks for a call of `catchUp` as soon as the page can catch up, and its limits allow it. */
   setBehind(request: Following, isBehind: boolean): void;
   /** While a subscription is joining, the page's calls to its actor wait. */
@@ -77,9 +77,10 @@ const MAX_CONVERSATION_LENGTH = 64;
 const MAX_PREFIX_LENGTH = 1_024;
 /** The memory of a call, besides its arguments and its result. */
 const CALL_BYTES = 2 * 1024;
+const SMALL_BYTES = 8 * 1024;
 
 /** Small arguments do not count as `requestBytes`, so that a user's large calls do not delay them. */
-export const requestBytesOf = (args: Uint8Array): number => (args.length > CALL_BYTES ? args.length : 0);
+export const requestBytesOf = (args: Uint8Array): number => (args.length > SMALL_BYTES ? args.length : 0);
 
 /** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`, `BUSY` */
 export function startRequest(page: Requester, user: User, request: PageRequest): OpenRequest {
@@ -172,10 +173,14 @@ export class Following implements OpenRequest, Follower {
     this.#page = page;
     this.#id = id;
     this.#isActor = kind === "actor";
-    this.#stop.push(page.shared.feeds.follow(kind, access[1], page.subject, this), page.use("subscriptions"));
+    this.#stop.push(page.shared.feeds.follow(kind, access[1], this), page.use("subscriptions"));
     if (!this.#isActor) return;
     this.#stop.push(page.use("reportBytes", reportBytesOf(access[1], page.subject ?? "")));
     page.setJoining(this, true);
+  }
+
+  get subject(): string | null {
+    return this.#page.subject;
   }
 
   /** Called when a new token has given the page another user. The page gets a gap, so that it loads that user's data. */
@@ -211,7 +216,7 @@ export class Following implements OpenRequest, Follower {
     if (phase.type === "reading") phase.changes.push(value);
     if (phase.type !== "open" || (this.isWatch && value.revision <= phase.revision)) return;
     if (page.output.isCongested) this.onActive();
-    else page.send({ type: "item", id: this.#id, value: value.bytes }, value.followerCount);
+    else page.send({ type: "item", id: this.#id, value: value.bytes }, value.userCount);
   }
 
   onError(error: unknown): void {

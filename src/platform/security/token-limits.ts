@@ -100,6 +100,8 @@ export class TokenLimit {
 
 /** Converts bytes to time for a `TokenRate`, for work that can't be measured, such as that of a message's receivers. */
 export const HANDLED_BYTES_PER_MS = 32 * 1024;
+/** The estimated time that all processes spend on one attempt of a call, without its arguments. */
+export const ATTEMPT_MS = 0.25;
 /** After a pause, a subject can use the work of this much time at once. */
 const BURST_MS = 2_000;
 /** The most that is counted for one piece of work. A longer duration might only mean that the process was paused. */

@@ -14,7 +14,7 @@ import { Backoff, isRetryable, outcomeOf, retryUntilAvailable } from "../../../p
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
-import { HANDLED_BYTES_PER_MS, TokenRate } from "../../../platform/security/token-limits.ts";
+import { ATTEMPT_MS, HANDLED_BYTES_PER_MS, TokenRate } from "../../../platform/security/token-limits.ts";
 import { RESPONSES } from "../../topics/protocol.ts";
 import type { ActorExecutor, ExecutorRegistration } from "../executor/executor.ts";
 import type { MethodRun } from "../executor/method-run.ts";
@@ -70,8 +70,6 @@ const LONG_MS = GENERATION_MS / 2;
 /** The minimum delay of the timer for repetitions and keep-alives, so that one timer serves many calls. */
 const CHECK_MS = 25;
 const MAX_CALLS = 100_000;
-/** The estimated time that all processes spend on an attempt, without its arguments. */
-const ATTEMPT_MS = 0.25;
 
 const WITHDRAWN = new ConclaveError("ABORTED", "The attempt is no longer needed.");
 
@@ -239,6 +237,7 @@ export class ActorCalls implements CallOwner {
     call.isHeldBack = false;
     if (owner === null && !call.hasEnded) this.#missingExecutors.check(fields.name);
     if (owner === null || this.#isClosed || !call.canBeSent || this.#sequences.mustWait(call)) return;
+    if (!this.#admitAttempt(call)) return;
     // As long as no attempt could have reached an actor, the call may switch to a newer generation.
     if (call.sent === 0) call.sinceMs = call.from?.sinceMs ?? this.#conversations.sinceMs;
     const local = this.#findLocal(call, owner);
@@ -252,8 +251,6 @@ export class ActorCalls implements CallOwner {
     }
     const nowMs = environment.clock.nowMs();
     const attempt = ++call.attempt;
-    if (call.forPage !== null && call.executor !== "")
-      this.#repetitions.add(userOf(call), ATTEMPT_MS + fields.args.length / HANDLED_BYTES_PER_MS);
     call.token = token;
     call.executor = owner;
     if (call.forPage?.isStreaming === true) {
@@ -271,6 +268,17 @@ export class ActorCalls implements CallOwner {
       const request = { ...message, name, caller: environment.security?.caller ?? null, ...FROM_THIS_PROCESS };
       void local.handle(request).then((response) => this.#receive({ call: id, attempt, response }));
     } else void this.#sendToExecutor(call, owner, message);
+  }
+
+  /** Counts a retry toward the rate of its user. Above that rate, it plans the retry for later, and returns false. */
+  #admitAttempt(call: Call): boolean {
+    const { onBehalfOf, args } = call.fields;
+    if (onBehalfOf === undefined || call.executor === "") return true;
+    const waitMs = this.#repetitions.waitMs(onBehalfOf.subject);
+    call.keepAlive = null;
+    if (waitMs > 0) this.#setDue(call, this.#options.environment.clock.nowMs() + waitMs);
+    else this.#repetitions.add(onBehalfOf.subject, ATTEMPT_MS + args.length / HANDLED_BYTES_PER_MS);
+    return waitMs <= 0;
   }
 
   /**
@@ -522,13 +530,10 @@ export class ActorCalls implements CallOwner {
     for (const call of [...this.#open.values()]) {
       if (call.dueMs > nowMs) this.#setDue(call, call.dueMs);
       else if (call.keepAlive !== null) void this.#sendKeepAlive(call, call.keepAlive);
-      else if (call.forPage !== null && this.#repetitions.waitMs(userOf(call)) > 0) this.#setDue(call, nowMs);
       else if (nowMs < call.deadlineMs || call.hasEnded) this.#send(call);
     }
   }
 }
-
-const userOf = ({ fields }: Call): string => fields.onBehalfOf?.subject ?? "";
 
 /**
  * Whether a call has a conversation from `Conversations`. Otherwise its conversation is from `MethodRun.placeOf`,
