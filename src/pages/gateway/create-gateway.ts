@@ -12,6 +12,7 @@ import { onAbort } from "../../platform/runtime/async/abort.ts";
 import { bindCallbacks, withoutContext } from "../../platform/runtime/async/async-context.ts";
 import { acceptOn } from "../../platform/runtime/network/shared-server.ts";
 import { WITHOUT_SECRETS } from "../../platform/security/authenticator.ts";
+import type { SecurityOptions } from "../../platform/security/create-security.ts";
 import { ownFields } from "../../platform/security/own-fields.ts";
 import { parseProxies } from "../../platform/security/proxies.ts";
 import type { Grant } from "../../platform/security/rights.ts";
@@ -20,25 +21,20 @@ import { PageGateway } from "./gateway.ts";
 import { checkServer, gatewayPathOf, type HttpServer } from "./server-options.ts";
 
 /** The options of `createGateway`. */
-export interface GatewayOptions {
+export interface GatewayOptions extends Pick<SecurityOptions, "proxies"> {
   /**
    * The HTTP server of the program, from `node:http`, Express, Fastify (`app.server`) or `@hono/node-server`. Conclave
    * listens for its event "upgrade". The program closes the server, before or after the gateway. Null, which Vite has in
    * its middleware mode, is rejected.
    */
   readonly server: HttpServer | null;
-  /** The path at which `server` accepts pages. Default: "/conclave". */
+  /** The path at which `server` accepts WebSockets. Default: "/conclave". */
   readonly path?: string | undefined;
-  /**
-   * The IP addresses or ranges of the proxies in front of `server`, such as `["10.0.0.5", "10.1.0.0/16"]`. The gateway
-   * accepts unencrypted connections only from them, and from its own host.
-   */
-  readonly proxies?: readonly string[] | undefined;
   /** Accepts unencrypted connections from all hosts. Use it only in a network that is secure by other means. */
   readonly insecure?: boolean | undefined;
   /**
    * The origins of other sites whose pages can connect, such as `http://localhost:5173`. A page from the host that it
-   * connects to needs no entry here.
+   * connects to needs no entry here. With `join`, these origins add to the setting in `config`.
    */
   readonly allowedOrigins?: readonly string[] | undefined;
   /**

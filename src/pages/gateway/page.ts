@@ -169,8 +169,8 @@ export class Page implements Requester {
     return () => limit.add(subject, -amount);
   }
 
-  addBytes(bytes: number): void {
-    if (this.#user !== null) this.shared.work.add(this.#user.subject, COST_MS.request + bytes / HANDLED_BYTES_PER_MS);
+  addBytes(bytes: number, fixedMs = COST_MS.request): void {
+    if (this.#user !== null) this.shared.work.add(this.#user.subject, fixedMs + bytes / HANDLED_BYTES_PER_MS);
   }
 
   remove(id: number): void {
@@ -328,8 +328,7 @@ export class Page implements Requester {
     this.#waiting.shift();
     this.#checked = null;
     this.#heldBytes -= sizeOf(request);
-    const costMs = request.type === "call" ? ATTEMPT_MS : COST_MS.request;
-    this.shared.work.add(user.subject, costMs + sizeOf(request) / HANDLED_BYTES_PER_MS);
+    this.addBytes(sizeOf(request), request.type === "call" ? ATTEMPT_MS : COST_MS.request);
     if (request.type === "token") {
       // A new token is checked against all open requests, and might call `authenticate`. It does not count as `work`,
       // because all pages renew at about the same time after a restart, and the requests of all users would wait.

@@ -64,14 +64,9 @@ export class Streams {
   open(run: MethodRun, isExclusive: boolean, onClose: () => void): Stream {
     const { user, args, usage } = run.call;
     const bytes = args.byteLength + (usage?.memoryBytes ?? 0);
-    if (this.#open.size >= MAX_STREAMS || !this.#ofUsers.hasCapacity(user)) {
-      throw new InvalidCall("BUSY", "The process of the actor has too many open streams. End some, or retry later.");
-    }
-    if (!this.#memory.hasCapacity(user)) {
-      throw new InvalidCall(
-        "BUSY",
-        "The streams of this user, or of all users, take too much memory. End some, or retry later.",
-      );
+    if (this.#open.size >= MAX_STREAMS || !this.#ofUsers.hasCapacity(user) || !this.#memory.hasCapacity(user)) {
+      const problem = "The streams of this user, or of all callers, are too many or take too much memory";
+      throw new InvalidCall("BUSY", `${problem}. End some, or retry later.`);
     }
     const count = (change: 1 | -1): void => {
       this.#ofUsers.add(user, change);
