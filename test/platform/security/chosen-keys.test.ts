@@ -83,10 +83,11 @@ for (const method of ["add", "read"]) {
     withUsers(async ({ server, open }) => {
       const eve = await open(tokenFor("eve", ALL));
       let id = "";
-      for (const conversation of NAMES) {
+      for (const [index, conversation] of NAMES.entries()) {
         // All actors are in one slot, because an executor has a map for each slot.
         for (let i = 0; i === 0 || slotOf(id) !== 0; i++) id = `${conversation}-${i}`;
         assert.is(await eve.ask(callOf(`room/${id}`, method, [], conversation)), "done");
+        eve.send({ type: "end", id: index + 1 });
       }
       assert.is(await server.actor(room, id).read(), Number(method === "add"));
     }),
