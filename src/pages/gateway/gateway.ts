@@ -38,9 +38,9 @@ const TURN_MS = 5;
 const POLL_MS = 20;
 /** One timer serves all heartbeats within this time. */
 const BEAT_PRECISION_MS = 250;
-/** The buffers of all pages together, without those up to `SMALL_BYTES`. See `updateBuffers`. */
+/** The buffers of all pages together, without those up to `SMALL_BUFFER_BYTES`. See `updateBuffers`. */
 const MAX_BUFFERED_BYTES = 64 * 1024 * 1024;
-const SMALL_BYTES = 16 * 1024;
+const SMALL_BUFFER_BYTES = 16 * 1024;
 /** This many types of actors need no process that runs them, because pages can be back before the executors have started. */
 const MAX_UNCHECKED_TYPES = 64;
 /** Extra space for the headers of WebSocket frames, and for control frames. */
@@ -236,7 +236,7 @@ export class PageGateway implements Shared {
   }
 
   #setBuffered(page: Page, bytes: number): void {
-    const counted = bytes > SMALL_BYTES ? bytes : 0;
+    const counted = bytes > SMALL_BUFFER_BYTES ? bytes : 0;
     if (counted === 0 && this.#buffers.size === 0) return;
     this.#bufferedBytes += counted - (this.#buffers.get(page) ?? 0);
     if (counted > 0) this.#buffers.set(page, counted);

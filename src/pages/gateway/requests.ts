@@ -77,10 +77,10 @@ const MAX_CONVERSATION_LENGTH = 64;
 const MAX_PREFIX_LENGTH = 1_024;
 /** The memory of a call, besides its arguments and its result. */
 const CALL_BYTES = 2 * 1024;
-const SMALL_BYTES = 8 * 1024;
+const SMALL_ARGUMENT_BYTES = 8 * 1024;
 
 /** Small arguments do not count as `requestBytes`, so that a user's large calls do not delay them. */
-export const requestBytesOf = (args: Uint8Array): number => (args.length > SMALL_BYTES ? args.length : 0);
+export const requestBytesOf = (args: Uint8Array): number => (args.length > SMALL_ARGUMENT_BYTES ? args.length : 0);
 
 /** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`, `BUSY` */
 export function startRequest(page: Requester, user: User, request: PageRequest): OpenRequest {
