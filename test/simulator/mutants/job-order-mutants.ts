@@ -138,7 +138,7 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     caughtBy: ["flows-first"],
     edits: [
       {
-        file: "features/queue/machine/lifecycle.ts",
+        file: "features/queue/machine/placement.ts",
         find: "keepsPosition(job) ? positionOf(job) : context",
         replace: "false ? positionOf(job) : context",
       },

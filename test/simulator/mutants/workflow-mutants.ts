@@ -5,7 +5,7 @@ import type { Edit, Mutant } from "./mutant.ts";
 
 const MACHINE = "features/queue/machine/journal.ts";
 const TABLES = "features/queue/machine/journal-tables.ts";
-const LIFECYCLE = "features/queue/machine/lifecycle.ts";
+const PLACEMENT = "features/queue/machine/placement.ts";
 const STEPS = "features/queue/worker/steps/steps.ts";
 const COPY = "features/queue/worker/steps/journal-copy.ts";
 
@@ -85,13 +85,13 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     "A message that the worker has not read prevents a suspension.",
     "waits-on-time",
     {
-      file: LIFECYCLE,
+      file: PLACEMENT,
       find: "let index = messageCount;",
       replace: "let index = journal.messages.count;",
     },
   ),
   define("job-sleeps-until-last-wait", "A suspended job wakes when its first wait is due.", "waits-on-time", {
-    file: LIFECYCLE,
+    file: PLACEMENT,
     find: "Math.min(...waits",
     replace: "Math.max(...waits",
   }),

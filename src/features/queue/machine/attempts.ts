@@ -19,14 +19,12 @@ import {
   getAllowedAttempts,
   type JobResult,
   type JobState,
-  jobIdOf,
   keepOf,
   needsConfirmation,
   type OfConsumer,
   type OfJob,
   type OfTakenJob,
   type OpenJob,
-  type PendingSchedule,
   type Report,
   type StallRisk,
   type Suspension,
@@ -35,8 +33,10 @@ import {
 import { canStoreProgress, checkChildren, dropErrorIfFull, ResultClaims, withFittingError } from "./capacity.ts";
 import { newChildren } from "./children.ts";
 import { keepsPosition, startsChildrenFirst } from "./flows.ts";
-import { checkBytes, deepenFlow, enqueued, finish, finishCancelled, newPosition, suspended } from "./lifecycle.ts";
+import { checkBytes, deepenFlow, finish, finishCancelled } from "./lifecycle.ts";
 import { type Descendant, FlowAdder } from "./new-jobs.ts";
+import { enqueued, newPosition, suspended } from "./placement.ts";
+import { pendingSchedule } from "./schedules.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { jobTimer, transition } from "./transition.ts";
@@ -277,18 +277,6 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
     ...(traceparent !== undefined && { traceparent }),
     ...(schedule !== null && { schedule }),
   };
-}
-
-/**
- * Returns the schedule of a job, if that schedule still waits for the job's consumer to compute its next time.
- * Otherwise returns null. See `schedules.ts`.
- */
-export function pendingSchedule({ state, name }: QueueState, job: OpenJob, context: Context): PendingSchedule | null {
-  const schedule = job.options.schedule === undefined ? undefined : state.schedules.get(name, job.options.schedule);
-  if (schedule === undefined) return null;
-  const { id, repetition, missed, timeMs: lastMs, isAdded } = schedule;
-  if (!isAdded || job.id !== jobIdOf(id, lastMs)) return null;
-  return { id, ...repetition, lastMs, afterMs: missed === "all" ? lastMs : Math.max(lastMs, context.loggedAt) };
 }
 
 /**

@@ -12,7 +12,7 @@ import { BRIEF_REASON_LENGTH } from "../bounds.ts";
 import { type Ack, isKeptAsData, type OfJob, type OpenJob } from "../records.ts";
 import { findHeldUp, flowKeyOf, yieldsToOtherFlows } from "./flows.ts";
 import { sizeOfAttempt, sizeOfDetail } from "./job-rows.ts";
-import { newPosition } from "./lifecycle.ts";
+import { newPosition } from "./placement.ts";
 import type { Context, QueueState } from "./state.ts";
 import { transition } from "./transition.ts";
 

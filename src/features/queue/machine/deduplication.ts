@@ -5,7 +5,8 @@
 
 import { joinNames } from "../../shared/checks.ts";
 import { createdAtOf, hasSteps, type OfJob, type OpenJob, type StoredJob } from "../records.ts";
-import { type AddedJob, enqueued } from "./lifecycle.ts";
+import type { AddedJob } from "./lifecycle.ts";
+import { enqueued } from "./placement.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { amend, transition } from "./transition.ts";

@@ -19,7 +19,8 @@ import {
 import { findReported } from "./attempts.ts";
 import { ITEM_BYTES } from "./batch.ts";
 import { newJournal } from "./journal-tables.ts";
-import { checkBytes, enqueued, toDueMs } from "./lifecycle.ts";
+import { checkBytes } from "./lifecycle.ts";
+import { enqueued, toDueMs } from "./placement.ts";
 import { MAX_PAGE_BYTES } from "./queries.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, State } from "./state.ts";

@@ -1,13 +1,11 @@
 /** The changes of a job that several commands share. Each builds its next version, and passes that to `transition`. */
 
 import { Rejection } from "../../../machine/typed/definition.ts";
-import { invalid } from "../../shared/checks.ts";
 import { MAX_DATA_BYTES, MAX_FLOW_DEPTH, TOO_DEEP } from "../bounds.ts";
 import {
   type Ack,
   byteLengthOf,
   type ChildOutcome,
-  createdAtOf,
   type Dated,
   type FinishedJob,
   isDependency,
@@ -19,14 +17,12 @@ import {
   type OpenJob,
   type Stored,
   type StoredJob,
-  type Suspension,
   stateOf,
 } from "../records.ts";
 import { MAX_REASON_LENGTH } from "./arguments.ts";
-import { ancestorsOf, findParent, keepsPosition } from "./flows.ts";
-import { positionOf } from "./job-list.ts";
+import { ancestorsOf, findParent } from "./flows.ts";
 import { newJob } from "./job-rows.ts";
-import { newJournal } from "./journal-tables.ts";
+import { released, toDueMs } from "./placement.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { amend, transition } from "./transition.ts";
@@ -77,52 +73,6 @@ export function deepenFlow(state: State, job: StoredJob, below: number, context:
   }
   if (levels >= MAX_FLOW_DEPTH) throw new Rejection("TOO_LARGE", undefined, TOO_DEEP);
 }
-
-export const toDueMs = (nowMs: number, delayMs: number): number => Math.min(nowMs + delayMs, Number.MAX_SAFE_INTEGER);
-
-/** Returns a job as waiting or as delayed, at the end of its group, unless it `keepsPosition`. */
-export function enqueued(job: OpenJob, delayMs: number, context: Context, at = context.loggedAt): OpenJob {
-  const wholeMs = Math.ceil(delayMs);
-  const dueAfterMs = at + wholeMs - createdAtOf(job);
-  const position = keepsPosition(job) ? positionOf(job) : context.fencingToken();
-  const dueMs = wholeMs > 0 ? toDueMs(context.elapsedMs, wholeMs) : undefined;
-  const awake = job.journal?.waits && { journal: { ...job.journal, waits: undefined } };
-  return { ...job, taken: undefined, dueMs, dueAfterMs, delayMs: wholeMs, position, ...awake };
-}
-
-/**
- * Returns a job as delayed until the first of its waits is due. If its message has come since the worker has last read
- * the journal, the job runs again at once.
- */
-export function suspended(
-  { state, name }: QueueState,
-  job: OpenJob,
-  suspension: Suspension,
-  context: Context,
-): OpenJob {
-  const { waits, messageCount } = suspension;
-  const { journals } = state;
-  const journal = { ...(job.journal ?? newJournal(0)), waits };
-  const dueMs = Math.min(...waits.map((index) => journals.step(name, journal, index)?.dueMs ?? Number.NaN));
-  if (!Number.isFinite(dueMs) || waits.length > journal.steps.count)
-    throw invalid("A job can only be suspended in a `sleep` or a `receive` of its journal.");
-  const awaited = journals.awaitedMessages(name, journal);
-  let isOver = dueMs <= context.elapsedMs;
-  for (let index = messageCount; index < journal.messages.count; index++)
-    isOver ||= awaited.has(journals.message(name, journal, index)?.name ?? "");
-  return isOver ? enqueued(job, 0, context) : { ...enqueued(job, dueMs - context.elapsedMs, context), journal };
-}
-
-/** Returns a parent that no longer waits. A parent of dependencies goes first, unless it has a priority. */
-export function released(parent: OpenJob, delayMs: number, context: Context): OpenJob {
-  const next = enqueued(parent, delayMs, context);
-  const isFirst = delayMs === 0 && !parent.options.priority && !keepsPosition(parent);
-  return isFirst ? { ...next, position: newPosition(true, context) } : next;
-}
-
-/** Returns a position before or after all other jobs of a group and priority. */
-export const newPosition = (isFirst: boolean | undefined, context: Context): number =>
-  isFirst ? -context.fencingToken() : context.fencingToken();
 
 /** Completes a job, or fails it permanently. Moves it to the history, and notifies its parent. */
 export function finish(

@@ -13,8 +13,8 @@ import {
 } from "../records.ts";
 import { keepsPosition } from "./flows.ts";
 import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
-import { enqueued, newPosition, toDueMs } from "./lifecycle.ts";
 import { recentStarts } from "./limits.ts";
+import { enqueued, newPosition, toDueMs } from "./placement.ts";
 import { notify, openQueue } from "./settle.ts";
 import type { Context, Pause, QueueState, State } from "./state.ts";
 import { transition } from "./transition.ts";

@@ -6,9 +6,7 @@
 
 import { full, invalid, joinNames } from "../../shared/checks.ts";
 import { type FinishedJob, isFinished, type OfJob, type PendingSchedule } from "../records.ts";
-import { pendingSchedule } from "./attempts.ts";
 import { cursorOf, positionOf } from "./job-list.ts";
-import { enqueued } from "./lifecycle.ts";
 import type {
   Action,
   Operation,
@@ -18,8 +16,10 @@ import type {
   Sweep,
   SweepRequest,
 } from "./operation-records.ts";
+import { enqueued } from "./placement.ts";
 import { continuesJobScheduler, createCanceller, createClearer, createRemover } from "./removal.ts";
 import { createRetrier } from "./retry.ts";
+import { pendingSchedule } from "./schedules.ts";
 import { isNewestFirst, select } from "./selection.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, State } from "./state.ts";

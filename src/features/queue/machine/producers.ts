@@ -9,7 +9,7 @@ import { adopt, linkDependency, type NewParent } from "./bullmq/dependencies.ts"
 import { newChildren } from "./children.ts";
 import { deduplicate, type Pushed } from "./deduplication.ts";
 import { findParent, startsChildrenFirst } from "./flows.ts";
-import { type AddedJob, addJob, checkBytes, released } from "./lifecycle.ts";
+import { type AddedJob, addJob, checkBytes } from "./lifecycle.ts";
 import {
   type Bounds,
   type DatedJob,
@@ -21,6 +21,7 @@ import {
   toOptions,
   withinBounds,
 } from "./new-jobs.ts";
+import { released } from "./placement.ts";
 import { notify, openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { amend, transition } from "./transition.ts";

@@ -2,11 +2,11 @@
 
 import { hasOwnChildren, isDependency, isFinished, type OpenJob, type StoredJob, stateOfAny } from "../records.ts";
 import { CANCEL_TOPIC } from "../transitions.ts";
-import { pendingSchedule } from "./attempts.ts";
 import { endDeduplication } from "./deduplication.ts";
 import { findWaitingParent } from "./flows.ts";
 import { finishCancelled, reportRemoval } from "./lifecycle.ts";
 import type { Refusal, RemovalScope } from "./operation-records.ts";
+import { pendingSchedule } from "./schedules.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { transition } from "./transition.ts";

@@ -9,7 +9,14 @@
  */
 
 import { checkInteger, full, invalid, joinNames } from "../../shared/checks.ts";
-import { jobIdOf, type OfJob, type Repetition, type SentOptions } from "../records.ts";
+import {
+  jobIdOf,
+  type OfJob,
+  type OpenJob,
+  type PendingSchedule,
+  type Repetition,
+  type SentOptions,
+} from "../records.ts";
 import { addJob, checkBytes } from "./lifecycle.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, ScheduleRow, State } from "./state.ts";
@@ -127,4 +134,16 @@ function addJobWhenDue(queue: QueueState, id: string, context: Context): void {
   const job = jobIdOf(id, timeMs);
   const stored = queue.optionsOf({ ...options, schedule: id }, context.loggedAt);
   if (queue.job(job) === undefined) addJob(queue, { id: job, data, delayMs: 0, options: stored }, context);
+}
+
+/**
+ * Returns the schedule of a job, if that schedule still waits for the job's consumer to compute its next time.
+ * Otherwise returns null.
+ */
+export function pendingSchedule({ state, name }: QueueState, job: OpenJob, context: Context): PendingSchedule | null {
+  const schedule = job.options.schedule === undefined ? undefined : state.schedules.get(name, job.options.schedule);
+  if (schedule === undefined) return null;
+  const { id, repetition, missed, timeMs: lastMs, isAdded } = schedule;
+  if (!isAdded || job.id !== jobIdOf(id, lastMs)) return null;
+  return { id, ...repetition, lastMs, afterMs: missed === "all" ? lastMs : Math.max(lastMs, context.loggedAt) };
 }

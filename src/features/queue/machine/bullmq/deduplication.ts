@@ -13,7 +13,8 @@ import {
   restartTtl,
   type Verdict,
 } from "../deduplication.ts";
-import { type AddedJob, enqueued } from "../lifecycle.ts";
+import type { AddedJob } from "../lifecycle.ts";
+import { enqueued } from "../placement.ts";
 import { deleteJob } from "../removal.ts";
 import { notify } from "../settle.ts";
 import type { Context, QueueState } from "../state.ts";
