@@ -18,6 +18,17 @@ export type MachineWarning =
       readonly job: string;
       readonly reason: string;
     }
+  /**
+   * Jobs have ended although some of their steps were not undone: an undo has failed, or the job was removed. `job` and
+   * the names in `steps` are those of the most recent job.
+   */
+  | {
+      readonly type: "steps-not-undone";
+      readonly queue: string;
+      readonly count: number;
+      readonly job: string;
+      readonly steps: string;
+    }
   /** Failed jobs without the option `removeOnFail` were deleted early, because their history was full. */
   | { readonly type: "failed-jobs-evicted"; readonly queue: string; readonly count: number };
 
@@ -34,6 +45,12 @@ export function describeWarning(warning: MachineWarning): string {
     );
   }
   const job = `"${warning.job}"`;
+  if (warning.type === "steps-not-undone") {
+    const subject =
+      count === 1 ? `Job ${job} of ${queue} has` : `${count} more jobs of ${queue}, most recently ${job}, have`;
+    const remedy = "Retry the job if it has failed. If it was removed, undo them by hand.";
+    return `${subject} ended with steps that were not undone: ${warning.steps}. ${remedy}`;
+  }
   const reason = shorten(warning.reason, MAX_REASON_LENGTH);
   if (count === 1) return `Job ${job} of ${queue} has failed for good: ${reason}`;
   return `${count} more jobs of ${queue} have failed for good. The most recent is ${job}: ${reason}`;

@@ -63,7 +63,7 @@ const toOnFailure = (parent: ParentKeys): DependencyRule =>
   (Object.keys(FLAGS) as (keyof typeof FLAGS)[]).find((rule) => parent[FLAGS[rule]]) ?? "wait";
 
 function toParentKeys({ queue, id, onFailure }: ParentLink): ParentKeys {
-  const rule = onFailure === "fail" ? "abort" : onFailure === "optional" ? "ignore" : onFailure;
+  const rule = onFailure === "fail" ? "abort" : onFailure === "optional" || onFailure === "call" ? "ignore" : onFailure;
   return { id, queueKey: toQualifiedName(queue), ...(rule !== "wait" && { [FLAGS[rule]]: true }) };
 }
 

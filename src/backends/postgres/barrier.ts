@@ -24,7 +24,7 @@ const namesOf = (...names: Name[]): ReadonlySet<string> => new Set(names);
 
 /** The calls that never wait: those of workers and of the mover, and those that continue an earlier call. */
 const UNAFFECTED = namesOf(
-  ...(["take", "extend", "giveBack", "progress", "ack", "nack", "children", "recordSteps"] as const),
+  ...(["take", "extend", "giveBack", "progress", "ack", "nack", "children", "recordSteps", "takeAgain"] as const),
   ...(["pushFromOutbox", "deleteReceipts", "continueSchedule", "continueOperation"] as const),
 );
 const LOOKUPS = namesOf(

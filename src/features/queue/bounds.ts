@@ -34,6 +34,8 @@ export const MAX_PRIORITY = 2 ** 21;
 /** The maximum number of steps in a job's journal, and of messages. */
 export const MAX_STEPS = 10_000;
 export const MAX_MESSAGES = 10_000;
+/** Each step can have a further row for its undo, so that a job at the limit can still be undone. */
+export const MAX_STEP_ROWS = 2 * MAX_STEPS;
 /** The maximum size of the results in a journal, and of its messages. A worker has both in memory while the job runs. */
 export const MAX_JOURNAL_BYTES = 64 * 1024 * 1024;
 export const MAX_STEPS_PER_COMMAND = 100;

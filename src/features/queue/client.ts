@@ -71,10 +71,10 @@ import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
 import { Completions } from "./worker/completions.ts";
 import type { Caller } from "./worker/consumer.ts";
 import type { Job } from "./worker/job.ts";
-import { takeNext } from "./worker/take.ts";
+import { takeAgain, takeNext, unblockJobs } from "./worker/take.ts";
 import type { TakenJob } from "./worker/taken-job.ts";
 import type { WorkOptions } from "./worker/work-options.ts";
-import { FunctionWorker, type QueueWorker } from "./worker/worker.ts";
+import { FunctionWorker, type QueueWorker, type WorkerSource } from "./worker/worker.ts";
 
 const WITHOUT_MAX_ATTEMPTS = { maxAttempts: Number.MAX_SAFE_INTEGER, defaultAttempts: DEFAULT_ATTEMPTS };
 const JOB_GOES_ON = "The job is not cancelled. If it has not started, `waitingFor` of `getJob` says why.";
@@ -119,15 +119,23 @@ export class WorkQueue<T> implements Queue<T> {
   }
 
   #take(signal: AbortSignal | undefined): Promise<TakenJob<T>> {
+    return takeNext<T>(this.#client, this.#takeOptions, this.#caller, signal);
+  }
+
+  get #takeOptions(): TakeOptions & Pick<OfJob, "queue"> {
     const { defaultJobOptions: _, ...options } = this.#options;
-    return takeNext<T>(this.#client, { queue: this.name, ...options }, this.#caller, signal);
+    return { queue: this.name, ...options };
   }
 
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {
     const { environment, reloads } = this.#client;
-    const take = (signal: AbortSignal) => this.#take(signal);
-    const completions = new Completions(this.#client, this.name, this.#caller);
-    const source = { environment, reloads, queue: this.name, completions, take };
+    const source: WorkerSource<T> = {
+      ...{ environment, reloads, queue: this.name },
+      completions: new Completions(this.#client, this.name, this.#caller),
+      take: (signal) => this.#take(signal),
+      takeAgain: (attempt) => takeAgain(this.#client, this.#takeOptions, this.#caller, attempt),
+      unblockJobs: (signal) => unblockJobs(this.#client, this.name, signal),
+    };
     return new FunctionWorker(source, run, options);
   }
 
@@ -153,7 +161,7 @@ export class WorkQueue<T> implements Queue<T> {
     if (response !== "finished") return response === "sent";
     throw new ConclaveError(
       "JOB_FINISHED",
-      `Job "${id}" has finished, so it can't receive the message "${name}". \`getJob\` says how it has ended.`,
+      `Job "${id}" has finished or is being undone, so it can't receive the message "${name}". \`getJob\` says how it has ended.`,
     );
   }
 

@@ -1,17 +1,18 @@
 /**
  * The records of a job's *journal*, which has the job's steps and the messages that were sent to it. Here, a *step* is
- * any call of `job.step`, `job.sleep` or `job.receive`, and a *wait* is one of the last two.
+ * any call of `job.step`, `job.sleep`, `job.receive`, `job.child` or `job.patched`, or an undo. A *wait* is a sleep, a
+ * receive or a child.
  */
 
 import type { JobData, Journal, OfSerial, Stored } from "./records.ts";
 
-export const STEP_TYPES = ["step", "sleep", "receive"] as const;
+export const STEP_TYPES = ["step", "sleep", "receive", "child", "patched", "undo"] as const;
 
 /** Identifies a step in every run of its job. */
 export interface StepName {
   readonly type: (typeof STEP_TYPES)[number];
   readonly name: string;
-  /** The number of earlier calls with the same type and name. */
+  /** The number of earlier calls with the same type and name. An undo has the name and the number of its step. */
   readonly occurrence: number;
 }
 
@@ -31,41 +32,56 @@ export interface Step extends StepName {
   readonly reason?: string | undefined;
   /** The number of attempts that have thrown, since the job was added or retried. */
   readonly failures?: number | undefined;
-  /** The index of the message that a finished `receive` has taken. Without it, the call has timed out. */
+  /** The option `index` of a receive. */
+  readonly messageOccurrence?: number | undefined;
+  /** The index of the message that has ended a wait. A receive without it has timed out. */
   readonly message?: number | undefined;
-}
-
-/** A step as its worker sends it. */
-export interface SentStep extends Step {
-  /** The position in the journal: that of the step's earlier version, or else the next free one. */
-  readonly index: number;
-  readonly value?: JobData | undefined;
-  /** The time for which the step's function has run. */
-  readonly ranMs?: number | undefined;
-  readonly isRunning?: true | undefined;
-  /** The length of a wait that starts. */
-  readonly delayMs?: number | undefined;
+  readonly hasUndo?: true | undefined;
+  /** Set for a step with an undo if any attempt has no known outcome, because it was interrupted or has timed out. */
+  readonly isInDoubt?: true | undefined;
+  /** Set if the step has run, but a bug has kept it from finishing. It runs again only after a `retry`. */
+  readonly isHeld?: true | undefined;
+  /** Set if the function has thrown this step's error, after it had made further calls. See `Replay.#lookUp`. */
+  readonly isFatal?: true | undefined;
 }
 
 /** A step in the journal. Times are in milliseconds since 1970, except for `dueMs`. */
-export interface StoredStep extends Step, Pick<SentStep, "delayMs"> {
+export interface StoredStep extends Step {
+  /** The length of a wait. */
+  readonly delayMs?: number | undefined;
   readonly startedAt: number;
   readonly finishedAt?: number | undefined;
   /** The cluster's `elapsedMs` at which a wait ends. */
   readonly dueMs?: number | undefined;
   /** The fencing token of the attempt in which the step's function has started, and not ended. */
   readonly token?: number | undefined;
+  /** The position of a child among the children of its parent. */
+  readonly childIndex?: number | undefined;
 }
 
+/** A message of `queue.send`, or the report of a child. */
 export interface Message {
   readonly name: string;
+  /** The number of earlier messages of `queue.send` with this name. A child has the name and the number of its step. */
+  readonly occurrence: number;
   readonly value?: Stored<JobData> | undefined;
+  /** The event of a child. `retried` withdraws the child's earlier report. */
+  readonly childEvent?: "completed" | "failed" | "retried" | undefined;
+  /** The reason why a child has failed, or why its result is missing. */
+  readonly reason?: string | undefined;
   /** The option `id` of `queue.send`. */
   readonly messageId?: string | undefined;
   /** The time of arrival: in milliseconds since 1970, and as the cluster's `elapsedMs`. */
   readonly sentAt: number;
   readonly sentMs: number;
 }
+
+/** A wait ends with the message that has the same subject. */
+export const subjectOfWait = (wait: Step): string =>
+  keyOfStep(wait.type === "receive" ? { ...wait, occurrence: wait.messageOccurrence ?? 0 } : wait);
+
+export const subjectOfMessage = ({ name, occurrence, childEvent }: Message): string =>
+  keyOfStep({ type: childEvent === undefined ? "receive" : "child", name, occurrence });
 
 export interface JournalRequest extends OfSerial {
   readonly firstStep: number;

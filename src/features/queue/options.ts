@@ -154,15 +154,18 @@ export interface ChildJob extends JobOptions, When, Pick<NewJobOptions, "childre
   readonly optional?: boolean;
 }
 
-export const CHILD_JOB: OptionTypes<ChildJob> = {
+/** The job that `job.child` adds. Its failure is thrown, and its own function can call further children. */
+export type CalledChild = Omit<ChildJob, "optional" | "children">;
+
+export const CALLED_CHILD: OptionTypes<CalledChild> = {
   data: "unknown?",
   queue: "string or object?",
   id: "string or number?",
   ...WHEN,
-  optional: "boolean?",
-  children: "object[]?",
   ...JOB_OPTIONS,
 };
+
+export const CHILD_JOB: OptionTypes<ChildJob> = { ...CALLED_CHILD, optional: "boolean?", children: "object[]?" };
 
 const STORED_OPTIONS = {
   ...JOB_OPTIONS,

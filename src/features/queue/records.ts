@@ -93,9 +93,10 @@ export interface QueueLimits extends JobLimits {
 /**
  * The reason why a job is not running.
  *
- * - `children`: its children have not finished.
+ * - `children`: its children have not finished, or its function waits in `job.child`.
  * - `delay`: its delay or back-off has not passed.
  * - `sleep`, `message`: its function waits in `job.sleep`, or in `job.receive`.
+ * - `blocked`: its function has a bug, or differs from the code that has run its steps. `failedReason` has the error.
  * - `earlier-job`: an earlier ordered job of its group, or an earlier job of its identity, has not finished.
  * - `resume`: its queue or its group is paused.
  * - `group-…` and `queue-…`: its group or its queue has reached that limit.
@@ -106,6 +107,7 @@ export type WaitingFor =
   | "delay"
   | "sleep"
   | "message"
+  | "blocked"
   | "earlier-job"
   | "resume"
   | `${"group" | "queue"}-${"concurrency" | "rate-limit"}`
@@ -201,10 +203,11 @@ export interface StallRisk {
 }
 
 /**
- * The rule for a parent whose child fails permanently. The children of `client.queue` have one of these two:
+ * The rule for a parent whose child fails permanently. The children of `client.queue` have one of these three:
  *
  * - `fail`: the parent fails too. It also fails if the child is removed.
  * - `optional`: the child counts as finished, even if it is retried.
+ * - `call`: `job.child` throws the failure in the parent's function. See `machine/child-calls.ts`.
  *
  * A child with one of BullMQ's rules is a *dependency*: the cluster never lets its parent fail, and removing it only
  * detaches it. See `machine/bullmq/dependencies.ts`.
@@ -215,7 +218,7 @@ export interface StallRisk {
  * - `continue`: the parent runs at once, although other children are unfinished.
  * - `abort`: like `continue`, but the parent can't complete until the child is retried.
  */
-type OnFailure = "fail" | "optional" | DependencyRule;
+type OnFailure = "fail" | "optional" | "call" | DependencyRule;
 export type DependencyRule = (typeof DEPENDENCY_RULES)[number];
 export const DEPENDENCY_RULES = ["wait", "ignore", "detach", "continue", "abort"] as const;
 
@@ -226,6 +229,8 @@ export interface ParentLink extends OfJob {
   /** The position of the job among the children of the parent. */
   readonly index: number;
   readonly onFailure: OnFailure;
+  /** For the rule `call`: the index of the step in the parent's journal. */
+  readonly step?: number;
 }
 
 /** The link from a parent to one of its children. */
@@ -240,7 +245,7 @@ export interface Child extends ChildLink {
 }
 
 export const isDependency = ({ onFailure }: Pick<ChildLink, "onFailure">): boolean =>
-  onFailure !== "fail" && onFailure !== "optional";
+  onFailure !== "fail" && onFailure !== "optional" && onFailure !== "call";
 
 /** The numbers of children of each kind. `failed` counts failures with the rule `fail`, and `aborts` with `abort`. */
 export type ChildCounts = Readonly<Record<"pending" | "completed" | "failed" | "aborts" | "ignored", number>>;
@@ -307,6 +312,26 @@ export interface Journal {
   readonly messages: JournalPart;
   /** The indexes of the steps for which a suspended job waits. */
   readonly waits?: readonly number[] | undefined;
+  /** The fencing token of the most recent attempt that has stored steps. */
+  readonly token?: number | undefined;
+  /** The number of steps that have started with an `undo`, and are not undone. Undefined if there never was one. */
+  readonly undoCount?: number | undefined;
+  /**
+   * The failure with which the job ends, once its children have ended and its steps are undone. It is empty in a job that
+   * has ended in this way. See `machine/undo.ts`.
+   */
+  readonly failure?: Pick<JobRecord, "reason" | "stack" | "cause" | "attempts" | "stalls"> | undefined;
+  /** Set from a run that has found a bug, until a run gets past it. */
+  readonly isBlocked?: true | undefined;
+  /** The number of blocked runs since a step has last finished. It decides the back-off. */
+  readonly blockedRuns?: number | undefined;
+}
+
+/** The facts about a journal that a worker needs before it calls the job's function. */
+export interface JournalStart {
+  readonly hasSteps: boolean;
+  /** True if the job has failed or was cancelled, and runs only to undo its steps. */
+  readonly isUndoing: boolean;
 }
 
 /** The facts from which a worker knows that a wait is over. */
@@ -429,6 +454,14 @@ export const stateOfAny = (job: StoredJob): JobState => (isFinished(job) ? job.s
 
 export const hasSteps = ({ journal }: JobRecord): boolean => journal !== undefined && journal.steps.count > 0;
 
+/** Returns true if a job has children of `job.child` that have not finished. */
+export const hasOpenCalls = (job: JobRecord): boolean =>
+  hasSteps(job) && job.children !== undefined && job.children.pending > 0 && job.children.dependencies === 0;
+
+/** Returns true if `cancel` was called for a job that still runs, or is still being undone. */
+export const isCancelling = ({ taken, journal }: OpenJob): boolean =>
+  taken?.isCancelled === true || journal?.failure?.cause === "cancelled";
+
 export const isInFlow = ({ parent, children }: JobRecord): boolean => (parent ?? children) !== undefined;
 
 /** Returns the retention that the program has asked for if a job ends in this state; undefined for the default. */
@@ -502,6 +535,10 @@ export interface Failure {
   readonly stack?: string | undefined;
   /** If true, the job gets no further attempt. */
   readonly isUnrecoverable?: boolean | undefined;
+  /** If true, a job that has steps is blocked, and the attempt does not count. */
+  readonly isBlocking?: boolean | undefined;
+  /** If true, the attempt does not count, because the step that has failed counts its own attempts. */
+  readonly isCountedByStep?: boolean | undefined;
   /** The number of attempts to show if the job fails permanently. Default: the number that the cluster has counted. */
   readonly attempts?: number | undefined;
   /** Default: "error". A stalled job might not even have started. */
@@ -521,7 +558,7 @@ export interface AssignedJob extends StallRisk {
   /** Set if results of its children are on the disk, and are small enough to be read once more before the job starts. */
   readonly needsProbe?: true;
   /** Set if the job has a journal. */
-  readonly journal?: JournalStatus;
+  readonly journal?: JournalStatus & JournalStart;
   /** The job's option `attempts`, if it has that option. */
   readonly attempts?: number;
   readonly maxRunMs?: number;

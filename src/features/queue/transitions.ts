@@ -25,7 +25,7 @@ export const TRANSITIONS = {
   cancelling: { from: ["active"], to: "unchanged" },
   failed: { from: ["active", "waiting", "delayed", "waiting-children"], to: ["failed"] },
   retried: { from: ["failed", "completed"], to: ["waiting", "waiting-children"] },
-  rescheduled: { from: ["waiting", "delayed"], to: ["waiting", "delayed"] },
+  rescheduled: { from: ["waiting", "delayed", "waiting-children"], to: ["waiting", "delayed", "waiting-children"] },
   replaced: { from: ["waiting", "delayed"], to: ["waiting", "delayed"] },
   updated: { from: ANY, to: "unchanged" },
   skipped: { from: ["active", "waiting", "delayed"], to: [null] },

@@ -4,14 +4,14 @@ import type { JournalPage, StoredStep } from "../journal.ts";
 
 /** A step of a job, or a message to it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */
 export interface StepInfo {
-  /** The method of the job that was called. "message" stands for a call of `queue.send`. */
-  readonly type: "step" | "sleep" | "receive" | "message";
+  /** The method of the job that was called. "undo" is the undo of a step, and "message" a call of `queue.send`. */
+  readonly type: "step" | "sleep" | "receive" | "child" | "patched" | "undo" | "message";
   readonly name: string;
   /**
    * - `running`: the function of the step has run for at least 200 ms.
-   * - `waiting`: the job is suspended in this `sleep` or `receive`. For a message: the job has not received it.
+   * - `waiting`: the job is suspended in this call. For a message: the job has not received it.
    * - `completed`, `failed`: the outcome is stored. For a message: the job has received it.
-   * - `unfinished`: any other step, such as one between two attempts, or a wait that has lost a race.
+   * - `unfinished`: any other step, such as one between two attempts, or a wait of a job that runs.
    */
   readonly state: "running" | "waiting" | "completed" | "failed" | "unfinished";
   readonly startedAt: number;
@@ -43,7 +43,8 @@ export function toTimeline({ steps, messages, waits, token }: JournalPage): Step
     const hasTimedOut = type === "receive" && finishedAt !== null && step.message === undefined;
     return { type, name, state: stateOf(step, index), startedAt, finishedAt, attempts, error, dueAt, hasTimedOut };
   });
-  const ofMessages = messages.map(({ name, sentAt: startedAt }, index): StepInfo => {
+  const ofMessages = messages.flatMap(({ name, sentAt: startedAt, childEvent }, index): StepInfo | [] => {
+    if (childEvent !== undefined) return [];
     const finishedAt = receivedAt.get(index) ?? null;
     const state = finishedAt === null ? "waiting" : "completed";
     return {

@@ -28,11 +28,11 @@ import {
   MAX_FLOW_SIZE,
   MAX_ITEMS,
   MAX_LINE_LENGTH,
-  MAX_MESSAGES,
   MAX_METADATA_LENGTH,
   MAX_PRIORITY,
   MAX_STACKS_LENGTH,
   MAX_STEP_REASON_LENGTH,
+  MAX_STEP_ROWS,
   MAX_STEPS,
   MAX_STEPS_PER_COMMAND,
   MAX_TEXT_LENGTH,
@@ -155,6 +155,12 @@ const JOB_REQUEST = args({
 });
 const CONSUMER = { queue: NAME, consumer: NAME };
 const TAKEN_JOB = { ...JOB, ...CONSUMER, serial: v.optional(COUNT), token: COUNT };
+const ATTEMPT = {
+  visibilityTimeoutMs: TTL,
+  maxAttempts: v.nullable(POSITIVE),
+  defaultAttempts: v.optional(POSITIVE),
+  process: PROCESS,
+};
 const FLAG = v.optional(BOOLEAN);
 /** A time in milliseconds since 1970, up to the end of the range of dates. */
 const TIME = integer(0, 8.64e15);
@@ -184,20 +190,20 @@ const FILTER = { ...GROUP, name: v.optional(text(MAX_JOB_ID_LENGTH)), isPrioriti
 const SELECTION = { ...FILTER, state: oneOf(JOB_STATES), isReversed: FLAG, cursor: v.nullable(CURSOR) };
 const RESUME = v.optional(plain(fields({ resetsAttempts: FLAG, resetsStarts: FLAG, isFirst: FLAG })));
 
-const STEP_INDEX = integer(0, MAX_STEPS - 1);
-const MESSAGE_COUNT = integer(0, MAX_MESSAGES);
+const STEP_INDEX = integer(0, MAX_STEP_ROWS - 1);
 const TRUE = v.optional(v.literal(true, "must be true"));
 const STEP = {
-  ...{ index: STEP_INDEX, type: oneOf(STEP_TYPES), name: NAME, occurrence: STEP_INDEX, after: COUNT },
-  ...{ order: v.optional(POSITIVE), value: v.optional(DATA), hasFailed: TRUE, message: v.optional(MESSAGE_COUNT) },
+  ...{ index: STEP_INDEX, type: oneOf(STEP_TYPES), name: NAME, occurrence: COUNT, after: COUNT },
+  ...{ order: v.optional(POSITIVE), value: v.optional(DATA), hasFailed: TRUE, message: v.optional(COUNT) },
+  ...{ messageOccurrence: v.optional(COUNT), hasUndo: TRUE, isInDoubt: TRUE, isHeld: TRUE, isFatal: TRUE },
   ...{
     attempts: v.optional(POSITIVE),
     failures: v.optional(POSITIVE),
     reason: v.optional(text(MAX_STEP_REASON_LENGTH)),
   },
-  ...{ ranMs: v.optional(COUNT), isRunning: TRUE, delayMs: v.optional(COUNT) },
+  ...{ ranMs: v.optional(COUNT), isRunning: TRUE, delayMs: v.optional(COUNT), child: v.optional(fields(DESCENDANT)) },
 };
-const SUSPENSION = v.optional(fields({ waits: list(STEP_INDEX, MAX_STEPS), messageCount: MESSAGE_COUNT }));
+const SUSPENSION = v.optional(fields({ waits: list(STEP_INDEX, MAX_STEPS), messageCount: COUNT }));
 
 /** One job with its queue. A client checks each job by itself, so that its error can name the invalid job. */
 export const JOB_WITH_TARGET = args({ ...TARGET, ...NEW_JOB });
@@ -220,18 +226,22 @@ export const createQueueArgs = () => ({
     ...CONSUMER,
     first: COUNT,
     count: integer(1, MAX_TAKE_COUNT),
-    visibilityTimeoutMs: TTL,
-    maxAttempts: v.nullable(POSITIVE),
-    defaultAttempts: v.optional(POSITIVE),
+    ...ATTEMPT,
     labels: v.optional(list(PREFIX, MAX_TAKE_COUNT)),
     needsRecords: v.optional(BOOLEAN),
-    process: PROCESS,
     processedBy: v.optional(PREFIX),
     throttle: v.nullish(RATE_LIMIT),
     at: AT,
   }),
   extend: args({ ...TAKEN_JOB, durationMs: v.optional(TTL) }),
-  giveBack: args({ ...CONSUMER, ...RETURN, hasStarted: FLAG, delayMs: v.optional(DURATION), suspension: SUSPENSION }),
+  giveBack: args({
+    ...CONSUMER,
+    ...RETURN,
+    hasStarted: FLAG,
+    delayMs: v.optional(DURATION),
+    suspension: SUSPENSION,
+    isUndone: FLAG,
+  }),
   progress: args({ ...TAKEN_JOB, progress: BYTES }),
   ack: args({ queue: NAME, acks: list(fields(ACK), MAX_TAKE_COUNT) }),
   nack: args({
@@ -239,13 +249,14 @@ export const createQueueArgs = () => ({
     delayMs: DURATION,
     reason: REASON,
     stack: v.optional(text(MAX_STACKS_LENGTH)),
-    isUnrecoverable: v.optional(BOOLEAN),
+    ...{ isUnrecoverable: FLAG, isBlocking: FLAG, isCountedByStep: FLAG },
     attempts: v.optional(POSITIVE),
     cause: v.optional(oneOf(["timeout"])),
   }),
   updateData: args({ ...JOB, data: DATA, token: v.optional(COUNT) }),
   waitForChildren: args({ ...REPORT, descendants: DESCENDANTS, child: v.optional(fields(JOB)), mayWait: FLAG }),
-  recordSteps: args({ ...TAKEN_JOB, steps: list(fields(STEP), MAX_STEPS_PER_COMMAND), resetsAttempts: FLAG }),
+  recordSteps: args({ ...TAKEN_JOB, steps: list(fields(STEP), MAX_STEPS_PER_COMMAND) }),
+  takeAgain: args({ ...TAKEN_JOB, ...ATTEMPT }),
   send: args({ ...JOB, name: NAME, value: v.optional(DATA), messageId: v.optional(NAME) }),
   journal: args({ ...JOB, serial: v.optional(COUNT), firstStep: COUNT, firstMessage: COUNT, withValues: BOOLEAN }),
   updateProgress: args({ ...JOB, progress: BYTES }),
@@ -265,7 +276,7 @@ export const createQueueArgs = () => ({
   remove: args({ ...JOB, scope: oneOf(["job", "unstarted", "tree", "pending-children"]) }),
   sweep: args({
     ...FILTER,
-    action: oneOf(["drain", "clean", "retry", "promote"]),
+    action: oneOf(["drain", "clean", "retry", "promote", "unblock"]),
     states: list(oneOf(JOB_STATES.filter((state) => state !== "active")), JOB_STATES.length),
     limit: v.optional(POSITIVE),
     resume: RESUME,

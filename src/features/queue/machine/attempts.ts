@@ -17,8 +17,13 @@ import {
   type Dated,
   type Failure,
   getAllowedAttempts,
+  hasOpenCalls,
+  hasSteps,
   type JobResult,
   type JobState,
+  type Journal,
+  type JournalStart,
+  type JournalStatus,
   keepOf,
   needsConfirmation,
   type OfConsumer,
@@ -35,6 +40,7 @@ import { newChildren } from "./children.ts";
 import { keepsPosition, startsChildrenFirst } from "./flows.ts";
 import { checkBytes, deepenFlow, finish, finishCancelled } from "./lifecycle.ts";
 import { type Descendant, FlowAdder } from "./new-jobs.ts";
+import { operationCommands } from "./operations.ts";
 import { enqueued, newPosition, suspended } from "./placement.ts";
 import { pendingSchedule } from "./schedules.ts";
 import { openQueue } from "./settle.ts";
@@ -59,9 +65,15 @@ export interface ReturnRequest extends OfConsumer, Pick<Report, "progress" | "is
   readonly delayMs?: number | undefined;
   /** Lets the job sleep, or wait for a message. */
   readonly suspension?: Suspension | undefined;
+  /** If true, the job fails now, because its steps are undone. */
+  readonly isUndone?: boolean | undefined;
 }
 
 const MAX_PROBED_BYTES = 256 * 1024;
+
+/** The back-off of a blocked job doubles between these bounds. A worker that starts ends it, see `unblock`. */
+const MIN_BLOCKED_MS = 1_000;
+const MAX_BLOCKED_MS = 24 * 3_600_000;
 
 const STALLED = {
   delayMs: 0,
@@ -78,12 +90,12 @@ const LOCK_EXPIRED = { ...STALLED, reason: "its worker has died, or has not rene
 export const consumerCommands = {
   /**
    * Restarts the visibility timeout of a job, and confirms its start. A cancelled job is not extended, so that it ends
-   * even if its consumer ignores the cancellation.
+   * even if its consumer ignores the cancellation. But steps that will be undone get the time to finish.
    */
   extend(state: State, request: Extension, context: Context): "extended" | "cancelled" | "lost" {
     const [queue, job] = findReported(state, request.queue, request, context);
     if (job === undefined) return "lost";
-    if (job.taken.isCancelled) return "cancelled";
+    if (job.taken.isCancelled && !job.journal?.undoCount) return "cancelled";
     if (job.taken.isUnconfirmed) state.jobs.put(queue.name, { ...job, taken: { ...job.taken, isUnconfirmed: false } });
     restartDeadline(queue, job, context, request.durationMs);
     return "extended";
@@ -97,6 +109,10 @@ export const consumerCommands = {
     const held = heldJob(queue, consumer);
     if (held === undefined) return false;
     const job = storeProgress(queue, held, request.progress, context);
+    if (request.isUndone && job.journal?.failure !== undefined) {
+      finish(queue, job, { state: "failed", token: job.taken.token }, context);
+      return true;
+    }
     let next: OpenJob = { ...(hasStarted ? withUncountedStart(job) : withoutAttempt(job)), taken: undefined };
     if (delayMs !== undefined) next = enqueued(next, delayMs, context, at);
     // Even a job of a flow goes to the end then, or it could keep all other jobs from starting.
@@ -128,8 +144,9 @@ export const consumerCommands = {
         const finished = state.history.find({ queue: name, id, serial });
         return finished?.state === "completed" && finished.token === token;
       }
-      if (active.children?.pending || active.children?.aborts) return false;
-      const job = withRetention(queue, active, "completed", ack);
+      if (hasOpenCalls(active)) operationCommands.cancelChildren(state, { ...ack, queue: name }, context);
+      else if (active.children?.pending || active.children?.aborts) return false;
+      const job = withRetention(queue, active.children ? (queue.job(id) as OpenJob) : active, "completed", ack);
       claims.add(queue, job, ack, context);
       finish(queue, job, { state: "completed", token, result, resultError, at, workerKeep }, context);
       return true;
@@ -141,7 +158,9 @@ export const consumerCommands = {
   /** Reports a failed attempt. Returns the new state of the job, or null if the consumer has lost the job. */
   nack(state: State, request: Report & Failure, context: Context): JobState | null {
     const [queue, job] = findReported(state, request.queue, request, context);
-    return job === undefined ? null : failAttempt(queue, job, request, context);
+    if (job === undefined) return null;
+    const isBlocked = request.isBlocking && hasSteps(job) && !job.taken.isCancelled;
+    return (isBlocked ? block : failAttempt)(queue, job, request, context);
   },
 
   /** Runs when the visibility timeout of a job has passed. `restartDeadline` sets the timer for this command. */
@@ -271,13 +290,18 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
     ...(options.priority !== undefined && { priority: options.priority }),
     ...(job.children !== undefined && { hasChildren: true }),
     ...(payloadBytes > 0 && resultBytes <= MAX_PROBED_BYTES && { needsProbe: true }),
-    ...(job.journal && { journal: { elapsedMs: context.elapsedMs, messageCount: job.journal.messages.count } }),
+    ...(job.journal && { journal: summarize(job.journal, context) }),
     ...(options.attempts !== undefined && { attempts: options.attempts }),
     ...(options.maxRunMs !== undefined && { maxRunMs: options.maxRunMs }),
     ...(traceparent !== undefined && { traceparent }),
     ...(schedule !== null && { schedule }),
   };
 }
+
+const summarize = ({ steps, messages, failure }: Journal, { elapsedMs }: Context): JournalStatus & JournalStart => ({
+  ...{ elapsedMs, messageCount: messages.count },
+  ...{ hasSteps: steps.count > 0, isUndoing: failure !== undefined },
+});
 
 /**
  * Returns true while the job's schedule waits for its next time, which a consumer sends before it starts the job.
@@ -304,6 +328,23 @@ export function cancelStalledAttempt(queue: QueueState, consumer: string): void 
 const toStoredStack = (stack: string | undefined, context: Context): OpenJob["stack"] =>
   stack === undefined || stack.length <= MAX_TEXT_LENGTH ? stack : context.toPayload(encodeText(stack));
 
+/** Ends a run that has found a bug. The job keeps its journal and its attempts, and runs again after a back-off. */
+function block(queue: QueueState, active: ActiveJob, { reason, stack }: Failure, context: Context): JobState {
+  const { blockedRuns = 0 } = active.journal as Journal;
+  const journal = { ...(active.journal as Journal), isBlocked: true, blockedRuns: blockedRuns + 1 } as const;
+  const job = {
+    ...withUncountedStart(active),
+    journal,
+    reason,
+    stack: toStoredStack(stack, context),
+    cause: undefined,
+  };
+  const next = enqueued(job, Math.min(MIN_BLOCKED_MS * 2 ** blockedRuns, MAX_BLOCKED_MS), context);
+  transition(queue, "returned", next, context);
+  dropErrorIfFull(queue, next, context);
+  return "delayed";
+}
+
 /** Ends an attempt that has failed. Returns the new state of the job. */
 function failAttempt(
   queue: QueueState,
@@ -315,15 +356,18 @@ function failAttempt(
     finishCancelled(queue, active, context);
     return "failed";
   }
-  const { delayMs, reason, stack, cause, isUnrecoverable, workerKeep, isFirst, at } = failure;
+  const { delayMs, reason, stack, cause, isUnrecoverable, isCountedByStep, workerKeep, isFirst, at } = failure;
   // A consumer that counts the attempts itself sends the stacks of all of them, so a stall must not delete those.
   const isStackKept = cause === "stalled" && active.taken.maxAttempts === COUNTED_BY_CONSUMER;
   const job = { ...active, reason, stack: isStackKept ? active.stack : toStoredStack(stack, context), cause };
-  const isLast = isLastAttempt(job, job.attempts ?? 1, job.taken, cause === "stalled");
-  const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && !isLast;
+  if (job.journal?.isBlocked) job.journal = { ...job.journal, isBlocked: undefined };
+  const isLast = !isCountedByStep && isLastAttempt(job, job.attempts ?? 1, job.taken, cause === "stalled");
+  const isOutdated = job.hasSuccessor === true && job.journal?.failure === undefined;
+  const hasAttempt = isUnrecoverable !== true && !isOutdated && !isLast;
   const isUncounted = isScheduleWaiting(queue, job, context);
   if (hasAttempt || isUncounted) {
-    const next = enqueued(isUncounted ? withoutAttempt(job) : job, delayMs, context, at);
+    const counted = isUncounted ? withoutAttempt(job) : isCountedByStep ? withUncountedStart(job) : job;
+    const next = enqueued(counted, delayMs, context, at);
     const position = isFirst ? newPosition(true, context) : next.position;
     transition(queue, isUncounted ? "returned" : "attempt-failed", { ...next, position }, context);
     dropErrorIfFull(queue, { ...next, position }, context);
@@ -363,6 +407,7 @@ export function waitForChildren(
     return "cancelled";
   }
   if (job.children?.aborts) return "aborted";
+  if (hasSteps(job)) throw invalid("A job with steps can't wait for children in this way. Use `job.child`.");
   const isFirst = descendants.length > 0 && startsChildrenFirst(queue, context);
   const placed = descendants.map((one) => ({ ...one, isFirst: isFirst && one.queue === queue.name }));
   const children = placed.length > 0 ? addDescendants(queue, job, placed, context) : job.children;
@@ -384,7 +429,7 @@ function isPending({ state, name }: QueueState, { key }: Children, child: OfJob)
 }
 
 /** Returns the new `children` of the job. */
-function addDescendants(
+export function addDescendants(
   queue: QueueState,
   job: OpenJob,
   descendants: readonly Descendant[],

@@ -100,9 +100,17 @@ function canStoreError(kind: WorkKind, queue: string, { reason, stack }: OpenJob
   return context.findShortage(kind, queue, growth) === null;
 }
 
-/** Returns a job that fails permanently with as much of its error as fits. A brief message was charged with the job. */
-export function withFittingError({ name }: QueueState, job: OpenJob, context: Context): OpenJob {
-  const isInDefaultHistory = job.parent === undefined && !isKeptAsData(job, "failed");
+/**
+ * Returns a job that fails permanently with as much of its error as fits. A brief message was charged with the job.
+ *
+ * @param isInDefaultHistory true if the job moves to the history that trims itself
+ */
+export function withFittingError(
+  { name }: QueueState,
+  job: OpenJob,
+  context: Context,
+  isInDefaultHistory = job.parent === undefined && !isKeptAsData(job, "failed"),
+): OpenJob {
   if (isInDefaultHistory || canStoreError("accepted", job.parent?.queue ?? name, job, context)) return job;
   return { ...job, reason: job.reason?.slice(0, BRIEF_REASON_LENGTH).toWellFormed(), stack: undefined };
 }

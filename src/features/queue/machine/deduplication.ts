@@ -4,7 +4,7 @@
  */
 
 import { joinNames } from "../../shared/checks.ts";
-import { createdAtOf, hasSteps, type OfJob, type OpenJob, type StoredJob } from "../records.ts";
+import { createdAtOf, hasSteps, isCancelling, type OfJob, type OpenJob, type StoredJob } from "../records.ts";
 import type { AddedJob } from "./lifecycle.ts";
 import { enqueued } from "./placement.ts";
 import { openQueue } from "./settle.ts";
@@ -58,7 +58,7 @@ export function deduplicate(
   const hasExpired = ttlMs > 0 && recent === undefined;
   const latest = hasExpired && job.options.mayOverlap ? undefined : queue.identified.ofIdentity(job, "newest");
   // A cancelled job will not do the work. After `ttlMs`, neither does a job that has started.
-  const isOver = latest !== undefined && hasStarted(latest) && (hasExpired || latest.taken?.isCancelled === true);
+  const isOver = latest !== undefined && hasStarted(latest) && (hasExpired || isCancelling(latest));
   const duplicate = recent?.job ?? (isOver ? undefined : latest?.id);
   const id = replace ? replaceLatest(queue, latest, job, context) : duplicate;
   if (ttlMs > 0 && (hasExpired || extend)) restartTtl(queue, key, ttlMs, context);

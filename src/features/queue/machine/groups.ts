@@ -116,8 +116,11 @@ export function limitOfGroup(queue: QueueState, group: GroupRow): ReturnType<typ
 /** Returns the reason why a job is not running, or null if the job is active. */
 export function waitingFor(queue: QueueState, job: OpenJob): WaitingFor | null {
   const state = stateOf(job);
-  if (job.journal?.waits !== undefined)
-    return queue.state.journals.awaitedMessages(queue.name, job.journal).size > 0 ? "message" : "sleep";
+  if (job.journal?.isBlocked && state === "delayed") return "blocked";
+  if (job.journal?.waits !== undefined) {
+    const types = queue.state.journals.waitsOf(queue.name, job.journal).map(({ type }) => type);
+    return types.includes("child") ? "children" : types.includes("receive") ? "message" : "sleep";
+  }
   if (state !== "waiting") return state === "active" ? null : state === "delayed" ? "delay" : "children";
   const { pause, limits, starts } = queue.row;
   const group = groupRow(queue, groupOf(job));

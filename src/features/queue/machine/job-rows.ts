@@ -19,7 +19,7 @@ import {
 } from "../records.ts";
 import { CHILDREN_BYTES } from "./children.ts";
 import { hasIdentity } from "./job-list.ts";
-import { sizeOfJournal } from "./journal-tables.ts";
+import { payloadBytesOfJournal, sizeOfJournal } from "./journal-tables.ts";
 
 /** The options of a job before they are stored. */
 export type JobSettings = Omit<StoredOptions, "epochMs" | "text">;
@@ -139,7 +139,7 @@ export const payloadBytesOfJob = (job: OpenJob | FinishedJob): number =>
   payloadBytesOf(job.stack) +
   payloadBytesOf((job as FinishedJob).result) +
   (job.children?.payloadBytes ?? 0) +
-  (job.journal === undefined ? 0 : job.journal.steps.payloadBytes + job.journal.messages.payloadBytes);
+  (job.journal === undefined ? 0 : payloadBytesOfJournal(job.journal));
 
 function sizeOfDetails(job: OpenJob | FinishedJob): number {
   const { progress, reason, stack, deduplicationId, traceparent, parent, children, log, journal } = job;

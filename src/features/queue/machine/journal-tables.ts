@@ -3,23 +3,30 @@
  * journal of any size. `garbage.ts` says how the rows are stored and deleted.
  */
 
+import { shallowSizeOf } from "../../../machine/size.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { type Row, sizeOfRow, type Table } from "../../../machine/typed/tables.ts";
 import { payloadBytesOf } from "../../../platform/codec/payload.ts";
-import type { Message, StoredStep } from "../journal.ts";
+import { keyOfStep, type Message, type Step, type StoredStep, subjectOfMessage, subjectOfWait } from "../journal.ts";
 import { type Journal, type JournalPart, withoutUndefined } from "../records.ts";
 import { type Garbage, rowIdOf } from "./garbage.ts";
 
 /** The memory of a `Journal` with its two parts, and of each step's possible entry in `waits`. */
-const JOURNAL_BYTES = 220;
+const JOURNAL_BYTES = 252;
+const FAILURE_BYTES = 64;
 const WAIT_BYTES = 8;
 const EMPTY: JournalPart = { count: 0, bytes: 0, payloadBytes: 0 };
 
 export const newJournal = (key: number): Journal => ({ key, steps: EMPTY, messages: EMPTY });
 
 /** The size includes `waits` from the start, so that a job can be suspended in a full queue. */
-export const sizeOfJournal = ({ steps, messages }: Journal): number =>
-  JOURNAL_BYTES + WAIT_BYTES * steps.count + steps.bytes + messages.bytes;
+export function sizeOfJournal({ steps, messages, failure }: Journal): number {
+  const failureBytes = failure ? FAILURE_BYTES + shallowSizeOf(failure.reason) + shallowSizeOf(failure.stack) : 0;
+  return JOURNAL_BYTES + WAIT_BYTES * steps.count + steps.bytes + messages.bytes + failureBytes;
+}
+
+export const payloadBytesOfJournal = ({ steps, messages, failure }: Journal): number =>
+  steps.payloadBytes + messages.payloadBytes + payloadBytesOf(failure?.stack);
 
 export class JournalTables {
   readonly steps: Table<Row & StoredStep>;
@@ -27,14 +34,15 @@ export class JournalTables {
   readonly #garbage: Garbage;
   /** The `messageId` of each message that has one, after the key of its journal. */
   readonly #messageIds = new Set<string>();
+  /** The number of messages of `queue.send` with each name, after the key of their journal. */
+  readonly #messageCounts = new Map<string, number>();
 
   constructor(garbage: Garbage) {
-    const toEntry = ({ id, messageId }: Row & Message): string => `${Number.parseInt(id, 10)} ${messageId}`;
     this.#garbage = garbage;
     this.steps = garbage.addTable<Row & StoredStep>("steps");
     this.messages = garbage.addTable<Row & Message>("messages", (before, after) => {
-      if (before?.messageId !== undefined) this.#messageIds.delete(toEntry(before));
-      if (after?.messageId !== undefined) this.#messageIds.add(toEntry(after));
+      if (before !== undefined) this.#index(before, -1);
+      if (after !== undefined) this.#index(after, 1);
     });
   }
 
@@ -51,10 +59,30 @@ export class JournalTables {
     return this.#messageIds.has(`${key} ${messageId}`);
   }
 
-  /** Returns the names of the messages for which a suspended job waits. */
-  awaitedMessages(queue: string, journal: Journal): ReadonlySet<string> {
-    const waits = journal.waits?.map((index) => this.step(queue, journal, index)) ?? [];
-    return new Set(waits.flatMap((wait) => (wait?.type === "receive" ? wait.name : [])));
+  countMessages({ key }: Journal, name: string): number {
+    return this.#messageCounts.get(`${key} ${name}`) ?? 0;
+  }
+
+  /** Returns the steps for which a suspended job waits. */
+  waitsOf(queue: string, journal: Journal): StoredStep[] {
+    return journal.waits?.flatMap((index) => this.step(queue, journal, index) ?? []) ?? [];
+  }
+
+  /** Returns true if a suspended job waits for one of its messages from an index on. */
+  hasAwaitedMessage(queue: string, journal: Journal, first: number): boolean {
+    const subjects = new Set(this.waitsOf(queue, journal).map(subjectOfWait));
+    for (let index = first; index < journal.messages.count; index++) {
+      const message = this.message(queue, journal, index) as Message;
+      if (message.childEvent !== "retried" && subjects.has(subjectOfMessage(message))) return true;
+    }
+    return false;
+  }
+
+  /** Returns the steps that have started with an `undo`, and are not undone, the newest first. */
+  findNotUndone(queue: string, journal: Journal): StoredStep[] {
+    const steps = this.#allSteps(queue, journal);
+    const undone = new Set(steps.filter(isUndone).map((undo) => keyOfStep({ ...undo, type: "step" })));
+    return steps.filter((step) => step.hasUndo && !undone.has(keyOfStep(step))).reverse();
   }
 
   /** Replaces a step, or adds it at the index `journal.steps.count`. Returns the new journal of the job. */
@@ -72,16 +100,22 @@ export class JournalTables {
   }
 
   /**
-   * Returns the journal of a job that is retried, whose failed steps run again. A failure stays if the function has
-   * called further steps after it, because those might have undone the earlier work.
+   * Returns the journal of a job that is retried, whose held and failed steps and children run again. A failure stays if the function
+   * has called further steps after it, because those might have undone the earlier work. Once the undoing has begun,
+   * only undos run again.
    */
   reopen(queue: string, failed: Journal): Journal {
-    let journal: Journal = { ...failed, waits: undefined };
-    const steps = Array.from({ length: failed.steps.count }, (_, i) => this.step(queue, failed, i) as StoredStep);
+    let journal: Journal = { ...failed, waits: undefined, isBlocked: undefined, blockedRuns: undefined };
+    const steps = this.#allSteps(queue, failed);
     const handled = Math.max(0, ...steps.map(({ after }) => after));
-    for (const [index, { order, value, hasFailed, failures, finishedAt, ...unfinished }] of steps.entries()) {
-      if (order === undefined ? failures !== undefined : hasFailed && order > handled)
-        journal = this.putStep(queue, journal, index, unfinished);
+    const isRepeated = ({ type, order, hasFailed, failures, isHeld }: StoredStep): boolean => {
+      if (failed.failure !== undefined && type !== "undo") return false;
+      if (order === undefined) return isHeld || failures !== undefined || (type === "child" && !failed.isBlocked);
+      return hasFailed === true && (type === "undo" || (order > handled && !failed.isBlocked));
+    };
+    for (const [index, step] of steps.entries()) {
+      const { order, value, hasFailed, failures, finishedAt, isHeld, isFatal, message, dueMs, ...unfinished } = step;
+      if (isRepeated(step)) journal = this.putStep(queue, journal, index, unfinished);
     }
     return journal;
   }
@@ -91,7 +125,24 @@ export class JournalTables {
     for (const table of ["steps", "messages"] as const)
       this.#garbage.add({ queue, table, key: journal.key, ...journal[table] }, context);
   }
+
+  #allSteps(queue: string, journal: Journal): StoredStep[] {
+    return Array.from({ length: journal.steps.count }, (_, index) => this.step(queue, journal, index) as StoredStep);
+  }
+
+  #index({ id, name, messageId, childEvent }: Row & Message, sign: 1 | -1): void {
+    if (childEvent !== undefined) return;
+    const key = Number.parseInt(id, 10);
+    const count = (this.#messageCounts.get(`${key} ${name}`) ?? 0) + sign;
+    if (count > 0) this.#messageCounts.set(`${key} ${name}`, count);
+    else this.#messageCounts.delete(`${key} ${name}`);
+    if (messageId !== undefined) this.#messageIds[sign === 1 ? "add" : "delete"](`${key} ${messageId}`);
+  }
 }
+
+/** Returns true for an undo that has succeeded. */
+export const isUndone = ({ type, order, hasFailed }: Step): boolean =>
+  type === "undo" && order !== undefined && !hasFailed;
 
 function put<R extends Row & Pick<Message, "value">>(table: Table<R>, queue: string, part: JournalPart, given: R) {
   const [before, after] = [table.get(queue, given.id), withoutUndefined(given)];

@@ -6,35 +6,54 @@
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { invalid } from "../../shared/checks.ts";
 import { MAX_JOURNAL_BYTES, MAX_MESSAGES } from "../bounds.ts";
-import type { JournalPage, JournalRequest, Message, SentStep, StoredStep } from "../journal.ts";
+import type { JournalPage, JournalRequest, Message, Step, StoredStep } from "../journal.ts";
 import {
+  type AttemptOptions,
   isFinished,
   type JobData,
+  type Journal,
   type JournalStatus,
   type OfJob,
   type OfTakenJob,
   type OpenJob,
   sumOfBytes,
 } from "../records.ts";
-import { findReported } from "./attempts.ts";
+import { assign, findReported, heldJob, restartDeadline } from "./attempts.ts";
 import { ITEM_BYTES } from "./batch.ts";
-import { newJournal } from "./journal-tables.ts";
+import { addChild, retryChild } from "./child-calls.ts";
+import { isUndone, newJournal } from "./journal-tables.ts";
 import { checkBytes } from "./lifecycle.ts";
-import { enqueued, toDueMs } from "./placement.ts";
+import { deliver } from "./messages.ts";
+import type { Descendant } from "./new-jobs.ts";
+import { enqueued, toDueMs, withAttempts } from "./placement.ts";
 import { MAX_PAGE_BYTES } from "./queries.ts";
 import { openQueue } from "./settle.ts";
-import type { Context, State } from "./state.ts";
-import { transition } from "./transition.ts";
+import type { Context, QueueState, State } from "./state.ts";
+import { amend, transition } from "./transition.ts";
+
+/** A step as its worker sends it. */
+export interface SentStep extends Step {
+  /** The position in the journal: that of the step's earlier version, or else the next free one. */
+  readonly index: number;
+  readonly value?: JobData | undefined;
+  /** The time for which the step's function has run. */
+  readonly ranMs?: number | undefined;
+  readonly isRunning?: true | undefined;
+  /** The length of a wait that starts. */
+  readonly delayMs?: number | undefined;
+  /** The job to add, for a child that starts. */
+  readonly child?: Descendant | undefined;
+}
 
 export interface StepsRequest extends OfTakenJob {
   readonly steps: readonly SentStep[];
-  /** If true, the running attempt counts as the first, because the job has made progress. */
-  readonly resetsAttempts?: boolean | undefined;
 }
 
 export interface Recorded extends JournalStatus {
   /** The `dueMs` of each step of the request. */
   readonly dueMs: readonly (number | undefined)[];
+  /** True if `cancel` was called for this attempt, so that no further step may start. */
+  readonly isCancelled: boolean;
 }
 
 export interface SendRequest extends OfJob, Pick<Message, "name" | "messageId"> {
@@ -43,23 +62,40 @@ export interface SendRequest extends OfJob, Pick<Message, "name" | "messageId"> 
 
 export const journalCommands = {
   /**
-   * Stores steps of an active job. A finished step never changes, so the command is idempotent. Returns null if the
-   * consumer has lost the job.
+   * Stores steps of an active job, and adds the children among them. A finished step does not change, so the command is
+   * idempotent. Returns null if the consumer has lost the job.
    */
   recordSteps(state: State, request: StepsRequest, context: Context): Recorded | null {
     const { queue: name, steps, token } = request;
-    const [, job] = findReported(state, name, request, context);
-    if (job === undefined) return null;
-    let journal = job.journal ?? newJournal(context.fencingToken());
-    for (const sent of steps) {
-      if (sent.index > journal.steps.count) throw invalid("The indexes of steps must not have gaps.");
-      const before = state.journals.step(name, journal, sent.index);
-      if (before?.order === undefined)
-        journal = state.journals.putStep(name, journal, sent.index, toStoredStep(sent, before, token, context));
-    }
-    state.jobs.put(name, { ...(request.resetsAttempts ? inFirstAttempt(job) : job), journal });
+    const [queue, active] = findReported(state, name, request, context);
+    if (active === undefined) return null;
+    let job: OpenJob = { ...active, journal: active.journal ?? newJournal(context.fencingToken()) };
+    for (const step of steps) job = recordStep(queue, job, step, token, context);
+    if (job.children === active.children) state.jobs.put(name, job);
+    else amend(queue, job, context);
+    const journal = job.journal as Journal;
     const dueMs = steps.map(({ index }) => state.journals.step(name, journal, index)?.dueMs);
-    return { elapsedMs: context.elapsedMs, messageCount: journal.messages.count, dueMs };
+    const isCancelled = active.taken.isCancelled === true;
+    return { elapsedMs: context.elapsedMs, messageCount: journal.messages.count, dueMs, isCancelled };
+  },
+
+  /**
+   * Takes a job again that the attempt with `token` has given back, because its function has continued after that.
+   * Returns null if the job runs, is failing, or has made progress since.
+   */
+  takeAgain(state: State, request: OfTakenJob & AttemptOptions, context: Context) {
+    const { id, serial, consumer, token } = request;
+    const queue = openQueue(state, request.queue);
+    let job = heldJob(queue, consumer) ?? queue.job(id);
+    if (job === undefined || job.serial !== serial) return null;
+    if (job.taken?.consumer !== consumer) {
+      if (job.taken || job.isBehind || job.journal?.failure || (job.journal?.token ?? 0) > token) return null;
+      const children = job.children && { children: { ...job.children, runsAhead: true } as const };
+      const waiting = enqueued({ ...job, ...children }, 0, context);
+      transition(queue, "rescheduled", waiting, context);
+      job = assign(queue, waiting, consumer, request, context);
+    }
+    return { job: restartDeadline(queue, job, context), revision: context.revision };
   },
 
   /** Adds a message to the journal of an unfinished job, and wakes the job if it waits for that message. */
@@ -69,18 +105,19 @@ export const journalCommands = {
     const job = state.findJob(request);
     if (job === undefined) return "not-found";
     if (job.journal && messageId !== undefined && state.journals.hasMessage(job.journal, messageId)) return "duplicate";
-    if (isFinished(job)) return "finished";
+    if (isFinished(job) || job.journal?.failure !== undefined) return "finished";
     const queue = openQueue(state, request.queue);
+    const before = job.journal ?? newJournal(context.fencingToken());
+    const occurrence = state.journals.countMessages(before, name);
     const times = { sentAt: context.loggedAt, sentMs: context.elapsedMs };
-    const message = { name, value: context.toPayload(value), messageId, ...times };
-    const journal = state.journals.addMessage(queue.name, job.journal ?? newJournal(context.fencingToken()), message);
+    const message = { name, occurrence, value: context.toPayload(value), messageId, ...times };
+    const journal = state.journals.addMessage(queue.name, before, message);
     if (journal.messages.count > MAX_MESSAGES || journal.messages.payloadBytes > MAX_JOURNAL_BYTES) {
       const limit = `A job can get at most ${MAX_MESSAGES} messages, with ${MAX_JOURNAL_BYTES} bytes in total.`;
       const text = `The message "${name}" does not fit into the journal of job "${job.id}". ${limit}`;
       throw new Rejection("TOO_LARGE", undefined, `${text} Let a new job continue the work.`);
     }
-    if (!state.journals.awaitedMessages(queue.name, journal).has(name)) state.jobs.put(queue.name, { ...job, journal });
-    else transition(queue, "due", enqueued({ ...job, journal }, 0, context), context);
+    deliver(queue, { ...job, journal }, context);
     return "sent";
   },
 };
@@ -113,24 +150,46 @@ export const journalQueries = {
   },
 };
 
+/** Returns the next version of a job. A step that finishes is progress, so the running attempt then counts as the first. */
+function recordStep(queue: QueueState, active: OpenJob, sent: SentStep, token: number, context: Context): OpenJob {
+  const { journals } = queue.state;
+  let job = active;
+  if (sent.index > (job.journal as Journal).steps.count) throw invalid("The indexes of steps must not have gaps.");
+  const before = journals.step(queue.name, job.journal as Journal, sent.index);
+  if (sent.isFatal && before?.hasFailed)
+    return {
+      ...job,
+      journal: journals.putStep(queue.name, job.journal as Journal, sent.index, { ...before, isFatal: true }),
+    };
+  if (before?.order !== undefined && !before.isFatal) return job;
+  let childIndex = before?.childIndex;
+  if (sent.child !== undefined && childIndex === undefined) {
+    childIndex = job.children?.count ?? 0;
+    job = addChild(queue, job, sent.child, sent.index, context);
+  } else if (sent.child !== undefined && before !== undefined && (before.dueMs === undefined || before.isFatal))
+    job = retryChild(queue, job, before, context);
+  const step = { ...toStoredStep(sent, before, token, context), childIndex };
+  const stored = journals.putStep(queue.name, job.journal as Journal, sent.index, step);
+  const undos = Number(sent.hasUndo === true && !before?.hasUndo) - Number(isUndone(sent));
+  const undoCount = undos === 0 ? stored.undoCount : Math.max(0, (stored.undoCount ?? 0) + undos);
+  const journal = { ...stored, token, undoCount, isBlocked: undefined };
+  if (sent.order === undefined) return { ...job, journal };
+  const isFresh = job.attempts === 1 && job.reason === undefined;
+  return { ...(isFresh ? job : withAttempts(job, 1)), journal: { ...journal, blockedRuns: undefined } };
+}
+
 function toStoredStep(sent: SentStep, before: StoredStep | undefined, token: number, context: Context): StoredStep {
-  const { index: _, ranMs = 0, isRunning, ...step } = sent;
+  const { index: _index, child: _child, isFatal: _isFatal, ranMs = 0, isRunning, ...step } = sent;
   checkBytes("result of a step", step.value);
   const delayMs = before?.delayMs ?? step.delayMs;
   return {
     ...step,
     value: context.toPayload(step.value),
+    hasUndo: before?.hasUndo ?? step.hasUndo,
     startedAt: before?.startedAt ?? context.loggedAt - ranMs,
     finishedAt: step.order === undefined ? undefined : context.loggedAt,
     delayMs,
     dueMs: before?.dueMs ?? (delayMs === undefined ? undefined : toDueMs(context.elapsedMs, delayMs)),
     token: isRunning && token,
   };
-}
-
-/** Forgets the earlier attempts of an active job. The journal still has the errors of its steps. */
-function inFirstAttempt(job: OpenJob): OpenJob {
-  if (job.attempts === 1) return job;
-  const { stalls, hasStalled, stalledConsumer, reason, stack, cause, ...rest } = job;
-  return { ...rest, attempts: 1, starts: job.starts ?? job.attempts };
 }

@@ -15,17 +15,21 @@ import {
   type JobResult,
   type OfJob,
   type OpenJob,
+  type ParentLink,
   type Stored,
   type StoredJob,
   stateOf,
+  stateOfAny,
 } from "../records.ts";
 import { MAX_REASON_LENGTH } from "./arguments.ts";
-import { ancestorsOf, findParent } from "./flows.ts";
+import { ancestorsOf, findParent, type Parent } from "./flows.ts";
 import { newJob } from "./job-rows.ts";
+import { deliver, withChildEnd } from "./messages.ts";
 import { released, toDueMs } from "./placement.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { amend, transition } from "./transition.ts";
+import { beginUndoing, endUndoing, hasWorkToUndo } from "./undo.ts";
 
 /** A job that is about to be added. */
 export interface AddedJob
@@ -74,13 +78,18 @@ export function deepenFlow(state: State, job: StoredJob, below: number, context:
   if (levels >= MAX_FLOW_DEPTH) throw new Rejection("TOO_LARGE", undefined, TOO_DEEP);
 }
 
-/** Completes a job, or fails it permanently. Moves it to the history, and notifies its parent. */
-export function finish(
-  queue: QueueState,
-  job: OpenJob,
-  outcome: JobResult & Pick<Ack, "result" | "at" | "workerKeep">,
-  context: Context,
-): void {
+type Outcome = JobResult & Pick<Ack, "result" | "at" | "workerKeep">;
+
+/** Completes a job, or fails it permanently. A job that has something to undo fails later, see `undo.ts`. */
+export function finish(queue: QueueState, job: OpenJob, outcome: Outcome, context: Context): void {
+  if (job.journal?.failure !== undefined)
+    moveToHistory(queue, endUndoing(queue, job, context), { state: "failed", token: outcome.token }, context);
+  else if (outcome.state === "failed" && hasWorkToUndo(job)) beginUndoing(queue, job, context);
+  else moveToHistory(queue, job, outcome, context);
+}
+
+/** Moves a job to the history, and notifies its parent. */
+function moveToHistory(queue: QueueState, job: OpenJob, outcome: Outcome, context: Context): void {
   const { state, name } = queue;
   const { id, data, options, serial, createdMs, attempts, processedAt, progress, reason, stack, cause } = job;
   const { parent, deduplicationId, hasSuccessor, traceparent, starts, stalls, processedBy, log } = job;
@@ -96,7 +105,7 @@ export function finish(
     state: outcome.state, token, result, resultError,
     position: context.fencingToken(), finishedAt: at, sinceMs: context.elapsedMs,
   };
-  if (job.journal !== undefined) Object.assign(finished, { journal: job.journal });
+  if (job.journal !== undefined) Object.assign(finished, { journal: { ...job.journal, isBlocked: undefined } });
   transition(queue, outcome.state, finished, context, outcome);
   state.history.applyLimit(name, finished, outcome.workerKeep, context);
   if (parent === undefined) return;
@@ -131,6 +140,12 @@ export function reportToParent(of: QueueState, child: StoredJob, outcome: ChildO
   const link = child.parent;
   const parent = link && findParent(state, link);
   if (link === undefined || parent === undefined) return;
+  if (link.onFailure === "call") {
+    const reason =
+      outcome.state === "failed" ? toParentReason({ queue: of.name, id: child.id }, outcome.reason) : undefined;
+    reportToCaller(state, parent, link, { ...outcome, reason }, context);
+    return;
+  }
   const rule = outcome.state === "failed" && !outcome.isDetached ? link.onFailure : undefined;
   if (rule === "wait" || state.children.outcomeOf(link.queue, link.key, link.index)?.isDetached) return;
   const stored: ChildOutcome = rule === "detach" ? { ...outcome, isDetached: true } : outcome;
@@ -152,6 +167,19 @@ export function reportToParent(of: QueueState, child: StoredJob, outcome: ChildO
   } else if (rule === "abort" && stateOf(parent) === "delayed") {
     transition(queue, "child-finished", released({ ...parent, children }, 0, context), context);
   } else amend(queue, { ...parent, children }, context);
+}
+
+/** Reports the end of a child of `job.child`. A failing parent that has waited for it is undone next, or fails now. */
+function reportToCaller(state: State, parent: Parent, link: ParentLink, outcome: ChildOutcome, context: Context): void {
+  const { journal } = parent;
+  if (journal === undefined) return; // The parent has failed, and was removed.
+  const [queue, next] = [
+    openQueue(state, link.queue),
+    withChildEnd(state, { ...parent, journal }, link, outcome, context),
+  ];
+  if (isFinished(next) || stateOfAny(parent) !== "waiting-children") deliver(queue, next, context);
+  else if (next.children.pending > 0 || journal.undoCount) transition(queue, "child-finished", next, context);
+  else finish(queue, next, { state: "failed", token: 0 }, context);
 }
 
 /** Tells the parent of a job that the job was removed. A dependency is detached, and any other child has failed. */

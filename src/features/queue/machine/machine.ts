@@ -16,7 +16,7 @@ import { bullmqCommands, bullmqQueries } from "./bullmq/commands.ts";
 import { releaseWaitingParents } from "./bullmq/dependencies.ts";
 import type { SchedulerJobRequest } from "./bullmq/job-schedulers.ts";
 import { deduplicationCommands } from "./deduplication.ts";
-import { journalCommands, journalQueries } from "./journal.ts";
+import { journalCommands, journalQueries, type StepsRequest } from "./journal.ts";
 import { logCommands, logQueries } from "./logs.ts";
 import { manageCommands, type OfGroup, wake } from "./manage.ts";
 import { metricsOf } from "./metrics.ts";
@@ -37,9 +37,9 @@ import { take } from "./take.ts";
  */
 // biome-ignore format: one line for each kind of command
 const BOOKKEEPING = [
-  "take", "extend", "giveBack", "progress", "ack", "nack", "jobExpired",
+  "take", "takeAgain", "extend", "giveBack", "progress", "ack", "nack", "jobExpired",
   "changeDelay", "resume", "wake", "continueSchedule", "deduplicationExpired", "deleteReceipts",
-  "cancel", "remove", "retry", "sweep", "continueOperation", "operationDue", "operationExpired",
+  "cancel", "cancelChildren", "remove", "retry", "sweep", "continueOperation", "operationDue", "operationExpired",
   "detach", "removeJobScheduler", "obliterate", "deleteGarbage", "historyExpired", "historyFull",
 ];
 
@@ -62,7 +62,7 @@ const createQueueKinds = (): CommandKinds<State> => ({
   pause: (state, { queue, group }: OfGroup) =>
     group === undefined && hasJobs(state, queue) ? "bookkeeping" : "accepted",
   updateProgress: (state, job: OfJob) => (state.isActive(job) ? "bookkeeping" : "accepted"),
-  recordSteps: "accepted",
+  recordSteps: (_, { steps }: StepsRequest) => (steps.some(({ child }) => child) ? "follow-up" : "accepted"),
   // A queue that is full of waiting jobs can only drain if their messages get in.
   send: "follow-up",
   scheduleDue: "accepted",
@@ -78,6 +78,7 @@ export const queues = defineMachine({
   timerCommands: [
     "wake",
     "jobExpired",
+    "cancelChildren",
     "scheduleDue",
     "operationDue",
     "operationExpired",

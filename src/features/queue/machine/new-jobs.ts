@@ -39,6 +39,8 @@ export interface Descendant extends SentJob, Bounds {
   readonly isOptional: boolean;
   /** Set by `waitForChildren`, and not by clients. */
   readonly isFirst?: boolean;
+  /** Set by `addChild`, see `ParentLink`. */
+  readonly step?: number;
 }
 
 /** The limits of a queue: the number of its unfinished jobs, and the total size of their data. */
@@ -141,8 +143,10 @@ export class FlowAdder {
     let children = before;
     for (const [child, at] of this.#byParent.get(position) ?? []) {
       const of = openQueue(state, child.queue);
-      const onFailure = child.isOptional ? "optional" : "fail";
+      const { step } = child;
+      const onFailure = step !== undefined ? "call" : child.isOptional ? "optional" : "fail";
       const parent: ParentLink = { queue: name, id: parentId, key: children.key, index: children.count, onFailure };
+      if (step !== undefined) Object.assign(parent, { step });
       const added = toAddedJob(of, child.id, { ...child, traceparent: this.#traceparent }, context);
       withinBounds(of, child, () => this.add(of, added, at, parent));
       const link = { queue: of.name, id: child.id, name: child.name, onFailure } as const;

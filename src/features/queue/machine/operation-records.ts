@@ -48,11 +48,12 @@ export interface RetryOptions {
  *   run although the jobs before it were removed.
  * - `clean` removes the oldest jobs first, lets the workers continue, and returns the ids.
  * - `promote` ends delays.
+ * - `unblock` ends the back-off of blocked jobs, because a new worker might have corrected code.
  */
-type SweepAction = RetryOptions & { readonly action: "drain" | "clean" | "retry" | "promote" };
+type SweepAction = RetryOptions & { readonly action: "drain" | "clean" | "retry" | "promote" | "unblock" };
 export type Action =
   | SweepAction
-  | { readonly action: "cancel" }
+  | { readonly action: "cancel" | "cancel-children" }
   | { readonly action: "remove"; readonly scope: RemovalScope };
 
 export interface SweepRequest extends Pick<OfJob, "queue">, SweepAction, JobFilter {

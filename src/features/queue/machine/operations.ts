@@ -5,7 +5,7 @@
  */
 
 import { full, invalid, joinNames } from "../../shared/checks.ts";
-import { type FinishedJob, isFinished, type OfJob, type PendingSchedule } from "../records.ts";
+import { type FinishedJob, isFinished, type OfJob, type OfSerial, type PendingSchedule } from "../records.ts";
 import { cursorOf, positionOf } from "./job-list.ts";
 import type {
   Action,
@@ -32,7 +32,7 @@ const SWEPT_STATES = ["waiting-children", "delayed", "waiting", "failed", "compl
  * A timer continues these actions too, so that they end even if their client dies. The others need their client,
  * because it has to get the ids, or the reason why a job can't be retried.
  */
-const UNATTENDED: readonly Action["action"][] = ["drain", "cancel", "remove", "promote"];
+const UNATTENDED: readonly Action["action"][] = ["drain", "cancel", "cancel-children", "remove", "promote", "unblock"];
 const MAX_OPERATIONS = 100;
 /** The time for which an operation waits for its client. */
 const CLIENT_WAIT_MS = 60_000;
@@ -56,6 +56,13 @@ export const operationCommands = {
     return beginAt(state, of, { action: "cancel" }, context);
   },
 
+  /** Cancels the descendants of a job that ends while children of `job.child` are unfinished. Clients can't send this. */
+  cancelChildren(state: State, { queue, id, serial }: OfSerial, context: Context): void {
+    const job = state.jobs.get(queue, id);
+    if (job === undefined || job.serial !== (serial ?? job.serial)) return;
+    beginAt(state, { queue, id }, { action: "cancel-children" }, context);
+  },
+
   remove(state: State, { scope, ...of }: OfJob & { readonly scope: RemovalScope }, context: Context): OperationStatus {
     const finished = state.history.find(of);
     // A job without data was already removed, and only its result is left.
@@ -63,15 +70,18 @@ export const operationCommands = {
     return beginAt(state, of, { action: "remove", scope }, context);
   },
 
-  /** Adds a job again, if it has finished in the given state. */
+  /** Adds a job again, if it has finished in the given state. A blocked job counts as failed. */
   retry(state: State, request: OfJob & Pick<FinishedJob, "state"> & Pick<RetryOptions, "resume">, context: Context) {
-    if (state.history.find(request)?.state !== request.state) return UNCHANGED;
+    const isBlocked = state.jobs.get(request.queue, request.id)?.journal?.isBlocked;
+    if ((isBlocked ? "failed" : state.history.find(request)?.state) !== request.state) return UNCHANGED;
     return beginAt(state, request, { action: "retry", resume: request.resume }, context);
   },
 
   sweep(state: State, request: SweepRequest, context: Context): OperationStatus {
     const { queue, action, resume, isSelective, states: given, limit = Number.POSITIVE_INFINITY, ...filter } = request;
-    const [states, lastSerial] = [SWEPT_STATES.filter((one) => given.includes(one)), context.fencingToken()];
+    const retriesBlocked = action === "retry" && isSelective && Boolean(state.queues.get(queue)?.blocked);
+    const states = SWEPT_STATES.filter((one) => given.includes(one) || (retriesBlocked && one === "delayed"));
+    const lastSerial = context.fencingToken();
     const sweep = { filter, lastSerial, states, index: 0, cursor: null, limit, mustRepeat: false };
     const operation = { id: `${lastSerial}`, action, resume, isSelective, count: 0, walk: null, sweep };
     return respond(state, queue, operation, context);
@@ -182,7 +192,8 @@ function continueSweep(state: State, queue: string, operation: Operation, visito
 function createVisitor(state: State, action: Action, context: Context): Visitor {
   switch (action.action) {
     case "cancel":
-      return createCanceller(state, context);
+    case "cancel-children":
+      return createCanceller(state, action.action === "cancel", context);
     case "remove":
       return createRemover(state, action.scope, context);
     case "drain":
@@ -191,11 +202,14 @@ function createVisitor(state: State, action: Action, context: Context): Visitor 
     case "retry":
       return createRetrier(state, action, context);
     case "promote":
+    case "unblock":
       return {
         enters: () => false,
         change({ queue, job }) {
           if (isFinished(job) || job.dueMs === undefined) return 0;
-          transition(openQueue(state, queue), "rescheduled", enqueued(job, 0, context), context);
+          if (action.action === "unblock" && !job.journal?.isBlocked) return 0;
+          const journal = job.journal?.isBlocked && { journal: { ...job.journal, blockedRuns: undefined } };
+          transition(openQueue(state, queue), "rescheduled", enqueued({ ...job, ...journal }, 0, context), context);
           return 1;
         },
       };

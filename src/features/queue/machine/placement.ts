@@ -31,15 +31,19 @@ export function suspended(
 ): OpenJob {
   const { waits, messageCount } = suspension;
   const { journals } = state;
-  const journal = { ...(job.journal ?? newJournal(0)), waits };
+  const journal = { ...(job.journal ?? newJournal(0)), waits, isBlocked: undefined };
   const dueMs = Math.min(...waits.map((index) => journals.step(name, journal, index)?.dueMs ?? Number.NaN));
   if (!Number.isFinite(dueMs) || waits.length > journal.steps.count)
-    throw invalid("A job can only be suspended in a `sleep` or a `receive` of its journal.");
-  const awaited = journals.awaitedMessages(name, journal);
-  let isOver = dueMs <= context.elapsedMs;
-  for (let index = messageCount; index < journal.messages.count; index++)
-    isOver ||= awaited.has(journals.message(name, journal, index)?.name ?? "");
-  return isOver ? enqueued(job, 0, context) : { ...enqueued(job, dueMs - context.elapsedMs, context), journal };
+    throw invalid("A job can only be suspended in the waits of its journal.");
+  if (dueMs <= context.elapsedMs || journals.hasAwaitedMessage(name, journal, messageCount))
+    return enqueued({ ...job, journal }, 0, context);
+  return { ...enqueued(job, dueMs - context.elapsedMs, context), journal };
+}
+
+/** Returns a job without the errors and stalls of its earlier attempts, and with this number of attempts. */
+export function withAttempts(job: OpenJob, attempts: number): OpenJob {
+  const { stalls, hasStalled, stalledConsumer, reason, stack, cause, ...rest } = job;
+  return { ...rest, attempts, starts: job.starts ?? job.attempts };
 }
 
 /** Returns a parent that no longer waits. A parent of dependencies goes first, unless it has a priority. */

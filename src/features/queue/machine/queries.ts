@@ -10,6 +10,7 @@ import {
   dueAtOf,
   type FinishedJob,
   getAllowedAttempts,
+  isCancelling,
   isFinished,
   type JobData,
   type JobLimits,
@@ -63,6 +64,8 @@ export interface QueueSummary extends QueueStatus {
   readonly limits: QueueLimits;
   /** The number of its groups. */
   readonly groups: number;
+  /** The number of its jobs that are blocked. */
+  readonly blocked: number;
   /** The number of its schedules. */
   readonly schedules: number;
   /** The time since which the oldest waiting job has been due, in milliseconds since 1970. Null if no job waits. */
@@ -230,7 +233,8 @@ function findJob(state: State, request: JobRequest, { revision }: QueryContext):
  * Converts a stored job for clients. @param id the public id. `job.id` of a finished job can be the result of `earlierIdOf`
  */
 function viewOf(state: State, queue: string, id: string, job: OpenJob | FinishedJob) {
-  const { serial, data, options, progress, reason, stack, attempts = 0, processedAt, parent, children } = job;
+  const { serial, data, options, progress, attempts = 0, processedAt, parent, children } = job;
+  const { reason, stack, cause } = job.reason === undefined ? (job.journal?.failure ?? job) : job;
   const { name, group, priority = 0 } = options;
   const { result, resultError, finishedAt } = job as Partial<FinishedJob>;
   const open = isFinished(job) ? undefined : job;
@@ -241,8 +245,8 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
     state: stateOfAny(job),
     waitingFor: open === undefined ? null : waitingFor(state.queues.get(queue) as QueueState, open),
     process: taken?.process,
-    cause: job.cause,
-    isCancelling: taken?.isCancelled === true,
+    cause,
+    isCancelling: open !== undefined && isCancelling(open),
     maxAttempts:
       taken === undefined || taken.maxAttempts === COUNTED_BY_CONSUMER
         ? options.attempts
@@ -296,6 +300,7 @@ export const summaryOf = (state: State, name: string, context: QueryContext): Qu
   counts: countsOf(state, name),
   limits: limitsOfQueue(state.queues.get(name)),
   groups: state.groups.countOf(name) - Number(state.groups.get(name, "") !== undefined),
+  blocked: state.queues.get(name)?.blocked ?? 0,
   schedules: state.schedules.countOf(name),
   oldestWaitingAt: oldestWaitingAt(state.queues.get(name)),
 });

@@ -1,15 +1,24 @@
 /** Removes and cancels jobs. `operations.ts` has the commands. */
 
-import { hasOwnChildren, isDependency, isFinished, type OpenJob, type StoredJob, stateOfAny } from "../records.ts";
+import {
+  hasOwnChildren,
+  hasSteps,
+  isDependency,
+  isFinished,
+  type OpenJob,
+  type StoredJob,
+  stateOfAny,
+} from "../records.ts";
 import { CANCEL_TOPIC } from "../transitions.ts";
 import { endDeduplication } from "./deduplication.ts";
-import { findWaitingParent } from "./flows.ts";
+import { ancestorsOf, findWaitingParent } from "./flows.ts";
 import { finishCancelled, reportRemoval } from "./lifecycle.ts";
 import type { Refusal, RemovalScope } from "./operation-records.ts";
 import { pendingSchedule } from "./schedules.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { transition } from "./transition.ts";
+import { warnOfNotUndone } from "./undo.ts";
 import type { Visit, Visitor } from "./walk.ts";
 
 export function createRemover(state: State, scope: RemovalScope, context: Context): Visitor {
@@ -38,12 +47,13 @@ export function createRemover(state: State, scope: RemovalScope, context: Contex
 
 /**
  * Like the scope `unstarted`, for a job that is one of many. Its dependencies stay, because they can be in queues that
- * are not cleared.
+ * are not cleared. Work that has begun stays too: the unfinished jobs with steps, and the children that they wait for.
  */
 export function createClearer(state: State, context: Context): Visitor {
   const isRemovable = (visit: Visit): boolean => refuseRemoval(state, visit, context) === undefined;
   return {
-    includes: (visit) => (visit.link === undefined ? isRemovable(visit) : !isDependency(visit.link)),
+    includes: (visit) =>
+      !isInWorkflow(state, visit.job) && (visit.link === undefined ? isRemovable(visit) : !isDependency(visit.link)),
     enters: hasOwnChildren,
     change(visit) {
       if (visit.link !== undefined && (isFinished(visit.job) || !isRemovable(visit))) return 0;
@@ -52,9 +62,15 @@ export function createClearer(state: State, context: Context): Visitor {
   };
 }
 
-export const createCanceller = (state: State, context: Context): Visitor => ({
-  change({ queue, job }) {
-    if (isFinished(job) || continuesJobScheduler(state, queue, job)) return 0;
+/** Returns true if a job is unfinished, and has steps, or is in the flow of a child of `job.child`. */
+const isInWorkflow = (state: State, job: StoredJob): boolean =>
+  !isFinished(job) &&
+  (hasSteps(job) || (job.parent !== undefined && [...ancestorsOf(state, job)].some(([, one]) => hasSteps(one))));
+
+export const createCanceller = (state: State, includesRoot: boolean, context: Context): Visitor => ({
+  change({ queue, job, link }) {
+    if (link === undefined && !includesRoot) return 0;
+    if (isFinished(job) || job.journal?.failure !== undefined || continuesJobScheduler(state, queue, job)) return 0;
     cancelJob(openQueue(state, queue), job, context);
     return 1;
   },
@@ -110,6 +126,7 @@ export function deleteJob(queue: QueueState, { id }: StoredJob, context: Context
   transition(queue, "removed", job, context, isIncidental ? { isIncidental } : undefined);
   endDeduplication(queue, job, context);
   if (isFinished(job)) return 1;
+  warnOfNotUndone(queue, job, context);
   if (job.children !== undefined) queue.state.children.discard(queue.name, job.children, context);
   reportRemoval(queue, job, context);
   return 1;

@@ -1,4 +1,4 @@
-/** Adds finished jobs again. `operations.ts` has the commands. */
+/** Adds finished jobs again, and lets blocked jobs repeat their held steps. `operations.ts` has the commands. */
 
 import {
   createdAtOf,
@@ -6,6 +6,8 @@ import {
   type FinishedJob,
   hasOwnChildren,
   isDependency,
+  isFinished,
+  type Journal,
   kindOfChild,
   type OpenJob,
   type StoredJob,
@@ -17,9 +19,11 @@ import { findParent, type Parent } from "./flows.ts";
 import { hasIdentity } from "./job-list.ts";
 import { toParentReason } from "./lifecycle.ts";
 import type { Refusal, Resumption, RetryOptions } from "./operation-records.ts";
+import { enqueued } from "./placement.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { transition } from "./transition.ts";
+import { toOriginalFailure } from "./undo.ts";
 import type { Visit, Visitor } from "./walk.ts";
 
 const SKIPPED: Refusal = { reason: "skipped" };
@@ -33,17 +37,37 @@ export function createRetrier(state: State, { resume, isSelective }: RetryOption
     enters: ({ failed }) => failed > 0,
     check(visit) {
       const { queue, job, link } = visit;
-      if (isSelective && (wouldPileUp(state, queue, job) || isCancelled(state, job))) return SKIPPED;
+      if (isBlocked(job)) return resume === undefined ? undefined : SKIPPED;
+      if (isSelective && !isUndoneInPart(job) && isUnwanted(state, queue, job)) return SKIPPED;
       return link === undefined ? refuseRetry(state, visit, resumptionOf(job)) : undefined;
     },
     checkMissing: ({ queue, id, ...link }) =>
       kindOfChild(link) === "failed" ? { reason: "no-child", job: { queue, id } } : undefined,
     change(visit) {
       const { queue, job } = visit;
+      if (isBlocked(job)) return resume === undefined ? unblock(openQueue(state, queue), job, context) : 0;
       if (job.children?.failed || refuseRetry(state, visit, resumptionOf(job)) !== undefined) return 0;
       return addAgain(openQueue(state, queue), job as FinishedJob, resumptionOf(job), context);
     },
   };
+}
+
+const isBlocked = (job: StoredJob): job is OpenJob & { readonly journal: Journal } =>
+  !isFinished(job) && job.taken === undefined && job.journal?.isBlocked === true;
+
+/** Returns true if a job has failed, and some of its undos have failed too. */
+const isUndoneInPart = ({ journal }: StoredJob): boolean =>
+  journal?.failure !== undefined && Boolean(journal.undoCount);
+
+/** Returns true if `retryAll` skips a job. The child of `job.child` is retried only if its parent asks for it again. */
+const isUnwanted = (state: State, queue: string, job: StoredJob): boolean =>
+  wouldPileUp(state, queue, job) || isCancelledOrCalled(state, job);
+
+function unblock(queue: QueueState, job: OpenJob & { readonly journal: Journal }, context: Context): number {
+  queue.state.batch.visits += job.journal.steps.count;
+  const journal = queue.state.journals.reopen(queue.name, job.journal);
+  transition(queue, "rescheduled", enqueued({ ...job, journal }, 0, context), context);
+  return 1;
 }
 
 const isInOwnFlow = ({ parent, children }: StoredJob): boolean =>
@@ -56,17 +80,20 @@ function wouldPileUp({ queues, history }: State, queue: string, job: StoredJob):
   return open !== undefined || history.newestFailed(queue, job)?.serial !== job.serial;
 }
 
-/** Returns true if a failed job or one of its ancestors was cancelled. */
-function isCancelled(state: State, job: StoredJob | undefined): boolean {
-  return job?.cause === "cancelled" || (job?.parent !== undefined && isCancelled(state, findParent(state, job.parent)));
+/** Returns true if a failed job or one of its ancestors was cancelled, or is the child of `job.child`. */
+function isCancelledOrCalled(state: State, job: StoredJob | undefined): boolean {
+  if (job?.cause === "cancelled" || job?.parent?.onFailure === "call") return true;
+  return job?.parent !== undefined && isCancelledOrCalled(state, findParent(state, job.parent));
 }
 
 /** Returns undefined if a job may run again, and so may the ancestors that it has made fail. */
 function refuseRetry(state: State, { queue, job }: Visit, resume: Resumption | undefined): Refusal | undefined {
   const end = stateOfAny(job);
   if (job.id.startsWith(EARLIER) || (end !== "failed" && !(resume && end === "completed"))) return SKIPPED;
+  if (job.journal?.failure !== undefined && !isUndoneInPart(job)) return SKIPPED;
   const link = job.parent;
-  if (link?.onFailure !== "fail") return resume === undefined && isOutdated(state, queue, job) ? SKIPPED : undefined;
+  const isNeedless = resume === undefined && !isUndoneInPart(job) && isOutdated(state, queue, job);
+  if (link?.onFailure !== "fail") return isNeedless ? SKIPPED : undefined;
   const parent = findParent(state, link);
   if (parent === undefined) return { reason: "no-ancestor", job: { queue: link.queue, id: link.id } };
   return refuseRetry(state, { queue: link.queue, job: parent }, undefined);
@@ -83,7 +110,12 @@ function isOutdated({ queues }: State, queue: string, job: StoredJob): boolean {
  * Adds a finished job again. If its parent has no other failed child, adds the parent again too. Returns the number of
  * added jobs.
  */
-function addAgain(queue: QueueState, job: FinishedJob, resume: Resumption | undefined, context: Context): number {
+export function addAgain(
+  queue: QueueState,
+  job: FinishedJob,
+  resume: Resumption | undefined,
+  context: Context,
+): number {
   const { state } = queue;
   const fresh = toFreshJob(queue, job, context);
   const again = resume === undefined ? fresh : toResumedJob(queue, fresh, job, resume);
@@ -104,6 +136,7 @@ function addAgain(queue: QueueState, job: FinishedJob, resume: Resumption | unde
 function toFreshJob(queue: QueueState, job: FinishedJob, context: Context): OpenJob {
   const { id, createdMs, deduplicationId, traceparent, parent, children, log, journal } = job;
   queue.state.batch.visits += journal?.steps.count ?? 0;
+  const failure = journal?.failure && toOriginalFailure(job);
   return {
     ...{ id, createdMs, deduplicationId, traceparent, parent, log },
     data: job.data as OpenJob["data"],
@@ -111,7 +144,7 @@ function toFreshJob(queue: QueueState, job: FinishedJob, context: Context): Open
     serial: context.fencingToken(),
     dueAfterMs: context.loggedAt - createdAtOf(job),
     children: children && { ...children, abortedBy: undefined },
-    journal: journal && queue.state.journals.reopen(queue.name, journal),
+    journal: journal && queue.state.journals.reopen(queue.name, { ...journal, failure }),
   };
 }
 

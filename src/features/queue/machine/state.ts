@@ -277,6 +277,8 @@ export class QueueState {
   /** The size of the journals of the jobs that have steps, and that wait for no other job: in memory, and as payloads. */
   journalBytes = 0;
   journalPayloadBytes = 0;
+  /** The number of jobs that are blocked. */
+  blocked = 0;
   /** The transitions of the running command. This is not an index: `settle.ts` emits and clears it. */
   readonly transitions: Transition[] = [];
   /** How many of them were emitted already. */
@@ -414,6 +416,7 @@ export class QueueState {
       this.journalBytes += sign * sizeOfJournal(job.journal);
       this.journalPayloadBytes += sign * job.journal.steps.payloadBytes;
     }
+    if (job.journal?.isBlocked) this.blocked += sign;
     if (job.taken !== undefined) updateMap(this.consumers, job.taken.consumer, job.id, sign);
     if (job.stalledConsumer !== undefined) updateMap(this.stalled, job.stalledConsumer, job.id, sign);
     const { priority } = job.options;

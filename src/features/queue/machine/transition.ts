@@ -34,7 +34,7 @@ export function transition(
   const after = type === "removed" || type === "skipped" ? null : job;
   const [from, to] = [before && stateOfAny(before), after && stateOfAny(after)];
   if (!isAllowed(type, from, to)) throw new RangeError(`"${type}" can't move a job from ${from} to ${to}`);
-  const attempt = (type === "returned" ? before : job)?.attempts ?? 0;
+  const attempt = (type === "returned" || type === "attempt-failed" ? before : job)?.attempts ?? 0;
   const event = [type, job.id, job.serial, job.options.name ?? "", from, to, attempt] as const;
   const details = detailsOf(type, job, cause);
   queue.transitions.push(details === null ? event : [...event, details]);

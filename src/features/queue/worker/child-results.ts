@@ -25,21 +25,30 @@ export interface ChildResult<R> {
 /** A child as the cluster sends it. */
 export type SentChild = ChildLink & ChildOutcome;
 
-/** Reads the children of a job, page by page. Returns null if the job has finished. @throws the reason of the signal */
+/**
+ * Reads the children of a job, page by page, except for those of `job.child`. Returns null if the job has finished.
+ *
+ * @throws the reason of the signal
+ */
 export async function fetchChildren(
   { environment, machine }: QueueAccess,
   parent: OfJob & { readonly serial: number },
   signal: AbortSignal,
 ): Promise<SentChild[] | null> {
   const children: SentChild[] = [];
-  const query = () =>
-    machine().children({ ...parent, first: children.length, withResults: true }, { ...OWN_REQUEST, signal });
+  let first = 0;
+  const query = () => machine().children({ ...parent, first, withResults: true }, { ...OWN_REQUEST, signal });
   try {
     for (;;) {
       const response = await readWhenAvailable(environment, query, signal);
-      if (response === null || response.isFinished || response.counts.pending > 0) return null;
-      for (const { outcome, ...link } of response.page) children.push({ ...(outcome as ChildOutcome), ...link });
-      if (children.length === response.count) return children;
+      if (response === null || response.isFinished) return null;
+      for (const { outcome, ...link } of response.page) {
+        if (link.onFailure === "call") continue;
+        if (outcome === undefined) return null;
+        children.push({ ...outcome, ...link });
+      }
+      first += response.page.length;
+      if (first === response.count) return children;
     }
   } catch (error) {
     throw hasCode(error, "ABORTED") ? signal.reason : error;

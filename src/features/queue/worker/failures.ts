@@ -1,6 +1,6 @@
 /** Decides the back-off of failed attempts, and reports failures: to `onError`, or else as warnings. */
 
-import { messageOf } from "../../../platform/errors.ts";
+import { ConclaveError, messageOf } from "../../../platform/errors.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { describeThrown, formatStack } from "../../../platform/stack.ts";
 import { warnOfQueue } from "../context.ts";
@@ -8,6 +8,7 @@ import { MAX_REASON_LENGTH } from "../machine/arguments.ts";
 import { toBackoff } from "../options.ts";
 import type { Backoff, Failure } from "../records.ts";
 import type { Job } from "./job.ts";
+import type { FailedEnding } from "./steps/outcomes.ts";
 import { isUnrecoverable } from "./unrecoverable.ts";
 import type { WorkOptions } from "./work-options.ts";
 
@@ -15,8 +16,7 @@ const MAX_DOUBLED_MS = 24 * 60 * 60 * 1_000;
 const DOUBLING: Backoff = { type: "exponential", delayMs: 1_000 };
 
 /** A value that has made an attempt fail. */
-export interface Thrown extends Pick<Failure, "stack" | "isUnrecoverable"> {
-  readonly error: unknown;
+export interface Thrown extends FailedEnding, Pick<Failure, "stack" | "isUnrecoverable"> {
   readonly reason: string;
   readonly cause?: "timeout" | undefined;
 }
@@ -51,8 +51,12 @@ export class Failures<T> {
   }
 
   /** Returns the delay before the next attempt of a job. @param backoff the option of the job */
-  delayMs(job: Job<T>, backoff: Backoff | undefined, { error, isUnrecoverable }: Thrown): number {
-    const isFinal = isUnrecoverable === true || job.attempt >= job.maxAttempts;
+  delayMs(
+    job: Job<T>,
+    backoff: Backoff | undefined,
+    { error, isUnrecoverable, isBlocking, stepAttempt }: Thrown,
+  ): number {
+    const isFinal = isUnrecoverable || isBlocking || (stepAttempt === undefined && job.attempt >= job.maxAttempts);
     return (isFinal ? undefined : this.#askBackoff(error, job)) ?? this.#usualDelayMs(job.attempt, backoff);
   }
 
@@ -80,8 +84,12 @@ export class Failures<T> {
   }
 
   /** Reports a failed attempt. Without `onError`, warns only if the attempt might have been the final one. */
-  reportAttempt(job: Job<T>, { error, reason, stack }: Thrown, mayBeFinal: boolean): void {
-    if (this.hasOnError) void this.report(error, job);
+  reportAttempt(job: Job<T>, { error, reason, stack, isBlocking }: Thrown, mayBeFinal: boolean): void {
+    if (isBlocking) {
+      const text = `Job "${job.id}" is blocked, and keeps its steps until its code is corrected: ${reason}`;
+      if (this.hasOnError) void this.report(new ConclaveError("JOB_BLOCKED", text, { cause: error }), job);
+      else this.warn("job-blocked", text, stack);
+    } else if (this.hasOnError) void this.report(error, job);
     else if (mayBeFinal)
       this.warn("job-failed", `Job "${job.id}" has failed in attempt ${job.attempt}: ${reason}`, stack);
   }

@@ -6,7 +6,7 @@ import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import type { DateObject } from "../../../platform/codec/plain-value.ts";
 import type { OptionTypes } from "../../../platform/options.ts";
 import { WHEN, type When } from "../../../platform/when.ts";
-import type { ChildJob, DelayOptions } from "../options.ts";
+import type { CalledChild, ChildJob, DelayOptions } from "../options.ts";
 import type { ChildResult } from "./child-results.ts";
 
 /**
@@ -44,15 +44,59 @@ export interface StepContext {
   readonly idempotencyKey: string;
   /** 1 for the first attempt of this step. An attempt whose process died within 200 ms is not counted. */
   readonly attempt: number;
+  /** Aborted with `job.signal`, and when the step's `timeoutMs` has passed. Pass it to the calls of the step. */
+  readonly signal: AbortSignal;
 }
+
+/**
+ * How a step has ended, for its `undo`.
+ *
+ * - `completed`: the step has returned `result`.
+ * - `failed`: each of its attempts has thrown. A charge that was declined needs no refund.
+ * - `unknown`: an attempt was interrupted, has timed out, or has returned a result that could not be stored. Ask the
+ *   service whether the step has had an effect.
+ */
+export type StepOutcome<R> =
+  | { readonly state: "completed"; readonly result: R }
+  | { readonly state: "failed"; readonly error: Error }
+  | { readonly state: "unknown" };
+
+/** The argument of an `undo`. Its `idempotencyKey`, `attempt` and `signal` belong to the undo, and not to the step. */
+export type UndoContext<R> = StepOutcome<R> &
+  StepContext & {
+    /** The `idempotencyKey` that the step has had, with which you can look up its effect. */
+    readonly stepIdempotencyKey: string;
+  };
+
+/** Options of `step`. */
+export interface StepOptions<R> {
+  /**
+   * Reverses the step if the job fails or is cancelled after the step has started. Check `state` first, because it also
+   * runs for a step that has failed. The undos of a job run one at a time, the newest first. Each runs like a step, with
+   * the attempts of the job.
+   */
+  undo?(context: UndoContext<R>): unknown;
+  /** How often the step may throw or time out, before the call throws its error. Default: `job.maxAttempts`. */
+  readonly attempts?: number;
+  /** Fails an attempt of the step with `TIMEOUT` after this time, and aborts its `signal`. Default: no limit. */
+  readonly timeoutMs?: number;
+}
+
+export const STEP_OPTIONS: OptionTypes<StepOptions<unknown>> = {
+  undo: "function?",
+  attempts: "number?",
+  timeoutMs: "number?",
+};
 
 /** Options of `receive`. */
 export interface ReceiveOptions {
+  /** Selects one of the messages with this name: 0 for the first, 1 for the second. A repeated `receive` needs it. */
+  readonly index?: number;
   /** The maximum wait, counted from the first time that the job made this call. Default: no limit. */
   readonly timeoutMs?: number;
 }
 
-export const RECEIVE_OPTIONS: OptionTypes<ReceiveOptions> = { timeoutMs: "number?" };
+export const RECEIVE_OPTIONS: OptionTypes<ReceiveOptions> = { index: "number?", timeoutMs: "number?" };
 
 /** The reason that is stored for a job that `await using` has ended. */
 export const DISPOSED = "the job was disposed without a call of `ack`";
@@ -83,7 +127,7 @@ export interface Job<T> {
    * what has happened:
    *
    * - `TIMEOUT`: the job has run for `maxRunMs`.
-   * - `ABORTED`: a client has called `queue.cancel`.
+   * - `ABORTED`: a client has called `queue.cancel`. If the job has an `undo`, its running steps finish first.
    * - `LOST`: the job was not extended in time. The signal is aborted before another client can get the job.
    * - `RELEASED`: `worker.close({ timeoutMs })` or `client.close()` has given the job back.
    *
@@ -126,7 +170,7 @@ export interface Job<T> {
    * Adds children to this job, and gives the job back until they have finished. This attempt does not count. The
    * function then runs again from its start, and `getChildren` returns all children so far. The children are like those
    * of `push`, but can't be `ordered`. They are added together with the end of the attempt, so a crash never adds them
-   * twice. If they do not fit, the call waits or fails as a `push` with `from` does.
+   * twice. If they do not fit, the call waits or fails as a `push` with `from` does. A job with steps uses `child`.
    *
    * @throws ConclaveError `INVALID_ARGUMENT`, also for an empty array; `TOO_LARGE`, `QUOTA_EXCEEDED`, `BUSY`. After
    * these errors no child was added, and the attempt continues. `LOST`; the reason of `signal`
@@ -141,7 +185,7 @@ export interface Job<T> {
   /**
    * Returns the results of this job's children, in the order in which they were added. The result of an optional child
    * that has failed is undefined. A job without children gets an empty array. The call waits while the node can't read a
-   * result.
+   * result. It leaves out the children of `child`.
    *
    * @throws ConclaveError `LOST`; `RESULT_NOT_STORED` if the result of a child could not be stored
    */
@@ -160,13 +204,15 @@ export interface Job<T> {
    * If the function throws, the job's attempt fails, and this call does not return. Only the error of the final attempt,
    * or an `UnrecoverableError`, reaches the caller. That error is stored, and is thrown again in each later run.
    *
-   * Steps work only in the function of `queue.work`. See the guide "Run a workflow".
+   * Steps work only in the function of `queue.work`. Between them, that function may await only methods of the job.
+   * Misuse fails a job without steps, and blocks a job with steps until its code is corrected. So does a result that
+   * can't be stored. See the guide "Run a workflow".
    *
-   * @throws the final error of the function, rebuilt from its name, message, code and stack; ConclaveError `TOO_LARGE`
-   * or `INVALID_ARGUMENT` if the result can't be stored; `INVALID_ARGUMENT` inside another step
+   * @throws the final error of the function, rebuilt from its name, message, code and stack; ConclaveError `TIMEOUT`;
+   * `INVALID_ARGUMENT` for misuse, which ends the run even if you catch it
    * @experimental
    */
-  step<R>(name: string, run: (context: StepContext) => R | Promise<R>): Promise<R>;
+  step<R>(name: string, run: (context: StepContext) => R | Promise<R>, options?: StepOptions<NoInfer<R>>): Promise<R>;
   /**
    * Waits for some milliseconds, or until a date. The job holds no worker during the wait: its function ends here, and
    * later runs again from its start. That does not count as an attempt.
@@ -176,13 +222,30 @@ export interface Job<T> {
    */
   sleep(name: string, duration: number | DateObject): Promise<void>;
   /**
-   * Returns the oldest message with this name that `queue.send` has sent to the job, and that no other call has
-   * returned. Waits for it as `sleep` does. Returns null after `timeoutMs`.
+   * Returns the first message with this name that `queue.send` has sent to the job, or the one at `options.index`. Waits
+   * for it as `sleep` does. Returns null after `timeoutMs`. The call does not remove the message.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`, also for a second call with the same name and without `index`
+   * @experimental
+   */
+  receive<M = unknown>(name: string, options?: ReceiveOptions): Promise<M | null>;
+  /**
+   * Adds a child job once, waits for it as `sleep` does, and returns its result. If this job ends first, the child is
+   * cancelled.
+   *
+   * @param name identifies the call, like the name of a step
+   * @throws ConclaveError `JOB_FAILED` if the child has failed, or was cancelled or removed; `INVALID_ARGUMENT`
+   * @experimental
+   */
+  child<R = unknown>(name: string, child: CalledChild): Promise<R>;
+  /**
+   * Guards a change of the function's code. Returns false if the job has passed this place before the call was deployed,
+   * and true otherwise. Each later run gets the same answer at this place.
    *
    * @throws ConclaveError `INVALID_ARGUMENT`
    * @experimental
    */
-  receive<M = unknown>(name: string, options?: ReceiveOptions): Promise<M | null>;
+  patched(name: string): Promise<boolean>;
   /** Calls `nack`, unless this attempt has already ended. */
   [Symbol.asyncDispose](): Promise<void>;
 }

@@ -87,19 +87,20 @@ export class Reservation {
     this.#expiry.abort(this.#endError);
   }
 
-  /** Restarts the visibility timeout. Afterwards, `end` and `isCancelled` say whether that has succeeded. */
-  async extend(options: CallOptions): Promise<void> {
-    if (this.end !== null) return;
+  /** Restarts the visibility timeout. Afterwards, `end` and `isCancelled` say why it has returned false. */
+  async extend(options: CallOptions): Promise<boolean> {
+    if (this.end !== null) return false;
     const requestedMs = this.#client.environment.clock.nowMs();
     const response = await this.#client.machine().extend(this.job, options);
     if (response === "extended") this.#expiry.extend(requestedMs + safeTtlMs(this.delivery.visibilityTimeoutMs));
     else if (response === "cancelled") this.cancel();
     else this.stop("lost");
+    return response === "extended";
   }
 
-  /** Keeps extending the job in the background, until the reservation ends or the job is cancelled. */
+  /** Keeps extending the job in the background, until the reservation ends or the cluster refuses. */
   keep(): void {
-    if (this.end !== null || this.#isCancelled) return;
+    if (this.end !== null) return;
     const { environment } = this.#client;
     const timeoutMs = this.delivery.visibilityTimeoutMs;
     // The visibility timeout counts from when the most recent `take` or `extend` was sent. After a slow response, less
@@ -108,7 +109,7 @@ export class Reservation {
     this.#extensionTimer = environment.clock.setTimer(delayMs, () => {
       const signal = this.ended;
       retryUntilAvailable(environment, () => this.extend({ ...URGENT_COMMAND, signal, timeoutMs }), signal).then(
-        () => this.keep(),
+        (isExtended) => isExtended && this.keep(),
         () => {}, // The reservation has ended, or ends at its expiry.
       );
     });

@@ -12,9 +12,8 @@ import type { Job } from "./job.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
 import type { Ending } from "./steps/outcomes.ts";
 import type { TakenJob } from "./taken-job.ts";
-import { ThreadPool } from "./threads/pool.ts";
+import { type OnLateEnd, type Outcome, ThreadPool } from "./threads/pool.ts";
 
-type Outcome = EncodedResult | Thrown;
 /** The function of a worker, or the URL of its module. */
 export type Work<T> = ((job: Job<T>) => unknown) | URL;
 
@@ -29,24 +28,34 @@ export class Runner<T> {
   /** Calls the function. Resolves when the function has ended, or is abandoned. Never rejects. */
   readonly #call: (job: TakenJob<T>) => Promise<Outcome>;
 
-  constructor(environment: ClientEnvironment, completions: Completions, run: Work<T>, failures: Failures<T>) {
+  constructor(
+    environment: ClientEnvironment,
+    completions: Completions,
+    run: Work<T>,
+    failures: Failures<T>,
+    onLateEnd: OnLateEnd,
+  ) {
     this.#environment = environment;
     this.#completions = completions;
     this.#failures = failures;
     const { wrapHandler = (handler) => handler } = environment;
     if (typeof run === "function") {
-      this.#call = wrapHandler(bindContext((job: TakenJob<T>) => callFunction(job, run)));
+      this.#call = wrapHandler(bindContext((job: TakenJob<T>) => callFunction(job, run, onLateEnd)));
     } else {
-      const threads = new ThreadPool(environment, run);
+      const threads = new ThreadPool(environment, run, onLateEnd);
       this.threads = threads;
       this.loadThread = wrapHandler((signal: AbortSignal) => threads.ready(signal));
       this.#call = wrapHandler((job: TakenJob<T>) => threads.run(job as TakenJob<unknown>).catch(toThrown));
     }
   }
 
-  /** Runs a job. Returns its result for `complete`, or null if the attempt has ended in another way. Never rejects. */
-  async run(job: TakenJob<T>): Promise<EncodedResult | null> {
-    let outcome = await this.#call(job);
+  /**
+   * Runs a job. Returns its result for `complete`, or null if the attempt has ended in another way. Never rejects.
+   *
+   * @param late the outcome of a function that has already ended
+   */
+  async run(job: TakenJob<T>, late?: Outcome): Promise<EncodedResult | null> {
+    let outcome = late ?? (await this.#call(job));
     // If the function has not awaited `waitForChildren`, the job must not complete without its children.
     if (job.openWait !== null && !job.isAbandoned) outcome = (await job.openWait) ?? outcome;
     const interruption = job.finish();
@@ -157,17 +166,22 @@ export class Runner<T> {
   }
 }
 
-function callFunction<T>(job: TakenJob<T>, run: (job: Job<T>) => unknown): Promise<Outcome> {
+const toOutcome = (ending: Ending): Outcome =>
+  "error" in ending ? { ...ending, ...toThrown(ending.error) } : encodeResult(ending.value);
+
+function callFunction<T>(job: TakenJob<T>, run: (job: Job<T>) => unknown, report: OnLateEnd): Promise<Outcome> {
   return new Promise((resolve) => {
     const onEnd = (ending: Ending): void => {
       job.finish(); // Before the encoding, which can take long.
-      resolve("error" in ending ? toThrown(ending.error) : encodeResult(ending.value));
+      resolve(toOutcome(ending));
     };
+    const onLateEnd = (ending: Ending) =>
+      report({ id: job.id, serial: job.serial, token: job.fencingToken }, toOutcome(ending));
     const finish = (ending: Ending): void => (job.steps === null ? onEnd(ending) : job.steps.finish(ending));
     const onThrow = (error: unknown): void => finish({ error });
-    job.start({ onAbandon: () => resolve({}), onEnd });
+    job.start({ onAbandon: () => resolve({}), ends: { onEnd, onLateEnd } });
     try {
-      Promise.resolve(job.runTraced(run)).then((value) => finish({ value }), onThrow);
+      Promise.resolve(job.runFunction(run)).then((value) => finish({ value }), onThrow);
     } catch (error) {
       onThrow(error);
     }

@@ -6,11 +6,11 @@ import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { isAborted } from "../../../platform/runtime/async/abort.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_BULK_SIZE } from "../machine/arguments.ts";
-import type { TakeOptions } from "../records.ts";
+import type { OfTakenJob, TakeOptions } from "../records.ts";
 import { toContinuation } from "../repetition.ts";
 import { payloadDelayOf } from "../unavailable.ts";
 import { type Caller, takeJob } from "./consumer.ts";
-import type { TakenJob } from "./taken-job.ts";
+import { TakenJob } from "./taken-job.ts";
 
 const RETURNED_MS = 1_000;
 const WAITS_FOR_DATA =
@@ -38,6 +38,37 @@ export async function takeNext<T>(
     const isWanted = (): boolean => !isAborted(signal) && job.interruption === null;
     if (await prepareStart(client, request.queue, job, isWanted)) return job.startTrace();
   }
+}
+
+/** Takes a job again that this client has given back. Returns null if the job has moved on. */
+export async function takeAgain<T>(
+  client: QueueClientOptions,
+  { queue, ...options }: TakeOptions & { readonly queue: string },
+  { pusher }: Caller,
+  { id, serial, token }: Omit<OfTakenJob, "queue" | "consumer">,
+): Promise<TakenJob<T> | null> {
+  const { environment, machine } = client;
+  const consumer = { queue, consumer: environment.random.id() };
+  const request = { ...consumer, ...options, id, serial, token, process: environment.processName };
+  let requestedMs = 0;
+  const response = await retryUntilAvailable(environment, () => {
+    requestedMs = environment.clock.nowMs();
+    return machine().takeAgain(request, OWN_REQUEST);
+  });
+  if (response === null) return null;
+  return new TakenJob(client, consumer, response.job, { ...options, requestedMs, revision: response.revision }, pusher);
+}
+
+/** Ends the back-off of a queue's blocked jobs, because a worker that starts might have corrected code. Never rejects. */
+export async function unblockJobs(client: QueueClientOptions, queue: string, signal: AbortSignal): Promise<void> {
+  const { environment, machine } = client;
+  const options = { ...OWN_REQUEST, signal };
+  const unblock = async (): Promise<void> => {
+    if ((await machine().summary({ queue }, options)).blocked === 0) return;
+    await machine().sweep({ queue, action: "unblock", states: ["delayed"] }, options);
+  };
+  // After a failure, the jobs still run at the end of their back-off.
+  await retryUntilAvailable(environment, unblock, signal).catch(() => {});
 }
 
 /** Continues the schedule of a job, and checks its data. Returns false if it has ended the attempt instead. */

@@ -17,6 +17,7 @@ import { ConclaveError, hasCode, invalidArgument } from "../../../platform/error
 import { checkOptions } from "../../../platform/options.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { isAborted } from "../../../platform/runtime/async/abort.ts";
+import { beginMoment, type Moment } from "../../../platform/runtime/async/moment.ts";
 import type { Timer } from "../../../platform/runtime/environment.ts";
 import { delayOf, requireDelay } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
@@ -26,18 +27,18 @@ import { checkBounds, isLackOfCapacity, mayWaitFor, type Origin, type Stops, sen
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { type EncodedResult, encodeData, encodeJobData, readData } from "../data.ts";
 import type { ReturnRequest } from "../machine/attempts.ts";
-import type { Recorded, StepsRequest } from "../machine/journal.ts";
+import type { Recorded, SentStep } from "../machine/journal.ts";
 import type { Descendant } from "../machine/new-jobs.ts";
-import { type ChildJob, DELAY_OPTIONS, type DelayOptions, toDuration } from "../options.ts";
+import { type CalledChild, type ChildJob, DELAY_OPTIONS, type DelayOptions, toDuration } from "../options.ts";
 import {
   type Ack,
   type AssignedJob,
   getAllowedAttempts,
   type JobState,
+  type JournalStart,
   type OfConsumer,
   type PendingSchedule,
   type Report,
-  type Suspension,
   type TakeOptions,
 } from "../records.ts";
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
@@ -49,8 +50,7 @@ import { ProgressSender } from "./progress.ts";
 import { type Delivery, Reservation } from "./reservation.ts";
 import { JobSpan } from "./span.ts";
 import { JournalClient, nextTurn } from "./steps/journal-client.ts";
-import type { Ending } from "./steps/outcomes.ts";
-import { Steps } from "./steps/steps.ts";
+import { Steps, type StepsHost } from "./steps/steps.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
 const NO_REASON = "`nack` was called without a reason";
@@ -84,8 +84,8 @@ interface Watcher {
   onAbandon(): void;
   /** For a function in a thread, whose result can arrive late if this thread is busy. */
   hasReturnedInTime?(): boolean;
-  /** For a function in this thread. Its steps can end the run before the function has ended. */
-  onEnd?(ending: Ending): void;
+  /** For a function in this thread. Its steps can end the run before the function has ended. See `ReplayHost`. */
+  readonly ends?: Pick<StepsHost, "onEnd" | "onLateEnd">;
 }
 
 /**
@@ -137,6 +137,8 @@ export class TakenJob<T> implements Job<T>, Origin {
   #progress: ProgressSender | null = null;
   #log: LogSender | null = null;
   #steps: Steps | null = null;
+  /** The moment in which the worker's function has started. */
+  #start: Moment | null = null;
   #journal: JournalClient | null = null;
   #run: Run = { state: "taken" };
   #attempt: Attempt = { state: "open" };
@@ -168,7 +170,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     this.#client = client;
     this.#pusher = pusher;
     this.#assigned = rest;
-    this.#reservation = new Reservation(client, { ...consumer, id, serial, token }, request, () => this.#update());
+    this.#reservation = new Reservation(client, { ...consumer, id, serial, token }, request, () => this.update());
     client.openJobs.holders.add(this);
   }
 
@@ -195,7 +197,7 @@ export class TakenJob<T> implements Job<T>, Origin {
         this.#beginToEnd({ state: "adding-children", thrown: waiting.then(() => null, toThrown) }),
       );
     };
-    return this.#signal.guard(this.#afterSteps("waitForChildren", wait));
+    return this.#signal.guard(this.#getSteps()?.endAttempt("waitForChildren", wait) ?? wait());
   }
 
   extend(options: CallOptions = {}): Promise<void> {
@@ -236,7 +238,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     return (await nameCaller(this.#track(this.fetchChildren()))).map(toChildResult<R>);
   }
 
-  // These three are getters, so that a function can destructure them, as in `({ data, step }) => …`.
+  // These are getters, so that a function can destructure them, as in `({ data, step }) => …`.
 
   get step(): Job<T>["step"] {
     return (...args) => this.#getSteps()?.step(...args) ?? rejectSteps();
@@ -248,6 +250,14 @@ export class TakenJob<T> implements Job<T>, Origin {
 
   get receive(): Job<T>["receive"] {
     return (name, options) => this.#getSteps()?.receive(name, options) ?? rejectSteps();
+  }
+
+  get child(): Job<T>["child"] {
+    return (...args) => this.#getSteps()?.child(...args) ?? rejectSteps();
+  }
+
+  get patched(): Job<T>["patched"] {
+    return (name) => this.#getSteps()?.patched(name) ?? rejectSteps();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -306,9 +316,18 @@ export class TakenJob<T> implements Job<T>, Origin {
     return this.#reservation.remainingMs;
   }
 
-  /** Null until the function has used a step, or a call that steps have to know of. */
+  /** Null until the job has steps, or its function has made a call that steps have to know of. */
   get steps(): Steps | null {
-    return this.#steps;
+    return this.#assigned.journal?.hasSteps ? this.#getSteps() : this.#steps;
+  }
+
+  get journalStart(): JournalStart {
+    const { hasSteps = false, isUndoing = false } = this.#assigned.journal ?? {};
+    return { hasSteps, isUndoing };
+  }
+
+  get serial(): number {
+    return this.#assigned.serial;
   }
 
   get journal(): JournalClient {
@@ -321,24 +340,32 @@ export class TakenJob<T> implements Job<T>, Origin {
     return this.#journal?.close();
   }
 
+  toDescendant(child: CalledChild): Descendant {
+    return this.#pusher.toDescendants([child], this.#assigned)[0] as Descendant;
+  }
+
   /** Stores steps. Waits until the cluster is available, and until they fit. @throws the reason of `ended` */
-  async recordSteps(request: Pick<StepsRequest, "steps" | "resetsAttempts">): Promise<Recorded> {
+  async recordSteps(steps: readonly SentStep[]): Promise<Recorded> {
     const { environment, machine } = this.#client;
     const options = { ...OWN_REQUEST, signal: this.ended };
-    const send = () => machine().recordSteps({ ...this.#reservation.job, ...request }, options);
-    const recorded = await this.#sendResult(() => retryUntilAvailable(environment, send, this.ended), true);
+    const send = () => machine().recordSteps({ ...this.#reservation.job, steps }, options);
+    const children = steps.flatMap(({ child }) => child ?? []);
+    checkBounds(children);
+    const sendUntilAvailable = () => retryUntilAvailable(environment, send, this.ended);
+    const recorded = await this.#sendResult(sendUntilAvailable, mayWaitFor(this, children));
     if (recorded === null) {
       this.#reservation.stop("lost");
       throw this.ended.reason;
     }
-    if (request.resetsAttempts) this.attempt = 1;
+    if (steps.some(({ order }) => order !== undefined)) this.attempt = 1;
+    if (recorded.isCancelled) this.#reservation.cancel();
     return recorded;
   }
 
   /** Gives the job back between two steps. Without a suspension, the job returns to its position. */
-  suspend(suspension: Suspension | undefined): Promise<void> {
+  suspend(request: Pick<ReturnRequest, "suspension" | "isUndone">): Promise<void> {
     // If the cluster does not respond, another worker gets the job after its visibility timeout.
-    return this.#return({ suspension }, { timeoutMs: this.#reservation.delivery.visibilityTimeoutMs });
+    return this.#return(request, { timeoutMs: this.#reservation.delivery.visibilityTimeoutMs });
   }
 
   /**
@@ -355,6 +382,14 @@ export class TakenJob<T> implements Job<T>, Origin {
     return this.#span === null ? run(this) : this.#span.around(() => run(this));
   }
 
+  /** Calls the worker's function in this thread. Its moment begins within the span, whose subscriber might await first. */
+  runFunction(run: (job: this) => unknown): unknown {
+    return this.runTraced(() => {
+      this.#start = (this.#client.environment.beginMoment ?? beginMoment)();
+      return run(this);
+    });
+  }
+
   /** Hands the job to a worker, which extends it from now on. */
   keep(failures: Failures<T>, closing: AbortSignal): void {
     this.#worker = { failures, closing };
@@ -369,7 +404,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     if (maxRunMs === NEVER || this.interruption !== null) return this;
     this.#setTimer(maxRunMs, () => {
       this.#run = { state: "overdue", timeoutAtMs, watcher }; // A real timer can fire a fraction of a millisecond early.
-      this.#update();
+      this.update();
     });
     return this;
   }
@@ -445,6 +480,18 @@ export class TakenJob<T> implements Job<T>, Origin {
     return this.#client.openJobs.giveBack({ queue, consumer, ...request });
   }
 
+  /** Reacts to a change of the reservation or of the running steps, and to the end of `maxRunMs`. */
+  update(): void {
+    const { end } = this.#reservation;
+    if (end !== null) this.#client.openJobs.holders.delete(this);
+    const { interruption } = this;
+    if (end === null) return;
+    if (this.#run.watcher === undefined) this.#timer?.cancel();
+    else if (interruption === null && this.#run.state === "overdue") this.#setTimer(MAX_STOP_MS, () => this.#abandon());
+    // While a command is in flight, it might still end the attempt.
+    if (end === "lost" && this.#attempt.state === "open") this.#span?.end("lost", interruption ?? this.#error("LOST"));
+  }
+
   /** Waits until the result fits. Only the job of a worker waits, because nothing would extend a job of `take`. */
   async #sendResult<R>(send: () => Promise<R>, mayWait: boolean): Promise<R> {
     const waits = mayWait && this.#worker !== null;
@@ -494,7 +541,10 @@ export class TakenJob<T> implements Job<T>, Origin {
     await this.#return({ delayMs }, options);
   }
 
-  async #return(until: Pick<ReturnRequest, "delayMs" | "suspension">, options: CallOptions): Promise<void> {
+  async #return(
+    until: Pick<ReturnRequest, "delayMs" | "suspension" | "isUndone">,
+    options: CallOptions,
+  ): Promise<void> {
     if (this.failIfStopped() !== null || this.isAbandoned) return this.#rejectLateCall();
     if (isAborted(options.signal)) throw abortedError(options.signal);
     this.#setReturned();
@@ -546,7 +596,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   async #extend(options: CallOptions): Promise<void> {
     checkOptions("job.extend", options, CALL_OPTIONS);
     await this.#reservation.extend(options);
-    if (this.isCancelled) throw this.interruption ?? this.#error("ABORTED");
+    if (this.#isStoppedByCancel) throw this.interruption ?? this.#error("ABORTED");
     if (this.hasEnded) throw this.#error("LOST");
   }
 
@@ -561,12 +611,17 @@ export class TakenJob<T> implements Job<T>, Origin {
 
   /** Returns null unless the function of a worker runs in this thread, or has used steps. */
   #getSteps(): Steps | null {
-    const onEnd = this.#run.watcher?.onEnd;
-    if (this.#steps !== null || onEnd === undefined) return this.#steps;
+    const ends = this.#run.watcher?.ends;
+    if (this.#steps !== null || ends === undefined) return this.#steps;
     const { environment } = this.#client;
+    const { clock, beginMoment: begin = beginMoment } = environment;
     this.#steps = new Steps({
-      ...{ job: this, journal: this.journal, closing: this.closing, onEnd },
-      clock: { defer: (run) => void nextTurn(this.#client).then(run) },
+      ...{ job: this, journal: this.journal, closing: this.closing, ...ends, ...this.journalStart },
+      ...{ start: this.#start ?? begin(), beginMoment: begin },
+      clock: {
+        defer: (run) => void nextTurn(this.#client).then(run),
+        setTimer: (ms, fire) => clock.setTimer(ms, fire),
+      },
       hasEnded: () => this.hasEnded,
       warn: (kind, text) => warnOfQueue(environment, kind, this.queue, text),
     });
@@ -578,13 +633,17 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   #afterSteps(method: keyof Job<T> & string, endAttempt: () => Promise<void>): Promise<void> {
-    return this.#steps?.endAttempt(method, endAttempt) ?? endAttempt();
+    return this.steps?.endAttempt(method, endAttempt) ?? endAttempt();
   }
 
   /** Rejects a call that comes too late to end the attempt, once a timeout or a cancellation is reported. */
   async #rejectLateCall(): Promise<never> {
     await this.failIfStopped();
     throw this.interruption ?? this.#error("LOST");
+  }
+
+  get #isStoppedByCancel(): boolean {
+    return this.isCancelled && this.#journal?.defersCancellation !== true;
   }
 
   get #isDecided(): boolean {
@@ -597,7 +656,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     if (this.#attempt.state === "open") this.#attempt = attempt;
     return () => {
       if (this.#attempt === attempt) this.#attempt = { state: "open" };
-      this.#update();
+      this.update();
     };
   }
 
@@ -608,26 +667,14 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   #findInterruption(): ConclaveError | null {
-    const { end, isCancelled } = this.#reservation;
+    const { end } = this.#reservation;
     if (end === "finished") return null;
-    if (isCancelled) return this.#error("ABORTED");
+    if (this.#isStoppedByCancel) return this.#error("ABORTED");
     if (end !== null) return this.#error(end === "lost" ? "LOST" : "RELEASED");
     const { state, timeoutAtMs = NEVER, watcher } = this.#run;
     if (timeoutAtMs === NEVER) return null;
     const isLate = state === "overdue" || this.#client.environment.clock.nowMs() >= timeoutAtMs;
     return isLate && watcher?.hasReturnedInTime?.() !== true ? this.#error("TIMEOUT") : null;
-  }
-
-  /** Reacts to a change of the reservation, and to the end of `maxRunMs`. */
-  #update(): void {
-    const { end } = this.#reservation;
-    if (end !== null) this.#client.openJobs.holders.delete(this);
-    const { interruption } = this;
-    if (end === null) return;
-    if (this.#run.watcher === undefined) this.#timer?.cancel();
-    else if (interruption === null && this.#run.state === "overdue") this.#setTimer(MAX_STOP_MS, () => this.#abandon());
-    // While a command is in flight, it might still end the attempt.
-    if (end === "lost" && this.#attempt.state === "open") this.#span?.end("lost", interruption ?? this.#error("LOST"));
   }
 
   #setTimer(delayMs: number, fire: () => void): void {
@@ -658,13 +705,15 @@ export class TakenJob<T> implements Job<T>, Origin {
     // A step that fails permanently resets the attempts for its compensation. If the job fails instead, they count
     // again.
     const attempts = thrown.isUnrecoverable ? this.#journal?.failedAttempts : undefined;
-    this.attempt = Math.max(this.attempt, attempts ?? 0);
+    this.attempt = thrown.stepAttempt ?? Math.max(this.attempt, attempts ?? 0);
     const delayMs = givenMs ?? this.#getFailures().delayMs(this, this.#assigned.backoff, thrown);
     this.#reservation.stop("finished");
     this.#signal.suspend();
     const { reason, stack, isUnrecoverable, cause } = thrown;
     const failure = { reason: toReason(reason), stack, isUnrecoverable, cause, delayMs: toDuration(delayMs) };
     if (attempts !== undefined) Object.assign(failure, { attempts: this.attempt });
+    if (thrown.isBlocking) Object.assign(failure, { isBlocking: true });
+    if (thrown.stepAttempt !== undefined) Object.assign(failure, { isCountedByStep: true });
     let state: JobState | null = null;
     try {
       state = await translateRejections(this.#client.machine().nack({ ...this.#toReport(), ...failure }, options));

@@ -29,9 +29,10 @@ export interface WorkOptions<T> {
   onCompleted?(job: Job<T>, result: unknown): void;
   /**
    * Called with each error that the job's function throws, for each timeout, when a job is lost, when `nack` makes a
-   * job fail permanently, and when a result can't be stored. It is not called for a cancelled job. If `onError` itself
-   * fails, the process gets a warning, and the worker continues. Without `onError`, the process gets a warning for each
-   * job that fails its final attempt, or that this worker loses.
+   * job fail permanently, and when a result can't be stored. It gets `JOB_BLOCKED` for each run that blocks
+   * its job. It is not called for a cancelled job, unless an undo fails. If `onError` itself fails, the process gets a
+   * warning, and the worker continues. Without `onError`, the process gets a warning for each job that fails its final
+   * attempt, is blocked, or that this worker loses.
    *
    * If the worker has to stop, for example because its secret has expired, `onError` gets that error, and null as the
    * job. That error becomes an unhandled rejection if `onError` is missing or fails.

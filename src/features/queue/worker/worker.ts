@@ -17,6 +17,8 @@ import { Failures } from "./failures.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
 import { Runner, type Work } from "./runner.ts";
 import type { TakenJob } from "./taken-job.ts";
+import type { Outcome } from "./threads/pool.ts";
+import type { LateAttempt } from "./threads/protocol.ts";
 import { WORK_OPTIONS, type WorkOptions } from "./work-options.ts";
 
 /** Runs a function for each job of a queue, as returned by `queue.work`. */
@@ -52,6 +54,8 @@ export interface WorkerSource<T> extends Pick<QueueClientOptions, "environment" 
   readonly queue: string;
   readonly completions: Completions;
   take(signal: AbortSignal): Promise<TakenJob<T>>;
+  takeAgain(attempt: LateAttempt): Promise<TakenJob<T> | null>;
+  unblockJobs(signal: AbortSignal): Promise<void>;
 }
 
 /** The worker that `queue.work` returns. It has a *slot* for each job that it can run, which is a loop over jobs. */
@@ -97,7 +101,13 @@ export class FunctionWorker<T> implements QueueWorker {
     const { environment, queue } = source;
     this.#source = source;
     this.#failures = new Failures(environment, queue, bindCallbacks(options));
-    this.#runner = new Runner(environment, source.completions, run, this.#failures);
+    this.#runner = new Runner(
+      environment,
+      source.completions,
+      run,
+      this.#failures,
+      (...late) => void this.#endLate(...late),
+    );
     this.#turns = new Turns(environment.clock);
     this.setConcurrency(concurrency);
     // A paused worker has no call that would fail when the client closes.
@@ -108,6 +118,7 @@ export class FunctionWorker<T> implements QueueWorker {
         void this.#runner.threads?.close(); // A function might hang after it has ended its attempt.
       });
     this.#unregister = source.reloads?.addWorker(queue, () => void this.close());
+    void source.unblockJobs(this.#closing.signal);
   }
 
   get concurrency(): number {
@@ -221,6 +232,21 @@ export class FunctionWorker<T> implements QueueWorker {
     }
     this.#slots--;
     await Promise.all(completions);
+    this.#unfinishedSlots--;
+    this.#resolveIfIdle();
+  }
+
+  /**
+   * Ends the attempt of a function that has continued after its job was suspended. It has either misused its job, or has
+   * only awaited something after its last step, as a wrapper does that flushes traces. Never rejects.
+   */
+  async #endLate(attempt: LateAttempt, outcome: Outcome): Promise<void> {
+    this.#unfinishedSlots++;
+    // If the client is closed, the job's next run gets as far.
+    const job = await this.#source.takeAgain(attempt).catch(() => null);
+    job?.keep(this.#failures, this.#closing.signal);
+    const result = job && (await this.#runner.run(job, outcome));
+    if (job !== null && result !== null) await this.#runner.complete(job, result);
     this.#unfinishedSlots--;
     this.#resolveIfIdle();
   }

@@ -64,6 +64,7 @@ export function parseState<State extends JobState>(text: string, states: readonl
 const WAITS_BECAUSE: Readonly<Record<WaitingFor, string>> = {
   worker: "it needs its turn and a free worker",
   delay: "its delay or back-off has not ended",
+  blocked: "it is blocked until its code is corrected",
   sleep: "it sleeps",
   message: "it needs a message",
   children: "not all of its children have finished",

@@ -142,6 +142,10 @@ const SAMPLES: Samples = {
       reason: "its worker has died, or was silent for `visibilityTimeoutMs`",
     },
   ],
+  "steps-not-undone": [
+    { type: "steps-not-undone", queue: "orders", count: 1, job: "order-7", steps: '"ship", "charge"' },
+    { type: "steps-not-undone", queue: "orders", count: 40, job: "order-57", steps: '"charge"' },
+  ],
   "failed-jobs-evicted": { type: "failed-jobs-evicted", queue: "mail", count: 703 },
   "quota-changed": { type: "quota-changed", quotaBytes: 2 ** 30 },
   "quota-nearly-used": { type: "quota-nearly-used", stateBytes: 0.75 * 2 ** 30, quotaBytes: 2 ** 30 },

@@ -1,63 +1,77 @@
 /** Reads and writes the journal of a taken job. It runs in the main thread, even if the job runs in another thread. */
 
 import { OWN_REQUEST } from "../../../../client/call.ts";
-import { ConclaveError, hasCode } from "../../../../platform/errors.ts";
+import { ConclaveError } from "../../../../platform/errors.ts";
 import { sleep } from "../../../../platform/runtime/async/abort.ts";
 import { type Resolvers, withResolvers } from "../../../../platform/runtime/async/resolvers.ts";
 import type { Timer } from "../../../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../../../platform/runtime/process/tracing.ts";
 import { delayOf, type When } from "../../../../platform/when.ts";
-import { MAX_MESSAGES, MAX_STEPS, MAX_STEPS_PER_COMMAND } from "../../bounds.ts";
+import { MAX_STEPS_PER_COMMAND } from "../../bounds.ts";
+import { decodeData } from "../../data.ts";
 import type { QueueAccess } from "../../feed.ts";
-import { keyOfStep, type Message, readJournal, type SentStep, type Step, type StoredStep } from "../../journal.ts";
-import type { Recorded, StepsRequest } from "../../machine/journal.ts";
-import { type JournalStatus, type OfTakenJob, type Suspension, sumOfBytes, withoutUndefined } from "../../records.ts";
+import { keyOfStep, type Message, readJournal, type Step, type StoredStep } from "../../journal.ts";
+import type { ReturnRequest } from "../../machine/attempts.ts";
+import type { Recorded, SentStep } from "../../machine/journal.ts";
+import type { Descendant } from "../../machine/new-jobs.ts";
+import type { CalledChild } from "../../options.ts";
+import { type JournalStatus, type OfTakenJob, sumOfBytes, withoutUndefined } from "../../records.ts";
 import { readWhenAvailable } from "../../unavailable.ts";
-import { markUnrecoverable } from "../unrecoverable.ts";
 
 /** A step that has run for this time is stored as running, so that operators see it. */
 const SHOW_AFTER_MS = 200;
 /** The pause between two checks for messages and due waits, while steps run. */
 const POLL_MS = 250;
 const MAX_BATCH_BYTES = 64 * 1024;
+/** An index after all steps, and after all messages. */
+const END = 2 ** 31;
 
 export interface StepWrite {
   readonly step: Step;
   /** The end of a wait that starts. */
   readonly until?: When | undefined;
-  readonly resetsAttempts?: boolean | undefined;
+  /** The child that starts, with its `data` encoded. */
+  readonly child?: CalledChild | undefined;
+  /** True if the function of the step is about to be called. */
+  readonly isRunning?: true;
 }
 
-/** The journal as `Steps` uses it. All arguments and results can cross the border between threads. */
+type Written = JournalStatus & Pick<Recorded, "isCancelled"> & { readonly dueMs: number | undefined };
+
+/** The journal as `Replay` uses it. All arguments and results can cross the border between threads. */
 export interface JournalAccess {
   /** Returns the messages from an index on. The first call also returns all steps. */
   read(firstMessage: number): Promise<JournalStatus & { steps: StoredStep[]; messages: Message[] }>;
   /** Announces that the function of a step starts. Its `write` ends it. */
   begin(step: Step): TraceContexts["conclave.step"]["around"];
   /** Stores a step after all earlier ones. Waits while the cluster is unavailable or full. */
-  write(write: StepWrite): Promise<JournalStatus & { readonly dueMs: number | undefined }>;
+  write(write: StepWrite): Promise<Written>;
   /** Waits for a moment, but not beyond `dueMs`, and returns the current status. */
   poll(dueMs: number, needsMessages: boolean): Promise<JournalStatus>;
   /** Gives the job back until one of these waits is over. Without waits, the job can run again at once. */
   suspend(waits: readonly Step[], messageCount: number): Promise<void>;
+  /** Lets the job fail, because its steps are undone. */
+  finishUndoing(): Promise<void>;
 }
 
 /** The parts of `TakenJob` that its journal needs. */
 export interface JournalOwner {
   readonly ended: AbortSignal;
-  recordSteps(request: Pick<StepsRequest, "steps" | "resetsAttempts">): Promise<Recorded>;
-  suspend(suspension: Suspension | undefined): Promise<void>;
+  toDescendant(child: CalledChild): Descendant;
+  recordSteps(steps: readonly SentStep[]): Promise<Recorded>;
+  suspend(request: Pick<ReturnRequest, "suspension" | "isUndone">): Promise<void>;
+  /** Is called when `defersCancellation` might have become false. */
+  update(): void;
 }
 
 interface Write {
-  readonly step: SentStep | null;
-  readonly resetsAttempts: boolean | undefined;
-  readonly response: Resolvers<Awaited<ReturnType<JournalAccess["write"]>>>;
+  readonly step: Omit<SentStep, "index"> | null;
+  readonly response: Resolvers<Written>;
 }
 
 interface RunningStep {
   readonly startMs: number;
-  readonly timer: Timer;
+  readonly timer: Timer | null;
   /** Ends the tracing span. */
   readonly span: Resolvers<void> | null;
 }
@@ -68,12 +82,14 @@ export class JournalClient implements JournalAccess {
   readonly #client: QueueAccess;
   readonly #job: OfTakenJob;
   readonly #owner: JournalOwner;
-  /** By `keyOfStep`, as in the next map. */
+  /** The positions of the stored steps. By `keyOfStep`, as in the next map. */
   readonly #indexes = new Map<string, number>();
   readonly #running = new Map<string, RunningStep>();
+  /** The writes without a response. */
   readonly #writes: Write[] = [];
-  /** Resolves when `#writes` is empty. It stays rejected after a failure, so that the journal gets no gap. */
+  /** Resolves when `#writes` is empty. */
   #written: Promise<void> = Promise.resolve();
+  #hasUndo = false;
   /** The latest status, and the local time at which it came. Null while the job has no journal. */
   #status: JournalStatus | null;
   #statusMs: number;
@@ -86,31 +102,41 @@ export class JournalClient implements JournalAccess {
     this.#statusMs = this.#clock.nowMs();
   }
 
+  /** True while steps run that a cancellation must not interrupt, because an undo could otherwise overtake them. */
+  get defersCancellation(): boolean {
+    return this.#hasUndo && this.#running.size + this.#writes.length > 0;
+  }
+
   async read(firstMessage: number): ReturnType<JournalAccess["read"]> {
     if (this.#status === null) return { elapsedMs: 0, messageCount: 0, steps: [], messages: [] };
-    const { steps, messages, messageCount } = await this.#read(this.#indexes.size > 0 ? MAX_STEPS : 0, firstMessage);
+    const { steps, messages, messageCount } = await this.#read(this.#indexes.size > 0 ? END : 0, firstMessage);
     for (const step of steps) this.#indexes.set(keyOfStep(step), this.#indexes.size);
+    this.#hasUndo ||= steps.some(({ hasUndo }) => hasUndo);
     return { elapsedMs: this.#status.elapsedMs, messageCount, steps, messages };
   }
 
   begin(step: Step): ReturnType<JournalAccess["begin"]> {
     const show = () => this.#add({ ...this.#toSent(step), isRunning: true }).catch(() => {});
     const span = tracing.step.hasSubscribers ? withResolvers() : null;
-    const timer = this.#clock.setTimer(SHOW_AFTER_MS, show);
+    const timer = step.hasUndo ? null : this.#clock.setTimer(SHOW_AFTER_MS, show);
+    this.#hasUndo ||= step.hasUndo === true;
     this.#running.set(keyOfStep(step), { startMs: this.#clock.nowMs(), timer, span });
     if (span === null) return undefined;
     const { queue, id } = this.#job;
-    const context: TraceContexts["conclave.step"] = { queue, id, name: step.name, attempt: step.attempts ?? 1 };
+    const name = step.type === "undo" ? `undo ${step.name}` : step.name;
+    const context: TraceContexts["conclave.step"] = { queue, id, name, attempt: step.attempts ?? 1 };
     tracing.step.trace(context, () => span.promise).catch(() => {}); // The subscribers have received the error.
     return context.around;
   }
 
-  write({ step, until, resetsAttempts }: StepWrite): ReturnType<JournalAccess["write"]> {
+  write({ step, until, child, isRunning }: StepWrite): Promise<Written> {
     const delayMs = until && Math.ceil(delayOf("a wait", until, this.#clock.timeMs()) ?? 0);
-    const sent = { ...this.#toSent(step), delayMs };
-    this.#end(keyOfStep(step), step.order === undefined || step.hasFailed ? step.reason : undefined);
+    const descendant =
+      child && this.#owner.toDescendant({ ...child, data: decodeData("data", child.data as Uint8Array) });
+    const written = this.#add({ ...this.#toSent(step), delayMs, child: descendant, isRunning });
+    if (!isRunning) this.#end(keyOfStep(step), step.order === undefined || step.hasFailed ? step.reason : undefined);
     if (step.hasFailed) this.failedAttempts = step.failures;
-    return this.#add(sent, resetsAttempts);
+    return written;
   }
 
   async poll(dueMs: number, needsMessages: boolean): Promise<JournalStatus> {
@@ -119,20 +145,22 @@ export class JournalClient implements JournalAccess {
     await sleep(this.#clock, Math.max(1, Math.min(leftMs, POLL_MS)), this.#owner.ended);
     this.#owner.ended.throwIfAborted();
     if (leftMs <= POLL_MS) return this.#add(null); // Only a command has the time of the cluster.
-    return needsMessages
-      ? { ...status, messageCount: (await this.#read(MAX_STEPS, MAX_MESSAGES)).messageCount }
-      : status;
+    return needsMessages ? { ...status, messageCount: (await this.#read(END, END)).messageCount } : status;
   }
 
   suspend(steps: readonly Step[], messageCount: number): Promise<void> {
     const waits = steps.map((step) => this.#indexes.get(keyOfStep(step)) as number);
-    return this.#owner.suspend(waits.length === 0 ? undefined : { waits, messageCount });
+    return this.#owner.suspend(waits.length === 0 ? {} : { suspension: { waits, messageCount } });
+  }
+
+  finishUndoing(): Promise<void> {
+    return this.#owner.suspend({ isUndone: true });
   }
 
   /** Forgets the steps that still run. Resolves when the finished steps are stored, or never can be. */
   close(): Promise<void> {
     for (const key of this.#running.keys()) this.#end(key, "The run of the job has ended before this step.");
-    return this.#written.catch(() => {});
+    return this.#written;
   }
 
   get #clock() {
@@ -150,12 +178,9 @@ export class JournalClient implements JournalAccess {
     return journal;
   }
 
-  #toSent(step: Step): SentStep {
-    const key = keyOfStep(step);
-    const index = this.#indexes.get(key) ?? this.#indexes.size;
-    this.#indexes.set(key, index);
-    const running = this.#running.get(key);
-    return { ...(step as SentStep), index, ranMs: running && Math.round(this.#clock.nowMs() - running.startMs) };
+  #toSent(step: Step): Omit<SentStep, "index"> {
+    const running = this.#running.get(keyOfStep(step));
+    return { ...(step as SentStep), ranMs: running && Math.round(this.#clock.nowMs() - running.startMs) };
   }
 
   /** @param failure the error message, if the step's function has failed */
@@ -167,35 +192,51 @@ export class JournalClient implements JournalAccess {
     else span?.reject(new Error(failure));
   }
 
-  #add(step: SentStep | null, resetsAttempts?: boolean): Write["response"]["promise"] {
-    const write: Write = { step: step && withoutUndefined(step), resetsAttempts, response: withResolvers() };
+  #add(step: Write["step"]): Promise<Written> {
+    const write: Write = { step: step && withoutUndefined(step), response: withResolvers() };
     this.#writes.push(write);
     this.#written = this.#written.then(() => this.#sendBatch());
-    this.#written.catch(write.response.reject);
     return write.response.promise;
   }
 
-  /** Sends the oldest writes in one command. A large write is sent alone. */
+  /** Sends the oldest writes in one command. New steps get their positions only if it succeeds. Never rejects. */
   async #sendBatch(): Promise<void> {
-    let bytes = 0;
-    const count = this.#writes.findIndex(({ step }, i) => {
-      bytes += sumOfBytes(step?.name, step?.value);
-      return (bytes > MAX_BATCH_BYTES && i > 0) || i === MAX_STEPS_PER_COMMAND;
-    });
-    const batch = this.#writes.splice(0, count < 0 ? this.#writes.length : count);
+    const batch = this.#writes.slice(0, countBatch(this.#writes));
     if (batch.length === 0) return;
-    const steps = batch.flatMap(({ step }) => step ?? []);
-    const resetsAttempts = batch.some((write) => write.resetsAttempts);
-    const { dueMs, ...status } = await this.#owner.recordSteps({ steps, resetsAttempts }).catch((error) => {
-      if (!hasCode(error, "TOO_LARGE")) throw error;
-      throw markUnrecoverable(
-        new ConclaveError("TOO_LARGE", `Step "${steps[0]?.name}" can't be stored. ${error.message}`),
-      );
+    const added: string[] = [];
+    const sent = batch.map(({ step }) => {
+      if (step === null) return null;
+      const key = keyOfStep(step);
+      if (!this.#indexes.has(key) && added.push(key)) this.#indexes.set(key, this.#indexes.size);
+      return { ...step, index: this.#indexes.get(key) as number };
     });
-    [this.#status, this.#statusMs] = [status, this.#clock.nowMs()];
-    for (const { step, response } of batch)
-      response.resolve({ ...status, dueMs: dueMs[steps.indexOf(step as SentStep)] });
+    const steps = sent.filter((step) => step !== null);
+    try {
+      const { dueMs, ...status } = await this.#owner.recordSteps(steps);
+      [this.#status, this.#statusMs] = [status, this.#clock.nowMs()];
+      for (const [i, { response }] of batch.entries())
+        response.resolve({ ...status, dueMs: dueMs[steps.indexOf(sent[i] as SentStep)] });
+    } catch (error) {
+      for (const key of added) this.#indexes.delete(key);
+      for (const { response } of batch) response.reject(error);
+    }
+    this.#writes.splice(0, batch.length);
+    this.#owner.update();
   }
+}
+
+/**
+ * Returns the number of writes for the next command. A large write is sent alone, and children are sent apart from other
+ * steps. The cluster might reject these, and the results of other steps must not be lost with them.
+ */
+function countBatch(writes: readonly Write[]): number {
+  let bytes = 0;
+  const count = writes.findIndex(({ step }, i) => {
+    bytes += sumOfBytes(step?.name, step?.value, step?.child?.data, step?.child?.name, step?.child?.id);
+    const isOtherKind = (step?.child === undefined) !== (writes[0]?.step?.child === undefined);
+    return (bytes > MAX_BATCH_BYTES && i > 0) || isOtherKind || i === MAX_STEPS_PER_COMMAND;
+  });
+  return count < 0 ? writes.length : count;
 }
 
 const turns = new WeakMap<QueueAccess, Promise<void>>();

@@ -1,26 +1,44 @@
-/** The part of a job's journal that one run has read or written. */
+/** The part of a job's journal that one run has read or written, and how much of it the run has replayed. */
 
 import { isMissingPayload } from "../../../../platform/codec/payload.ts";
-import { keyOfStep, type Message, type Step, type StoredStep } from "../../journal.ts";
+import {
+  keyOfStep,
+  type Message,
+  type Step,
+  type StepName,
+  type StoredStep,
+  subjectOfMessage,
+  subjectOfWait,
+} from "../../journal.ts";
 import { byteLengthOf, type JournalStatus } from "../../records.ts";
 
 /** The end of a wait: the cluster's `elapsedMs` at which the wait ended, and the index of the message, if any. */
-export interface WaitEnd {
+export interface WaitEnd<Wait> {
+  readonly wait: Wait;
   readonly atMs: number;
   readonly message: number | undefined;
 }
+
+const isOpenWait = ({ type, order }: Step): boolean => order === undefined && (type === "sleep" || type === "receive");
 
 export class JournalCopy {
   readonly messages: Message[] = [];
   stepCount = 0;
   resultBytes = 0;
+  /** The steps of earlier runs that have an undo, in the order in which they started. */
+  readonly undoable: StoredStep[] = [];
   #lastOrder = 0;
-  /** The steps of earlier runs that this run has not called yet, by `keyOfStep`. */
+  /** The steps of earlier runs, by `keyOfStep`. */
+  readonly #stored = new Map<string, StoredStep>();
+  /** The part of them that this run has not called yet. It leaves out the steps that corrected code may always omit. */
   readonly #unreplayed = new Map<string, StoredStep>();
-  /** The key of the step that has finished last in an earlier run. */
-  #newestKey = "";
-  /** By name: the indexes of the messages that no `receive` has taken. */
-  readonly #inbox = new Map<string, Set<number>>();
+  /** The `order` of the newest outcome of earlier runs, and of the newest one that this run has received. */
+  #newestOrder = 0;
+  #receivedOrder = 0;
+  /** True if the run has made a call that is not in the journal, before it had received the newest outcome. */
+  #hasNewCallInPast = false;
+  /** The indexes of the messages, by `subjectOfMessage`. */
+  readonly #inbox = new Map<string, number>();
   #elapsedMs = 0;
   #messageCount = 0;
 
@@ -28,9 +46,15 @@ export class JournalCopy {
     return this.messages.length < this.#messageCount;
   }
 
-  /** False while the run has not called the newest step of earlier runs, and so might be on a different path. */
-  get hasCaughtUp(): boolean {
-    return !this.#unreplayed.has(this.#newestKey);
+  get hasUnreplayedSteps(): boolean {
+    return this.#unreplayed.size > 0;
+  }
+
+  /** True while the function is at a place that an earlier run has passed. */
+  get isInPast(): boolean {
+    if (this.#receivedOrder < this.#newestOrder) return true;
+    for (const { order } of this.#unreplayed.values()) if (order === undefined) return true;
+    return false;
   }
 
   /** Responses can arrive in any order. */
@@ -41,23 +65,46 @@ export class JournalCopy {
 
   add(steps: readonly StoredStep[], messages: readonly Message[]): void {
     for (const message of messages) {
-      const inbox = this.#inbox.get(message.name) ?? new Set();
-      this.#inbox.set(message.name, inbox.add(this.messages.push(message) - 1));
+      const index = this.messages.push(message) - 1;
+      if (message.childEvent === "retried") this.#inbox.delete(subjectOfMessage(message));
+      else this.#inbox.set(subjectOfMessage(message), index);
       this.#elapsedMs = Math.max(this.#elapsedMs, message.sentMs);
     }
     for (const step of steps) {
-      this.#unreplayed.set(keyOfStep(step), step);
+      this.#stored.set(keyOfStep(step), step);
       this.stepCount++;
-      if ((step.order ?? 0) > this.#lastOrder) this.#newestKey = keyOfStep(step);
       this.#count(step);
+      if (step.hasUndo) this.undoable.push(step);
+      if (step.type === "patched" || step.type === "undo" || (step.isHeld && !step.hasUndo)) continue;
+      this.#unreplayed.set(keyOfStep(step), step);
+      this.#newestOrder = Math.max(this.#newestOrder, step.order ?? 0);
     }
   }
 
-  /** Returns the version of a step that an earlier run has stored. Counts the step if there is none. */
-  replay(step: Step): StoredStep | undefined {
-    const stored = this.#unreplayed.get(keyOfStep(step));
-    if (!this.#unreplayed.delete(keyOfStep(step))) this.stepCount++;
+  /** Returns the version of a step that an earlier run has stored. */
+  replay(step: StepName): StoredStep | undefined {
+    const stored = this.#stored.get(keyOfStep(step));
+    this.#unreplayed.delete(keyOfStep(step));
+    if (stored === undefined && step.type !== "patched" && step.type !== "undo")
+      this.#hasNewCallInPast ||= this.#receivedOrder < this.#newestOrder;
     return stored;
+  }
+
+  markReceived({ order = 0 }: Step): void {
+    this.#receivedOrder = Math.max(this.#receivedOrder, order);
+  }
+
+  /**
+   * Returns a step of the journal without which the run must not continue, because the function has not called it. A
+   * function may leave out an older finished step, but only if that can't make it repeat or mix up work.
+   *
+   * @param startsWait true if the run is about to start a sleep or a receive, which might replace one that has begun
+   */
+  findMissing(startsWait: boolean): StoredStep | undefined {
+    for (const step of this.#unreplayed.values()) {
+      if (isOpenWait(step) ? startsWait : !this.#mayBeLeftOut(step)) return step;
+    }
+    return undefined;
   }
 
   /** Returns a step as the one that has finished last. */
@@ -67,17 +114,42 @@ export class JournalCopy {
     return finished;
   }
 
-  /** Returns null if a wait is not over. Of a message and a timeout, the earlier one counts. */
-  findEnd({ type, name }: Step, dueMs: number): WaitEnd | null {
-    const [message] = (type === "receive" && this.#inbox.get(name)) || [];
-    const sentMs = message === undefined ? undefined : this.messages[message]?.sentMs;
-    if (sentMs !== undefined && sentMs <= dueMs) return { atMs: sentMs, message };
-    return dueMs <= this.#elapsedMs ? { atMs: dueMs, message: undefined } : null;
+  /**
+   * Returns the waits that are over, in the order in which they ended. The list stops before the next message that none
+   * of them waits for, because the function might ask for that message once it has an earlier outcome.
+   */
+  findEnds<Wait extends { readonly step: Step; readonly dueMs: number }>(waits: readonly Wait[]): WaitEnd<Wait>[] {
+    const ends = waits.flatMap((wait) => this.#findEnd(wait) ?? []).sort(compareEnds);
+    const [first] = ends;
+    if (first === undefined) return ends;
+    let next = first.message ?? this.messages.findLastIndex(({ sentMs }) => sentMs <= first.atMs) + 1;
+    const count = ends.findIndex(({ atMs, message }) => {
+      if (message === next) next++;
+      return message === undefined ? (this.messages[next]?.sentMs ?? Number.POSITIVE_INFINITY) <= atMs : message > next;
+    });
+    return count < 0 ? ends : ends.slice(0, count);
   }
 
-  #count({ name, order = 0, value = "", message }: Step): void {
+  /** Returns null if a wait is not over. Of a message and a timeout, the earlier one counts. */
+  #findEnd<Wait extends { readonly step: Step; readonly dueMs: number }>(wait: Wait): WaitEnd<Wait> | null {
+    const message = wait.step.type === "sleep" ? undefined : this.#inbox.get(subjectOfWait(wait.step));
+    const sentMs = message === undefined ? undefined : this.messages[message]?.sentMs;
+    if (sentMs !== undefined && sentMs <= wait.dueMs) return { wait, atMs: sentMs, message };
+    return wait.dueMs <= this.#elapsedMs ? { wait, atMs: wait.dueMs, message: undefined } : null;
+  }
+
+  /** A step stays needed if a new call might be its new name, or if the function has used its name for fewer calls. */
+  #mayBeLeftOut(step: StoredStep): boolean {
+    if (step.order === undefined || step.order === this.#newestOrder || step.hasUndo) return false;
+    return !this.#hasNewCallInPast && this.#unreplayed.has(keyOfStep({ ...step, occurrence: 0 }));
+  }
+
+  #count({ order = 0, value = "" }: Step): void {
     this.#lastOrder = Math.max(this.#lastOrder, order);
     if (!isMissingPayload(value)) this.resultBytes += byteLengthOf(value);
-    if (message !== undefined) this.#inbox.get(name)?.delete(message);
   }
 }
+
+/** A message comes before a timeout at the same time. */
+const compareEnds = (a: WaitEnd<unknown>, b: WaitEnd<unknown>): number =>
+  a.atMs - b.atMs || (a.message ?? Number.MAX_SAFE_INTEGER) - (b.message ?? Number.MAX_SAFE_INTEGER);

@@ -8,23 +8,43 @@ import { MAX_STEP_REASON_LENGTH } from "../../bounds.ts";
 import { decodeData, encodeJobData } from "../../data.ts";
 import type { Message, Step } from "../../journal.ts";
 import type { JobData } from "../../records.ts";
-import { markUnrecoverable, UnrecoverableError } from "../unrecoverable.ts";
+import { isUnrecoverable, markUnrecoverable, UnrecoverableError } from "../unrecoverable.ts";
 
-/** How a function has ended. */
-export type Ending = { readonly value: unknown } | { readonly error: unknown };
+/** How a function, or a whole run, has ended. */
+export type Ending = { readonly value: unknown } | FailedEnding;
+
+export interface FailedEnding {
+  readonly error: unknown;
+  /** True if the error is a bug in a job that has steps, so that the job is blocked. */
+  readonly isBlocking?: boolean | undefined;
+  /** The number of the attempt that has failed, if the error is that of a step with its own `attempts`. */
+  readonly stepAttempt?: number | undefined;
+}
+
+/**
+ * Returns true for a `TypeError` or `ReferenceError` of the function's own code. The stored error of a step is
+ * unrecoverable, and so does not count. Compares names, because a test runner can have its own classes.
+ */
+export function isProgrammingError(error: unknown): boolean {
+  try {
+    return isError(error) && ["TypeError", "ReferenceError"].includes(error.name) && !isUnrecoverable(error);
+  } catch {
+    return false; // A getter has thrown.
+  }
+}
 
 const MAX_ERROR_BYTES = 64 * 1024;
 
 export const toStepReason = (error: unknown): string =>
   shorten(describeThrown(error), MAX_STEP_REASON_LENGTH - 1).toWellFormed();
 
-/** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`. Both are unrecoverable, because the step has done its work */
+/** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
 export function encodeStepResult({ name }: Step, result: unknown): JobData | undefined {
   try {
     return result === undefined ? undefined : encodeJobData(result, `result of step "${name}"`);
   } catch (error) {
-    if (!hasCode(error, "TOO_LARGE")) throw markUnrecoverable(error as Error);
-    throw markUnrecoverable(new ConclaveError("TOO_LARGE", `${error.message} Store it elsewhere, and return its key.`));
+    if (!hasCode(error, "TOO_LARGE")) throw error;
+    throw new ConclaveError("TOO_LARGE", `${error.message} Store it elsewhere, and return its key.`);
   }
 }
 
@@ -45,6 +65,11 @@ export function decodeOutcome(step: Step, messages: readonly Message[]): Ending 
   const { type, name, message, hasFailed } = step;
   if (type === "receive")
     return { value: message === undefined ? null : decodeData(`message "${name}"`, messages[message]?.value) };
+  if (type === "child") {
+    const { value, reason = "" } = messages[message ?? -1] ?? {};
+    if (!hasFailed) return { value: decodeData(`result of child "${name}"`, value) };
+    return { error: markUnrecoverable(new ConclaveError("JOB_FAILED", reason)) };
+  }
   const value = decodeData(`result of step "${name}"`, step.value);
   if (!hasFailed) return { value };
   const { fields, ...sent } = value as SentError & { readonly fields?: object };

@@ -6,6 +6,7 @@ import type { CallOptions } from "../../../../client/options.ts";
 import { nameCaller } from "../../../../platform/caller.ts";
 import { invalidArgument } from "../../../../platform/errors.ts";
 import { isAborted } from "../../../../platform/runtime/async/abort.ts";
+import { beginMoment } from "../../../../platform/runtime/async/moment.ts";
 import { withResolvers } from "../../../../platform/runtime/async/resolvers.ts";
 import { standardClock as clock } from "../../../../platform/runtime/clock.ts";
 import type { Timer } from "../../../../platform/runtime/environment.ts";
@@ -16,7 +17,7 @@ import { describeThrown, formatStack } from "../../../../platform/stack.ts";
 import { requireDelay, toWhen } from "../../../../platform/when.ts";
 import { MAX_PROGRESS_BYTES } from "../../bounds.ts";
 import type { Origin, Stops } from "../../capacity.ts";
-import { decodeData, encodeData, encodeResult } from "../../data.ts";
+import { decodeData, type EncodedResult, encodeData, encodeResult } from "../../data.ts";
 import type { ChildJob } from "../../options.ts";
 import { DELAY_OPTIONS } from "../../options.ts";
 import { toChildResult, toChildValue } from "../child-results.ts";
@@ -98,8 +99,16 @@ function encodeThrown(error: unknown): SentThrown {
   }
 }
 
+const encodeEnding = (ending: Ending): EncodedResult | SentThrown =>
+  "error" in ending ? { ...ending, ...encodeThrown(ending.error) } : encodeResult(ending.value);
+
 function encodeChild(child: ChildJob): ChildJob {
-  if (typeof child.queue !== "object") return { ...child, data: encodeData("data", child.data) };
+  checkQueue(child);
+  return { ...child, data: encodeData("data", child.data) };
+}
+
+function checkQueue({ queue }: Partial<ChildJob> = {}): void {
+  if (typeof queue !== "object") return;
   throw invalidArgument("In a thread, the `queue` of a child must be a name, because the main thread adds the child.");
 }
 
@@ -111,8 +120,9 @@ function createJournal(fencingToken: number, progress: Progress, onReset: () => 
     read: (firstMessage) => ask("read", firstMessage),
     begin: (step) => void bridge.tell("beginStep", fencingToken, step),
     async write(write) {
+      checkQueue(write.child);
       const written = await ask<Awaited<ReturnType<JournalAccess["write"]>>>("write", write);
-      if (write.resetsAttempts) onReset();
+      if (write.step.order !== undefined) onReset();
       return written;
     },
     poll: (dueMs, needsMessages) => ask("poll", dueMs, needsMessages),
@@ -120,12 +130,13 @@ function createJournal(fencingToken: number, progress: Progress, onReset: () => 
       progress.flush();
       return ask("suspend", waits, messageCount);
     },
+    finishUndoing: () => ask("finishUndoing"),
   };
 }
 
 /** Runs the function with a job. Resolves when the function has ended, or when its steps have ended the run. */
 function runJob(sent: SentJob, signal: JobSignal, progress: Progress, stops: Stops): Promise<Ending> {
-  const { queue, id, name, group, createdAt, attempt, maxAttempts, fencingToken } = sent;
+  const { queue, id, name, group, createdAt, attempt, maxAttempts, fencingToken, serial, hasSteps, isUndoing } = sent;
   let hasEnded = false;
   const call = async (method: JobMethod, { signal: own, result, ...options }: AckOptions = {}): Promise<void> => {
     if (isAborted(own)) throw abortedError(own);
@@ -179,6 +190,8 @@ function runJob(sent: SentJob, signal: JobSignal, progress: Progress, stops: Sto
     step: (...args) => steps.step(...args),
     sleep: (name, duration) => steps.sleep(name, duration),
     receive: (name, options) => steps.receive(name, options),
+    child: (...args) => steps.child(...args),
+    patched: (name) => steps.patched(name),
     getChildrenValues: async <R>() => (await fetchChildren()).map(toChildValue<R>),
     getChildren: async <R>() => (await fetchChildren()).map(toChildResult<R>),
     [Symbol.asyncDispose]: async () =>
@@ -187,6 +200,8 @@ function runJob(sent: SentJob, signal: JobSignal, progress: Progress, stops: Sto
   const ended = withResolvers<Ending>();
   const steps = new Steps({
     ...{ job, clock, closing: closing.signal, hasEnded: () => hasEnded, onEnd: ended.resolve, warn },
+    ...{ hasSteps, isUndoing, start: beginMoment(), beginMoment },
+    onLateEnd: (ending) => bridge.tell("endLate", { id, serial, token: fencingToken }, encodeEnding(ending)),
     journal: createJournal(fencingToken, progress, () => Object.assign(job, { attempt: 1 })),
   });
   new Promise((resolve) => resolve(stages.run(sent.stage, run, job))).then(
@@ -215,12 +230,11 @@ const functions: ThreadFunctions = {
     const ended = new AbortController();
     try {
       const ending = await runJob(sent, signal, progress, [signal.signal, ended.signal, closing.signal]);
-      if ("error" in ending) throw ending.error;
       // A function that has seen the abort might have returned a partial result. The main thread might not have noticed
       // yet that the job is lost, so it would complete the job.
       const interruption = signal.suspend();
-      if (interruption?.code === "LOST") throw interruption;
-      return encodeResult(ending.value);
+      if ("value" in ending && interruption?.code === "LOST") throw interruption;
+      return encodeEnding(ending);
     } catch (error) {
       signal.suspend();
       return encodeThrown(error);

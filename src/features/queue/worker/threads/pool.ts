@@ -17,6 +17,7 @@ import type { TakenJob } from "../taken-job.ts";
 import { UnrecoverableError } from "../unrecoverable.ts";
 import {
   ABORTED,
+  type LateAttempt,
   mapChildren,
   NO_EXPIRY,
   type SentThrown,
@@ -24,6 +25,10 @@ import {
   type ThreadFunctions,
   type WorkerFunctions,
 } from "./protocol.ts";
+
+export type Outcome = EncodedResult | Thrown;
+/** Gets the outcome of a function that has ended after its job was given back. */
+export type OnLateEnd = (attempt: LateAttempt, outcome: Outcome) => void;
 
 const MAX_LOAD_MS = 60_000;
 /**
@@ -35,7 +40,8 @@ const UPDATES_PER_EXPIRY = 4;
 const IGNORED_SIGNAL = `was stopped, because its function went on for ${MAX_STOP_MS} ms after its signal was aborted`;
 
 /** Rebuilds the error that a job's function has thrown in a thread. */
-function decodeThrown(sent: SentThrown): Thrown {
+function decodeOutcome(sent: EncodedResult | SentThrown): Outcome {
+  if (!("error" in sent)) return sent;
   const error = decodeError(sent.error);
   return { ...sent, error: sent.isUnrecoverable ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error };
 }
@@ -51,7 +57,7 @@ class JobThread {
   /** Copies the state of the current job to `SentJob.expiry`. */
   #updateExpiry = (): void => {};
 
-  constructor(thread: ProgramThread, clock: ClientEnvironment["clock"]) {
+  constructor(thread: ProgramThread, clock: ClientEnvironment["clock"], onLateEnd: OnLateEnd) {
     this.#thread = thread;
     this.#clock = clock;
     this.#bridge = new Bridge(thread);
@@ -81,6 +87,7 @@ class JobThread {
         const { journal } = this.#jobWith(fencingToken);
         return Reflect.apply(journal[method], journal, args);
       },
+      endLate: (attempt, outcome) => onLateEnd(attempt, decodeOutcome(outcome)),
       call: async (fencingToken, method, options, result) => {
         const job = this.#jobWith(fencingToken);
         const all = result === undefined ? options : { ...options, result: decodeData("result", result) };
@@ -112,7 +119,7 @@ class JobThread {
     await this.#untilEnd(this.#bridge.ask("load", url)).finally(() => timer.cancel());
   }
 
-  async run(job: TakenJob<unknown>, stage: Int32Array): Promise<EncodedResult | Thrown> {
+  async run(job: TakenJob<unknown>, stage: Int32Array): Promise<Outcome> {
     const { id, name, group, createdAt, attempt, maxAttempts, maxRunMs, fencingToken, queue, signal, closing } = job;
     const data = encodeAgain(job.data);
     const expiry = new BigInt64Array(new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT));
@@ -140,8 +147,10 @@ class JobThread {
     update();
     try {
       const sent = { id, name, group, data, createdAt, attempt, maxAttempts, maxRunMs, fencingToken, expiry, stage };
-      const outcome = await this.#untilEnd(this.#bridge.ask("run", { ...sent, queue }));
-      return "error" in outcome ? decodeThrown(outcome) : outcome;
+      const outcome = await this.#untilEnd(
+        this.#bridge.ask("run", { ...sent, queue, serial: job.serial, ...job.journalStart }),
+      );
+      return decodeOutcome(outcome);
     } finally {
       [this.#job, this.#updateExpiry] = [null, () => {}];
       timer?.cancel();
@@ -170,6 +179,7 @@ class JobThread {
 export class ThreadPool {
   readonly #environment: ClientEnvironment;
   readonly #url: string;
+  readonly #onLateEnd: OnLateEnd;
   readonly #threads = new Set<JobThread>();
   readonly #idle: JobThread[] = [];
   readonly #runs = new Set<Promise<unknown>>();
@@ -178,7 +188,8 @@ export class ThreadPool {
   #maxSize = 1;
   #isClosed = false;
 
-  constructor(environment: ClientEnvironment, { href }: URL) {
+  constructor(environment: ClientEnvironment, { href }: URL, onLateEnd: OnLateEnd) {
+    this.#onLateEnd = onLateEnd;
     this.#environment = environment;
     this.#url = href;
   }
@@ -201,7 +212,7 @@ export class ThreadPool {
   }
 
   /** Runs a job in an idle thread, or in a new one. @throws ConclaveError `JOB_FAILED` if the thread ends */
-  async run(job: TakenJob<unknown>): Promise<EncodedResult | Thrown> {
+  async run(job: TakenJob<unknown>): Promise<Outcome> {
     const idle = this.#idle.pop();
     const stage = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
     try {
@@ -221,11 +232,7 @@ export class ThreadPool {
     }
   }
 
-  async #runIn(
-    idle: JobThread | undefined,
-    job: TakenJob<unknown>,
-    stage: Int32Array,
-  ): Promise<EncodedResult | Thrown> {
+  async #runIn(idle: JobThread | undefined, job: TakenJob<unknown>, stage: Int32Array): Promise<Outcome> {
     let thread: JobThread;
     try {
       thread = idle ?? (await this.#start());
@@ -260,7 +267,7 @@ export class ThreadPool {
 
   async #start(): Promise<JobThread> {
     if (this.#isClosed) throw closedError();
-    const thread = new JobThread(startJobThread(), this.#environment.clock);
+    const thread = new JobThread(startJobThread(), this.#environment.clock, this.#onLateEnd);
     this.#threads.add(thread);
     void thread.exited.then(() => this.#threads.delete(thread));
     onAbort(thread.ending, () => {

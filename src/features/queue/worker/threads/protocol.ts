@@ -5,10 +5,12 @@ import type { SentError } from "../../../../platform/runtime/thread/bridge.ts";
 import type { EncodedResult } from "../../data.ts";
 import type { Step } from "../../journal.ts";
 import type { ChildJob } from "../../options.ts";
+import type { JournalStart, OfTakenJob } from "../../records.ts";
 import type { SentChild } from "../child-results.ts";
 import type { Job } from "../job.ts";
 import type { Interruption } from "../job-signal.ts";
 import type { JournalAccess } from "../steps/journal-client.ts";
+import type { FailedEnding } from "../steps/outcomes.ts";
 
 /** The values of `SentJob.expiry` after the job's signal was aborted, by the code of its reason. */
 export const ABORTED: Readonly<Record<Interruption, bigint>> = { LOST: -1n, RELEASED: -2n, TIMEOUT: -3n, ABORTED: -4n };
@@ -22,8 +24,10 @@ export const NO_EXPIRY = 2n ** 62n;
 export const Stage = { sent: 0, started: 1, interrupted: 2, endedInTime: 3 } as const;
 
 export interface SentJob
-  extends Pick<Job<unknown>, "id" | "name" | "group" | "createdAt" | "attempt" | "maxAttempts" | "fencingToken"> {
+  extends Pick<Job<unknown>, "id" | "name" | "group" | "createdAt" | "attempt" | "maxAttempts" | "fencingToken">,
+    JournalStart {
   readonly queue: string;
+  readonly serial: number;
   readonly data: Uint8Array;
   readonly maxRunMs: number | undefined;
   /**
@@ -37,7 +41,10 @@ export interface SentJob
   readonly stage: Int32Array;
 }
 
-export interface SentThrown {
+/** Identifies an attempt whose function has continued after its job was given back. */
+export type LateAttempt = Omit<OfTakenJob, "queue" | "consumer">;
+
+export interface SentThrown extends FailedEnding {
   readonly error: SentError;
   /** See `describeThrown`. */
   readonly reason: string;
@@ -94,5 +101,7 @@ export type WorkerFunctions = {
   beginStep(fencingToken: number, step: Step): void;
   /** Calls another method of the job's `JournalAccess`. */
   journal(fencingToken: number, method: keyof JournalAccess, args: readonly unknown[]): Promise<unknown>;
+  /** See `ReplayHost.onLateEnd`. The thread might already run another job. */
+  endLate(attempt: LateAttempt, outcome: EncodedResult | SentThrown): void;
   call(fencingToken: number, method: JobMethod, options: object, result: Uint8Array | undefined): Promise<void>;
 };

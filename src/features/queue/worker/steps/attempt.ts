@@ -1,0 +1,70 @@
+/** Calls the function of a step or of an undo once. */
+
+import { encodeText } from "../../../../platform/codec/bytes.ts";
+import { sha256 } from "../../../../platform/codec/sha256.ts";
+import { ConclaveError } from "../../../../platform/errors.ts";
+import { linkAbort, onAbort } from "../../../../platform/runtime/async/abort.ts";
+import type { Clock } from "../../../../platform/runtime/environment.ts";
+import { keyOfStep, type Step, type StepName } from "../../journal.ts";
+import type { Job } from "../job.ts";
+import { isUnrecoverable } from "../unrecoverable.ts";
+import type { RunRequest } from "./calls.ts";
+import { describeCall } from "./errors.ts";
+import { encodeStepError, toStepReason } from "./outcomes.ts";
+
+export type StepOwner = Pick<Job<unknown>, "id" | "createdAt" | "attempt" | "maxAttempts" | "signal"> & {
+  readonly queue: string;
+};
+
+type Failed = { readonly error: unknown; readonly hasTimedOut?: true };
+type Attempted = { readonly value: unknown } | Failed;
+
+export const toIdempotencyKey = ({ queue, id, createdAt }: StepOwner, step: StepName): string =>
+  sha256(encodeText(JSON.stringify([queue, id, createdAt, keyOfStep(step)]))).slice(0, 32);
+
+/** Resolves when the function has ended, or at its timeout. Never rejects. @param around calls the function */
+export function runAttempt(
+  { job, clock }: { readonly job: StepOwner; readonly clock: Pick<Clock, "setTimer"> },
+  step: Step,
+  { run, inContext, timeoutMs = Number.POSITIVE_INFINITY }: RunRequest,
+  around: (run: () => unknown) => unknown,
+): Promise<Attempted> {
+  const call = async (signal: AbortSignal): Promise<Attempted> => {
+    const context = { idempotencyKey: toIdempotencyKey(job, step), attempt: step.attempts ?? 1, signal };
+    try {
+      return { value: await inContext(() => around(() => run(context))) };
+    } catch (error) {
+      return { error };
+    }
+  };
+  if (timeoutMs === Number.POSITIVE_INFINITY) return call(job.signal);
+  return new Promise((resolve) => {
+    const controller = new AbortController();
+    const timer = clock.setTimer(timeoutMs, () => {
+      const remedy = "If it needs more time, raise its `timeoutMs`.";
+      const error = new ConclaveError("TIMEOUT", `${describeCall(step)} was aborted after ${timeoutMs} ms. ${remedy}`);
+      resolve({ error, hasTimedOut: true });
+      controller.abort(error);
+    });
+    onAbort(controller.signal, () => timer.cancel());
+    void call(linkAbort(controller, job.signal)).then((attempted) => {
+      timer.cancel();
+      resolve(attempted);
+    });
+  });
+}
+
+/** Returns a step after an attempt has failed. It has `hasFailed` if that was its final attempt. */
+export function toFailedStep(
+  job: StepOwner,
+  step: Step,
+  { attempts }: RunRequest,
+  { error, hasTimedOut }: Failed,
+): Step {
+  const failures = (step.failures ?? 0) + 1;
+  const isInDoubt = step.hasUndo && (step.isInDoubt ?? hasTimedOut);
+  const failed = { ...step, reason: toStepReason(error), failures, isInDoubt };
+  // `job.attempt` is not enough, because other steps can finish, and so reset it.
+  const isLast = attempts === undefined ? Math.max(failures, job.attempt) >= job.maxAttempts : failures >= attempts;
+  return isLast || isUnrecoverable(error) ? { ...failed, value: encodeStepError(error), hasFailed: true } : failed;
+}

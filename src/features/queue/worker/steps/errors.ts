@@ -1,0 +1,70 @@
+/** The errors of a function that breaks a rule of workflows. Each shows the right form. */
+
+import { ConclaveError, invalidArgument } from "../../../../platform/errors.ts";
+import { describeThrown } from "../../../../platform/stack.ts";
+import type { StepName } from "../../journal.ts";
+import type { Ending } from "./outcomes.ts";
+
+/** Names a call for an error message, such as `job.step("charge")`. */
+export const describeCall = ({ type, name }: StepName): string =>
+  type === "undo" ? `the undo of job.step("${name}")` : `job.${type}("${name}")`;
+
+export const calledAfterOtherWork = (step: StepName): Error =>
+  invalidArgument(
+    `${describeCall(step)} was called after the function had awaited something other than its job, such as a query or a ` +
+      "timer. That work would run again in each run, and could give another result. Move it into a step: " +
+      '`const value = await job.step("name", () => …)`.',
+  );
+
+export const calledInsideStep = (step: StepName, outer: StepName): Error =>
+  invalidArgument(`${describeCall(step)} was called inside ${describeCall(outer)}. Call it before or after that step.`);
+
+export const calledAfterEnd = (step: StepName): Error =>
+  invalidArgument(
+    `${describeCall(step)} was called after the attempt had ended. Return after \`ack\`, \`nack\` or \`moveToDelayed\`.`,
+  );
+
+export const calledAfterReturn = (step: StepName): Error =>
+  invalidArgument(
+    `${describeCall(step)} was called after the function had returned. Await all steps. For a list, use a \`for\` loop ` +
+      "or `Promise.all`, and not `forEach`.",
+  );
+
+export const notAwaited = (child: StepName): Error =>
+  invalidArgument(`The function has returned without waiting for ${describeCall(child)}. Put \`await\` before it.`);
+
+export const waitsForChildren = (): Error =>
+  invalidArgument(
+    "A job with steps can't call job.waitForChildren, which would add the children again in each run. Call " +
+      '`await job.child("name", { queue, data })`, which returns the result of the child.',
+  );
+
+const IF_REPLAY_DIFFERS =
+  'If the code has changed, roll it back, or guard the change with `if (await job.patched("name"))`. Otherwise move ' +
+  "all that differs between runs, such as the time or a random number, into `job.step`.";
+
+/** @param added the call that the function has made instead. @param ending is set if the function has ended instead */
+export function replayDiffers(missing: StepName, added: StepName | undefined, ending: Ending | null): Error {
+  let action = added === undefined ? "waits" : `calls ${describeCall(added)}`;
+  if (ending !== null) action = "value" in ending ? "returns" : `throws "${describeThrown(ending.error)}"`;
+  const problem = `The function ${action} where an earlier run has called ${describeCall(missing)}.`;
+  return invalidArgument(`${problem} ${IF_REPLAY_DIFFERS}`);
+}
+
+export const endsBeforeReplay = (method: string): Error =>
+  invalidArgument(`The function calls job.${method} where an earlier run has called a step. ${IF_REPLAY_DIFFERS}`);
+
+export const hasLostUndo = (step: StepName): Error =>
+  invalidArgument(`${describeCall(step)} has started with an \`undo\`. Restore it, even if its function does nothing.`);
+
+export const isHeld = (step: StepName, reason: string | undefined): Error =>
+  invalidArgument(
+    `${describeCall(step)} has run, but has no stored result. Correct the code, and call \`queue.retry\` to run it ` +
+      `again. ${reason}`,
+  );
+
+export const journalIsFull = (step: StepName, limit: string): Error =>
+  new ConclaveError(
+    "TOO_LARGE",
+    `${describeCall(step)} can't start, because the journal has reached the limit of ${limit}. Let a new job continue the work.`,
+  );

@@ -1,0 +1,592 @@
+/**
+ * Acts on the calls of one run: replays the journal, and then starts the new steps.
+ *
+ * The function's calls are only collected. `#advance` acts on them once the function has nothing left to do, and does
+ * one thing at a time. Above all, it hands over one outcome at a time, in the order of the journal. So every run sees
+ * the same outcomes in the same order, and takes the same path. Nothing starts until the run has caught up with the
+ * journal. If it can't catch up, the job is blocked.
+ *
+ * A run ends early when nothing runs and the function can't continue: it waits, a step needs another attempt, or the
+ * job is interrupted. The function's promises then never settle, so that no `catch` can swallow that end.
+ *
+ * A run that undoes the job replays the function only to get the `undo` of each step, and then leaves it where it is.
+ */
+
+import { isAborted, onAbort } from "../../../../platform/runtime/async/abort.ts";
+import { newContextVariable } from "../../../../platform/runtime/async/async-context.ts";
+import { type Resolvers, withResolvers } from "../../../../platform/runtime/async/resolvers.ts";
+import { emptyTree } from "../../../../platform/runtime/collections/tree.ts";
+import type { Clock } from "../../../../platform/runtime/environment.ts";
+import { describeThrown } from "../../../../platform/stack.ts";
+import { MAX_JOURNAL_BYTES, MAX_STEPS } from "../../bounds.ts";
+import { keyOfStep, type Step, type StepName } from "../../journal.ts";
+import type { JournalStart } from "../../records.ts";
+import { markUnrecoverable } from "../unrecoverable.ts";
+import { runAttempt, type StepOwner, toFailedStep } from "./attempt.ts";
+import type { Request, RunRequest } from "./calls.ts";
+import * as errors from "./errors.ts";
+import { isWait, type MadeCall, RunHistory } from "./history.ts";
+import type { JournalAccess, StepWrite } from "./journal-client.ts";
+import { JournalCopy, type WaitEnd } from "./journal-copy.ts";
+import {
+  decodeOutcome,
+  type Ending,
+  encodeStepResult,
+  type FailedEnding,
+  isProgrammingError,
+  toStepReason,
+} from "./outcomes.ts";
+import { undoSteps } from "./undo.ts";
+
+const NEVER = Number.POSITIVE_INFINITY;
+
+export interface ReplayHost extends JournalStart {
+  readonly job: StepOwner;
+  readonly journal: JournalAccess;
+  readonly clock: Pick<Clock, "defer" | "setTimer">;
+  /** Aborted when the worker begins to close. */
+  readonly closing: AbortSignal | undefined;
+  /** Returns true if a call such as `ack` has ended the attempt. */
+  hasEnded(): boolean;
+  /** Ends the run as if the function had ended in this way. It is called once. */
+  onEnd(ending: Ending): void;
+  /** Is called after `onEnd`, if the function has ended or has misused the job after the job was given back. */
+  onLateEnd(ending: Ending): void;
+  warn(kind: string, text: string): void;
+}
+
+/** A call of the function, or an undo. */
+interface Call extends MadeCall {
+  step: Step;
+  /**
+   * - `busy`: its function runs, or it is being stored.
+   * - `ending`: its function has made a call that ends the attempt.
+   * - `failed`: it needs another attempt.
+   */
+  state: "new" | "busy" | "ending" | "waiting" | "failed" | "finished";
+  readonly request: Request;
+  /** The `dueMs` of a waiting call. */
+  dueMs: number;
+  /** The error of a call that has failed, and the misuse that the function of a busy call has committed. */
+  error?: unknown;
+  readonly outcome: Resolvers<unknown>;
+}
+
+/** The call whose function is running. */
+const currentCall = newContextVariable<readonly [Replay, Call]>();
+
+const toBug = (error: unknown): FailedEnding => ({ error, isBlocking: true });
+
+export class Replay {
+  readonly #host: ReplayHost;
+  readonly #onResume: () => void;
+  #state: "unused" | "unread" | "reading" | "running" | "ended" = "unused";
+  #isAdvanceDue = false;
+  #isPolling = false;
+  /** Set once the function has returned or thrown. */
+  #ending: Ending | null = null;
+  /** Ends the run, whatever the function does. */
+  #halt: FailedEnding | null = null;
+  /** Set if a call is giving the job back, or has done so. Null again once a late end is reported. */
+  #givenBack: Promise<void> | null = null;
+  /** True once the run has left the function where it is, and runs the undos. */
+  #hasLeftFunction = false;
+  #hasStoredSteps: boolean;
+  #isCancelled = false;
+  readonly #copy = new JournalCopy();
+  readonly #history = new RunHistory();
+  /** A call that is treated as new, and its stored failure. See `#lookUp`. */
+  #withheld: readonly [Call, Step] | null = null;
+  /** The replayed steps with an undo, by `keyOfStep`. */
+  readonly #undoable = new Map<string, RunRequest>();
+  /** The calls whose promises have not settled. The next four collections are parts of it. */
+  readonly #open = new Set<Call>();
+  /** The calls that `#advance` has not seen yet. */
+  readonly #called: Call[] = [];
+  /** The calls that are new, waiting or failed. */
+  readonly #pending = new Set<Call>();
+  readonly #running = new Set<Call>();
+  /** The finished calls, by `order`. */
+  readonly #finished = emptyTree<number, Call>();
+  /** The `order` of the most recent `patched` that is false. These are negative, because they are not in the journal. */
+  #patchOrder = Number.MIN_SAFE_INTEGER;
+  #writeCount = 0;
+  /** The number of the function's other calls of the job, such as `log`, that have not ended. */
+  #otherCallCount = 0;
+  /** Resolves when no step runs or is being stored. */
+  #idle: Resolvers<void> | null = null;
+
+  /** @param onResume is called before the function gets an outcome */
+  constructor(host: ReplayHost, onResume: () => void) {
+    this.#host = host;
+    this.#onResume = onResume;
+    this.#hasStoredSteps = host.hasSteps;
+    if (host.hasSteps) this.#use();
+  }
+
+  /** True if the job has steps, or the function has called one. */
+  get isUsed(): boolean {
+    return this.#state !== "unused";
+  }
+
+  /** True while the function has not made the calls that the journal needs. */
+  get isBehind(): boolean {
+    return this.#host.hasSteps && (this.#copy.stepCount === 0 || this.#copy.findMissing(false) !== undefined);
+  }
+
+  /** Returns the step whose function is making the current call. */
+  findOuterStep(): Step | undefined {
+    return this.#findOuterCall()?.step;
+  }
+
+  /** @throws ConclaveError `INVALID_ARGUMENT` if the function should not have come so far */
+  call(name: StepName, request: Request): Promise<unknown> {
+    if (this.#hasLeftFunction) return new Promise(() => {});
+    const { signal } = this.#host.job;
+    if (this.#host.hasEnded() && this.#open.size === 0 && !signal.aborted) throw errors.calledAfterEnd(name);
+    if (this.#history.isPastEnd) throw errors.calledAfterReturn(name);
+    return this.#add(name, request);
+  }
+
+  /** Ends the run because of misuse. A step that has committed it is held. */
+  refuse(error: Error): void {
+    const outer = this.#findOuterCall();
+    if (outer !== undefined) outer.error = error;
+    else if (this.#hasLeftFunction) return;
+    if (this.#givenBack !== null) this.#endLate(toBug(error));
+    else if (this.#state === "ended")
+      this.#host.warn("job-went-on", `Job "${this.#host.job.id}" has ended. ${error.message}`);
+    else if (this.#host.isUndoing && outer === undefined) this.finish(toBug(error));
+    else if (this.#isOver) this.finish({ error });
+    else this.#haltWith(toBug(error));
+    if (this.#state === "unused") this.#end({ error });
+  }
+
+  /** Holds the run back until another call of the job has ended, because the function might await it between steps. */
+  holdUntil<R>(call: Promise<R>): Promise<R> {
+    this.#history.addReaction();
+    this.#otherCallCount++;
+    return call.finally(() => {
+      this.#otherCallCount--;
+      this.#requestAdvance();
+    });
+  }
+
+  /** Calls `send` once the running steps are stored. A step that makes this call is not stored. */
+  afterRunningSteps(send: () => Promise<void>): Promise<void> {
+    const outer = this.#findOuterCall();
+    if (outer !== undefined && this.#running.has(outer)) outer.state = "ending";
+    if (!this.#isBusy) return send();
+    this.#idle ??= withResolvers();
+    return this.#idle.promise.then(send);
+  }
+
+  /** Notes a call that gives the job back. Misuse after that takes the job again. */
+  giveBackWith(call: Promise<void>): Promise<void> {
+    this.#givenBack = call;
+    call.catch(() => {
+      this.#givenBack = null;
+    });
+    return call;
+  }
+
+  finish(ending: Ending): void {
+    if (this.#hasLeftFunction) return;
+    const classified = "error" in ending && isProgrammingError(ending.error) ? toBug(ending.error) : ending;
+    this.#history.addReaction();
+    this.#ending ??= classified;
+    if (this.#state === "unused") this.#end(ending);
+    else if (this.#givenBack !== null) this.#endLate(classified);
+    else this.#requestAdvance();
+  }
+
+  #use(): void {
+    if (this.#state !== "unused") return;
+    this.#state = "unread";
+    onAbort(this.#host.job.signal, () => this.#requestAdvance());
+  }
+
+  #add(name: StepName, request: Request): Promise<unknown> {
+    const call = this.#toCall({ ...name, after: this.#history.addCall() }, request);
+    const { outcome } = call;
+    outcome.promise.catch(() => {}); // The function might await it only later.
+    this.#open.add(call);
+    this.#called.push(call);
+    this.#use();
+    this.#requestAdvance();
+    return outcome.promise;
+  }
+
+  #toCall(step: Step, request: Request): Call {
+    return { step, state: "new", request, dueMs: NEVER, outcome: withResolvers(), round: this.#history.round };
+  }
+
+  #select(state: Call["state"]): Call[] {
+    return [...this.#pending].filter((call) => call.state === state);
+  }
+
+  #findOuterCall(): Call | undefined {
+    const [replay, call] = currentCall.getStore() ?? [];
+    return replay === this ? call : undefined;
+  }
+
+  get #isBusy(): boolean {
+    if (this.#writeCount > 0) return true;
+    for (const { state } of this.#running) if (state !== "ending") return true;
+    return false;
+  }
+
+  /** True if `#advance` is called again without the function's help. */
+  get #isWorking(): boolean {
+    return this.#running.size > 0 || this.#writeCount > 0 || this.#halt !== null;
+  }
+
+  /** True if the attempt is interrupted or has ended. A step that ends after that might have only a partial result. */
+  get #isOver(): boolean {
+    return this.#host.job.signal.aborted || this.#host.hasEnded();
+  }
+
+  #requestAdvance(): void {
+    if (this.#isAdvanceDue || this.#state === "unused") return;
+    this.#isAdvanceDue = true;
+    this.#host.clock.defer(() => {
+      this.#isAdvanceDue = false;
+      this.#advance();
+    });
+  }
+
+  #advance(): void {
+    if (!this.#isBusy) {
+      this.#idle?.resolve();
+      this.#idle = null;
+    }
+    if (this.#state === "ended" || this.#otherCallCount > 0) return;
+    if (this.#isOver) this.#stop();
+    else if (this.#state === "reading" || this.#isCancelled) return;
+    else if (this.#halt !== null) this.#endWhenStored(this.#halt);
+    else if (this.#state === "unread" || this.#copy.hasUnreadMessages) void this.#read();
+    else {
+      for (const call of this.#called) this.#lookUp(call);
+      for (const call of this.#called.splice(0)) this.#admit(call);
+      const next = this.#finished.get(this.#finished.minKey() as number);
+      if (this.#halt !== null) this.#requestAdvance();
+      else if (next !== undefined && this.#ending === null) this.#handOver(next);
+      else if (!this.#hasCaughtUp()) return;
+      else if (this.#host.isUndoing && !this.#hasLeftFunction) void this.#undo();
+      else if (this.#ending === null) this.#servePending();
+      else if ("error" in this.#ending) this.#endWithError(this.#ending);
+      else this.#endWithValue(this.#ending);
+    }
+  }
+
+  async #read(): Promise<void> {
+    this.#state = "reading";
+    try {
+      const { steps, messages, ...status } = await this.#host.journal.read(this.#copy.messages.length);
+      this.#copy.add(steps, messages);
+      this.#copy.updateStatus(status);
+    } catch (error) {
+      this.#haltWith({ error });
+    }
+    if (this.#state === "reading") this.#state = "running";
+    this.#requestAdvance();
+  }
+
+  /**
+   * Continues a call from where earlier runs have left it.
+   *
+   * After a `retry`, the step whose error has failed the job has to run again, unless the function has compensated for it.
+   * So its failure is withheld. If the function makes all later calls of the journal without it, they were no
+   * compensation. Otherwise it gets the failure after all.
+   */
+  #lookUp(call: Call): void {
+    const stored = this.#copy.replay(call.step);
+    if (stored === undefined) return;
+    const { attempts, failures, reason, hasUndo, isInDoubt, isHeld, messageOccurrence, dueMs } = stored;
+    if (hasUndo) this.#undoable.set(keyOfStep(stored), call.request as RunRequest);
+    call.step = { ...call.step, attempts, reason, hasUndo, isInDoubt, isHeld, messageOccurrence };
+    if (stored.isFatal && !this.#host.isUndoing) this.#withheld = [call, stored];
+    else if (stored.order !== undefined) this.#setFinished(call, stored);
+    else {
+      call.step = { ...call.step, failures };
+      if (dueMs !== undefined && !isHeld) [call.state, call.dueMs] = ["waiting", dueMs];
+    }
+    if (call.state !== "finished") this.#pending.add(call);
+  }
+
+  /** Accepts a call that is not in the journal. All calls of its moment are looked up first. */
+  #admit(call: Call): void {
+    const { step, state } = call;
+    if (state === "finished" || this.#pending.has(call)) return;
+    if (step.type === "patched" && this.#copy.isInPast)
+      this.#setFinished(call, { ...step, order: this.#patchOrder++, value: encodeStepResult(step, false) });
+    else if (++this.#copy.stepCount > MAX_STEPS && !this.#host.isUndoing)
+      this.#haltWith(toBug(errors.journalIsFull(step, `${MAX_STEPS} steps`)));
+    else this.#pending.add(call);
+  }
+
+  #setFinished(call: Call, step: Step): void {
+    [call.state, call.step] = ["finished", step];
+    this.#pending.delete(call);
+    this.#finished.set(step.order as number, call);
+  }
+
+  #handOver(call: Call): void {
+    const { step, outcome } = call;
+    this.#requestAdvance();
+    this.#finished.delete(step.order as number);
+    this.#open.delete(call);
+    this.#copy.markReceived(step);
+    this.#history.addOutcome(call, this.#open.size > 0, this.#ending !== null);
+    try {
+      const ending = decodeOutcome(step, this.#copy.messages);
+      this.#onResume();
+      if ("value" in ending) outcome.resolve(ending.value);
+      else {
+        this.#history.addFailure(call, ending.error);
+        outcome.reject(ending.error);
+      }
+    } catch (error) {
+      this.#haltWith({ error: markUnrecoverable(error as Error), isBlocking: this.#host.isUndoing });
+    }
+  }
+
+  /** Returns true if the run may go on. Blocks the job if the function has left the path of the journal. */
+  #hasCaughtUp(): boolean {
+    if (!this.#copy.hasUnreplayedSteps) return true;
+    const withheld = this.#withheld;
+    if (withheld?.[0].state === "new" && this.#ending === null) {
+      this.#setFinished(...withheld);
+      this.#requestAdvance();
+      return false;
+    }
+    const added = this.#select("new");
+    const missing = this.#copy.findMissing(added.some(isWait) && !this.#host.isUndoing);
+    if (missing === undefined) return true;
+    const ending = this.#ending;
+    // A function without a pending call awaits something else. Its next call or its end says what is wrong.
+    if (ending === null && this.#pending.size === 0) return false;
+    if (ending !== null && "error" in ending && ending.isBlocking) this.#haltWith(ending);
+    else this.#haltWith(toBug(errors.replayDiffers(missing, added.at(-1)?.step, ending)));
+    return false;
+  }
+
+  /** Ends the waits that are over, or starts new calls, or else ends the run. */
+  #servePending(): void {
+    for (const call of this.#select("new")) if (call.request === null || "until" in call.request) this.#start(call);
+    const waits = this.#select("waiting");
+    const ends = this.#copy.findEnds(waits);
+    if (ends.length > 0) {
+      // A step that is being stored might still win a race against these waits.
+      if (this.#writeCount === 0) for (const end of ends) this.#endWait(end);
+      return;
+    }
+    // A closing worker leaves the next steps to another worker.
+    const [steps, isClosing] = [this.#select("new"), isAborted(this.#host.closing)];
+    if (!isClosing) for (const call of steps) this.#start(call);
+    if (this.#running.size > 0 && waits.length > 0) void this.#poll(waits);
+    if (this.#isWorking || this.#endIfStepFailed()) return;
+    if (isClosing && steps.length > 0) this.#suspend([]);
+    else if (waits.length > 0) this.#suspend(waits);
+  }
+
+  #start(call: Call): void {
+    const { step, request } = call;
+    if (this.#halt !== null) return;
+    if (step.isHeld) this.#haltWith(toBug(errors.isHeld(step, step.reason)));
+    else if (request === null)
+      void this.#write(call, "finished", { step: { ...step, value: encodeStepResult(step, true) } });
+    else if ("until" in request) {
+      const { messageOccurrence, ...wait } = request;
+      void this.#write(call, "waiting", { ...wait, step: { ...step, messageOccurrence } });
+    } else if (this.#copy.resultBytes >= MAX_JOURNAL_BYTES && step.type !== "undo")
+      this.#haltWith(toBug(errors.journalIsFull(step, `${MAX_JOURNAL_BYTES} bytes of results`)));
+    else void this.#run(call, request);
+  }
+
+  #endWait({ wait: call, message }: WaitEnd<Call>): void {
+    const { childEvent, reason } = this.#copy.messages[message ?? -1] ?? {};
+    const failure = childEvent === "failed" && { hasFailed: true as const, reason: toStepReason(reason) };
+    if (childEvent === "completed" && reason !== undefined) void this.#hold(call, call.step, reason);
+    else void this.#write(call, "finished", { step: { ...call.step, message, ...failure } });
+  }
+
+  async #poll(waits: readonly Call[]): Promise<void> {
+    if (this.#isPolling) return;
+    this.#isPolling = true;
+    const dueMs = Math.min(...waits.map((call) => call.dueMs));
+    const needsMessages = waits.some(({ step }) => step.type !== "sleep");
+    await this.#host.journal.poll(dueMs, needsMessages).then(
+      (status) => this.#copy.updateStatus(status),
+      (error) => this.#haltWith({ error }),
+    );
+    this.#isPolling = false;
+    this.#requestAdvance();
+  }
+
+  async #run(call: Call, request: RunRequest): Promise<void> {
+    const { job, journal } = this.#host;
+    const hasUndo = request.undo === undefined ? call.step.hasUndo : true;
+    const step = { ...call.step, attempts: (call.step.attempts ?? 0) + 1, hasUndo };
+    call.state = "busy";
+    this.#pending.delete(call);
+    this.#running.add(call);
+    const traced = journal.begin(step) ?? ((inner) => inner());
+    // The cluster has to know of an undo before its step has any effect.
+    const mayRun =
+      !hasUndo || (await this.#write(call, "busy", { step: { ...step, isInDoubt: true }, isRunning: true }));
+    const around = (run: () => unknown) => currentCall.run([this, call], () => traced(run));
+    const attempted = mayRun && !this.#isOver ? await runAttempt(this.#host, step, request, around) : null;
+    this.#running.delete(call);
+    if (attempted === null || this.#isOver || this.#state === "ended") return this.#requestAdvance();
+    if (call.error !== undefined) return this.#hold(call, step, call.error);
+    if ("value" in attempted) return this.#storeResult(call, step, attempted.value);
+    const failed = toFailedStep(job, step, request, attempted);
+    call.error = attempted.error;
+    await this.#write(call, failed.hasFailed ? "finished" : "failed", { step: failed });
+  }
+
+  async #storeResult(call: Call, step: Step, result: unknown): Promise<void> {
+    try {
+      const finished = { ...step, value: encodeStepResult(step, result), failures: undefined };
+      await this.#write(call, "finished", { step: finished });
+    } catch (error) {
+      await this.#hold(call, step, error);
+    }
+  }
+
+  /** Blocks the job because of a call that has done its work, and so must not run again by itself. */
+  async #hold(call: Call, step: Step, cause: unknown): Promise<void> {
+    const held = { ...step, isHeld: true, isInDoubt: step.hasUndo, reason: toStepReason(cause) } as const;
+    if (this.#halt?.error === cause) this.#halt = null;
+    this.#haltWith(toBug(errors.isHeld(step, describeThrown(cause))));
+    await this.#write(call, "new", { step: held });
+  }
+
+  /** Stores the next version of a call, which then enters a state. Returns false if that has failed. Never rejects. */
+  async #write(call: Call, state: Call["state"], write: StepWrite): Promise<boolean> {
+    const step = state === "finished" ? this.#copy.finish(write.step) : write.step;
+    call.state = "busy";
+    this.#pending.delete(call);
+    this.#writeCount++;
+    try {
+      const { dueMs = NEVER, isCancelled, ...status } = await this.#host.journal.write({ ...write, step });
+      this.#copy.updateStatus(status);
+      this.#isCancelled ||= isCancelled;
+      this.#hasStoredSteps = true;
+      [call.step, call.state, call.dueMs] = [step, state, dueMs];
+      if (state === "finished") this.#setFinished(call, step);
+      else if (state !== "busy") this.#pending.add(call);
+      return true;
+    } catch (error) {
+      if (step.value === undefined || this.#isOver) this.#haltWith(toBug(error));
+      else await this.#hold(call, { ...write.step, value: undefined, hasFailed: undefined }, error);
+      return false;
+    } finally {
+      this.#writeCount--;
+      this.#requestAdvance();
+    }
+  }
+
+  async #undo(): Promise<void> {
+    [this.#hasLeftFunction, this.#ending] = [true, null];
+    for (const calls of [this.#open, this.#pending, this.#finished]) calls.clear();
+    const steps = this.#copy.undoable.map((step) => [step, this.#undoable.get(keyOfStep(step)) as RunRequest] as const);
+    const failure = await undoSteps(this.#host.job, steps, (name, request) => this.#add(name, request));
+    if (failure === null) this.#giveBack(this.#host.journal.finishUndoing());
+    else this.#end(failure);
+  }
+
+  #suspend(waits: readonly Call[]): void {
+    const steps = waits.map(({ step }) => step);
+    this.#hasLeftFunction ||= waits.length === 0; // It has steps left, so its end must not end the job.
+    this.#giveBack(this.#host.journal.suspend(steps, this.#copy.messages.length));
+  }
+
+  #giveBack(request: Promise<void>): void {
+    const { onEnd } = this.#host;
+    this.#state = "ended";
+    this.#givenBack = request.then(
+      () => onEnd({ value: undefined }),
+      (error) => onEnd({ error }),
+    );
+  }
+
+  /** Reports the first end of a function that has awaited something else when its job was given back. */
+  #endLate(ending: Ending): void {
+    const givenBack = this.#givenBack;
+    const isUnused = this.#state === "unused";
+    [this.#givenBack, this.#state, this.#hasLeftFunction] = [null, "ended", true];
+    const { onEnd, onLateEnd } = this.#host;
+    void givenBack?.then(
+      () => {
+        if (isUnused) onEnd({ value: undefined });
+        onLateEnd(this.#toReported(ending));
+      },
+      () => onEnd(this.#toReported(ending)),
+    );
+  }
+
+  #haltWith(ending: FailedEnding): void {
+    if (!this.#isOver) this.#halt ??= ending;
+    this.#requestAdvance();
+  }
+
+  /** Fails the attempt if a step needs another one. The attempt counts unless all such steps count their own. */
+  #endIfStepFailed(): boolean {
+    const failed = this.#select("failed");
+    const call = failed.find(({ request }) => !(request as RunRequest).attempts) ?? failed[0];
+    if (call === undefined) return false;
+    this.#end({ error: call.error, stepAttempt: (call.request as RunRequest).attempts && call.step.failures });
+    return true;
+  }
+
+  #endWithError(ending: FailedEnding): void {
+    const step = this.#history.takeHandledStep(ending.error);
+    if (step !== undefined && !step.isFatal) {
+      const { type, name, occurrence, after } = step;
+      const call = this.#toCall({ type, name, occurrence, after, isFatal: true }, null);
+      void this.#write(call, "busy", { step: call.step });
+    }
+    this.#endWhenStored(ending);
+  }
+
+  /** A function that has returned waits for all its steps, and for none of its waits. */
+  #endWithValue(ending: Ending): void {
+    const history = this.#history;
+    const child = [...this.#pending].find((call) => call.step.type === "child" && history.isForgotten(call));
+    if (child !== undefined) this.refuse(markUnrecoverable(errors.notAwaited(child.step)));
+    if (this.#halt !== null) return;
+    for (const call of this.#select("new")) if (call.step.type === "step") this.#start(call);
+    if (this.#isWorking || this.#endIfStepFailed()) return;
+    // If such an outcome leads to a further call, the function has returned in the middle of its work.
+    const next = this.#finished.valuesArray().find((call) => history.isForgotten(call) && !call.step.hasFailed);
+    if (next !== undefined) this.#handOver(next);
+    else {
+      for (const warning of history.findWarnings(this.#host.job.id, this.#open)) this.#host.warn(...warning);
+      this.#end(ending);
+    }
+  }
+
+  #endWhenStored(ending: FailedEnding): void {
+    if (this.#writeCount === 0 && this.#running.size === 0) this.#end(ending);
+  }
+
+  /** Ends a run whose attempt is over, unless a step or the function itself is still cleaning up. */
+  #stop(): void {
+    const { signal } = this.#host.job;
+    if (this.#running.size > 0 || (this.#ending === null && this.#halt === null && this.#open.size === 0)) return;
+    this.#end(this.#ending ?? (signal.aborted ? { error: signal.reason } : { value: undefined }));
+  }
+
+  #end(ending: Ending): void {
+    if (this.#state === "ended") return;
+    this.#state = "ended";
+    this.#host.onEnd(this.#toReported(ending));
+  }
+
+  /** Only a job that has started a step can block. */
+  #toReported(ending: Ending): Ending {
+    return "error" in ending && !this.#hasStoredSteps ? { error: ending.error } : ending;
+  }
+}

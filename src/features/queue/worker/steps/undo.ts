@@ -1,0 +1,47 @@
+/** Undoes the steps of a failing job. `machine/undo.ts` decides when a job gets such a run. */
+
+import { describeThrown } from "../../../../platform/stack.ts";
+import type { Step, StepName } from "../../journal.ts";
+import type { StepContext, StepOutcome } from "../job.ts";
+import { UnrecoverableError } from "../unrecoverable.ts";
+import { type StepOwner, toIdempotencyKey } from "./attempt.ts";
+import type { RunRequest } from "./calls.ts";
+import { describeCall, hasLostUndo } from "./errors.ts";
+import { decodeOutcome, type FailedEnding } from "./outcomes.ts";
+
+/**
+ * Runs the undo of each step, the newest first. An undo that fails does not stop the others. Returns null if all have
+ * succeeded.
+ *
+ * @param steps the steps with an undo in the order in which they started, each with the arguments of its replayed call
+ * @param runStep runs a function as a step
+ */
+export async function undoSteps(
+  job: StepOwner,
+  steps: readonly (readonly [Step, RunRequest])[],
+  runStep: (name: StepName, request: RunRequest) => Promise<unknown>,
+): Promise<FailedEnding | null> {
+  let failure: FailedEnding | null = null;
+  for (const [step, { undo, inContext }] of steps.toReversed()) {
+    if (undo === undefined) return { error: hasLostUndo(step), isBlocking: true };
+    const run = async (context: StepContext): Promise<void> => {
+      await undo({ ...toStepOutcome(step), ...context, stepIdempotencyKey: toIdempotencyKey(job, step) });
+    };
+    await runStep({ type: "undo", name: step.name, occurrence: step.occurrence }, { run, inContext }).catch((cause) => {
+      const text = `The undo of ${describeCall(step)} has failed: ${describeThrown(cause)}`;
+      failure ??= { error: new UnrecoverableError(text, { cause }) };
+    });
+  }
+  return failure;
+}
+
+/** A stored outcome that can't be read is unknown too. */
+function toStepOutcome(step: Step): StepOutcome<unknown> {
+  try {
+    const ending = step.order === undefined ? { error: new Error(step.reason) } : decodeOutcome(step, []);
+    if ("value" in ending) return { state: "completed", result: ending.value };
+    return step.isInDoubt ? { state: "unknown" } : { state: "failed", error: ending.error as Error };
+  } catch {
+    return { state: "unknown" };
+  }
+}
