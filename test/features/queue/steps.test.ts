@@ -1,72 +1,14 @@
 /** Jobs with steps, sleeps and messages, as programs use them. */
 
 import * as assert from "uvu/assert";
-import { MAX_STEPS } from "../../../src/features/queue/bounds.ts";
-import { type Job, type Queue, UnrecoverableError, type WorkOptions } from "../../../src/index.ts";
-import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
+import { type Job, UnrecoverableError } from "../../../src/index.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { collectWarnings } from "../../support/warnings.ts";
 import { whenAborted } from "../clients.ts";
+import { DAY, decline, failureOf, withWorkflow } from "./workflows.ts";
 
 const test = virtualSuite("queue: steps");
-
-const DAY = 86_400_000;
-
-interface Tools {
-  readonly cluster: TestCluster;
-  readonly queue: Queue<unknown>;
-  /** Has the name of each step that `step` has really run. */
-  readonly ran: string[];
-  readonly warnings: string[];
-  /** Runs a step that returns its name, after an optional delay. */
-  step(job: Job<unknown>, name: string, delayMs?: number): Promise<string>;
-  /** Adds the job "a", and starts a worker without back-off. */
-  start(
-    run: (job: Job<unknown>) => unknown,
-    options?: WorkOptions<unknown>,
-  ): Promise<ReturnType<Queue<unknown>["work"]>>;
-  /** Resolves when the job "a" is suspended in a wait with this name. */
-  waitsIn(name: string): Promise<unknown>;
-  /** Returns each step of the job "a" as its name and state. */
-  timeline(): Promise<string[]>;
-}
-
-let queueCount = 0;
-
-async function withWorkflow(body: (tools: Tools) => Promise<void>, quotaBytes = 16 * 2 ** 20): Promise<void> {
-  await using cluster = await testCluster({ nodes: 1, config: { quotaBytes } });
-  const name = `workflow ${++queueCount};`;
-  const queue = cluster.client.queue(name, { maxAttempts: 3 });
-  const ran: string[] = [];
-  const readSteps = async () => ((await queue.getJobSteps("a")) ?? []).filter(({ type }) => type !== "message");
-  const timeline = async () => (await readSteps()).map(({ name, state }) => `${name} ${state}`);
-  await body({
-    ...{ cluster, queue, ran, timeline, warnings: collectWarnings(name) },
-    step: (job, name, delayMs) =>
-      job.step(name, async () => {
-        ran.push(name);
-        if (delayMs !== undefined) await sleep(delayMs);
-        return name;
-      }),
-    async start(run, options) {
-      await queue.push(null, { id: "a" });
-      return queue.work(run, { backoff: 0, onError() {}, ...options });
-    },
-    waitsIn: (name) => eventually(`the wait "${name}"`, async () => (await timeline()).includes(`${name} waiting`)),
-  });
-}
-
-const failureOf = (queue: Queue<unknown>): Promise<string> =>
-  queue.result("a").then(
-    () => "completed",
-    (error) => error.message,
-  );
-
-const decline = (): never => {
-  throw Object.assign(new RangeError("declined"), { code: "CARD", status: 402, password: "secret" });
-};
 
 test("a workflow of a month runs each step once, uses no attempt to wake up, and continues after a restart", () =>
   withWorkflow(async ({ cluster, queue, ran, warnings, step, start, waitsIn, timeline }) => {
@@ -125,7 +67,7 @@ test("the first run and a replay get equal results and errors, and each step has
     assert.equal([keys.length, new Set(keys).size], [4, 2]);
   }));
 
-test("a message is received once, whether it comes before the job starts, while it runs, or while it is suspended", () =>
+test("a message reaches its receive, whether it comes before the job starts, while it runs, or while it is suspended", () =>
   withWorkflow(async ({ queue, step, waitsIn }) => {
     await queue.push(null, { id: "a" });
     assert.equal([await queue.send("a", "m", 1, { id: 7 }), await queue.send("a", "m", 0, { id: 7 })], [true, false]);
@@ -133,7 +75,11 @@ test("a message is received once, whether it comes before the job starts, while 
       const values = [await job.receive("m")];
       await job.step("send", () => queue.send("a", "m", 2));
       await step(job, "work");
-      return [...values, ...(await Promise.all([job.receive("m"), job.receive("m")])), await job.receive("other")];
+      return [
+        ...values,
+        ...(await Promise.all([1, 2].map((index) => job.receive("m", { index })))),
+        await job.receive("other"),
+      ];
     });
     await waitsIn("m");
     await queue.send("a", "other", false);
@@ -157,7 +103,7 @@ test("of a message and a timeout, the earlier one wins, even if no worker runs a
     const run = async (job: Job<unknown>) => [
       await job.receive("early", { timeoutMs: 10_000 }),
       await job.receive("late", { timeoutMs: 10_000 }),
-      await job.receive("late"),
+      await job.receive("late", { index: 0 }),
     ];
     await start(run);
     for (const [name, delayMs] of [
@@ -193,117 +139,121 @@ test("parallel steps run at the same time, are stored before the job suspends, a
     );
   }));
 
-const RACES: Record<string, (job: Job<unknown>) => Promise<unknown>> = {
-  "a sleep": (job) => Promise.race([job.receive("m"), job.sleep("timeout", 100)]),
-  "a step": (job) => Promise.any([job.receive("m"), job.step("quick", () => {})]),
-  "a promise that `then` has derived": (job) =>
-    Promise.race([job.receive("m").then(String).catch(String), job.sleep("timeout", 100).then(() => {})]),
-  "another receive": (job) => Promise.race([job.receive("m"), job.receive("other", { timeoutMs: 0 })]),
-};
-for (const [winner, race] of Object.entries(RACES)) {
-  test(`a receive that has lost a race against ${winner} takes no message, and does not suspend the job`, () =>
-    withWorkflow(async ({ queue, warnings, start }) => {
-      await start(async (job) => {
-        await race(job);
-        await sleep(1_000);
-        await job.step("send", () => queue.send("a", "m", "later"));
-        await job.sleep("nap", 1_000);
-        return job.receive("m", { timeoutMs: 1_000 });
-      });
-      assert.equal([await queue.result("a", { timeoutMs: 60_000 }), warnings], ["later", []]);
-    }));
-}
-
-test("a receive counts from when it is awaited: before its first race, and again after a lost race", () =>
-  withWorkflow(async ({ queue, warnings, step, start, waitsIn }) => {
+test("a receive that has lost a race takes nothing, whatever has won", () =>
+  withWorkflow(async ({ queue, warnings, step, start }) => {
     await start(async (job) => {
-      const response = job.receive("answer");
-      await sleep(1_000);
-      await step(job, "ask");
-      await Promise.race([response, job.sleep("reminder", 100)]);
-      await step(job, "remind");
-      await job.sleep("pause", 100);
-      return [await response, await Promise.all([job.receive("m"), step(job, "beside")])];
-    });
-    await sleep(10_000);
-    await waitsIn("answer");
-    await queue.send("a", "answer", 1);
-    await waitsIn("m");
-    await queue.send("a", "m", 2);
-    assert.equal([await queue.result("a"), warnings], [[1, [2, "beside"]], []]);
-  }));
-
-test("a promise from `then` that has lost a race gets its message when it is awaited again", () =>
-  withWorkflow(async ({ queue, step, start, waitsIn }) => {
-    await start(async (job) => {
-      const response = job.receive("answer").then(String);
-      await Promise.race([response, job.sleep("reminder", 100)]);
-      await step(job, "remind");
-      return await response;
-    });
-    await sleep(1_000);
-    await waitsIn("answer");
-    await queue.send("a", "answer", 1);
-    assert.is(await queue.result("a"), "1");
-  }));
-
-test("a receive that one branch awaits still counts after it has lost a race in another branch", () =>
-  withWorkflow(async ({ queue, start, timeline }) => {
-    await start(async (job) => {
-      const response = job.receive("answer");
-      const main = async () => await response;
-      const remind = () => Promise.race([response.then(String), job.sleep("reminder", 100)]);
-      return (await Promise.all([main(), remind()]))[0];
-    });
-    await sleep(1_000);
-    assert.equal(await timeline(), ["answer waiting", "reminder completed"]);
-    await queue.send("a", "answer", 1);
-    assert.is(await queue.result("a"), 1);
-  }));
-
-test("a message goes to the newest receive, if an earlier one has lost a race inside an async function", () =>
-  withWorkflow(async ({ queue, start, waitsIn }) => {
-    await start(async (job) => {
-      const receive = async () => await job.receive("m");
+      const receive = async () => await job.receive("m", { index: 0 });
       await Promise.race([receive(), job.sleep("timeout", 100)]);
-      return Promise.race([receive(), job.sleep("second", DAY)]);
+      await Promise.race([receive(), (async () => await step(job, "work"))()]);
+      await job.step("send", () => queue.send("a", "m", "later"));
+      await job.sleep("nap", 1_000);
+      return receive();
     });
-    await waitsIn("second");
-    await queue.send("a", "m", 1);
-    assert.is(await queue.result("a"), 1);
+    assert.equal([await queue.result("a"), warnings], ["later", []]);
   }));
 
-test("a message and a sleep win races against a step that still runs, and a returned job does not wait for the losers", () =>
+test("a subscription that races each month against its cancellation gets no charge after it", () =>
+  withWorkflow(async ({ cluster, queue, warnings, start, waitsIn }) => {
+    let charges = 0;
+    await start(async (job) => {
+      const cancelled = job.receive("cancel");
+      while (!(await Promise.race([cancelled, job.sleep("month", 30 * DAY)]))) {
+        await job.step("charge", () => ++charges === 2 && queue.send("a", "cancel", true));
+        await job.step("receipt", () => {});
+      }
+    });
+    await waitsIn("month");
+    await cluster.advanceTime(60.5 * DAY);
+    assert.equal([(await queue.getJob("a"))?.state, charges, warnings], ["completed", 2, []]);
+  }));
+
+test("a second click answers no later question that has a name of its own", () =>
+  withWorkflow(async ({ queue, ran, step, start, waitsIn }) => {
+    await start(async (job) => {
+      for (const euros of [40, 4_000]) if (await job.receive(`pay ${euros}`)) await step(job, `${euros}`);
+    });
+    await Promise.all([queue.send("a", "pay 40", true), queue.send("a", "pay 40", true)]);
+    await waitsIn("pay 4000");
+    assert.equal(ran, ["40"]);
+  }));
+
+test("messages win races in the order of their arrival, even if all have come before the job runs", () =>
+  withWorkflow(async ({ queue }) => {
+    await queue.push(null, { id: "a" });
+    for (const item of [1, 2, 3]) await queue.send("a", "item", item);
+    await queue.send("a", "done", "done");
+    queue.work(async (job) => {
+      const [items, done]: [unknown[], Promise<unknown>] = [[], job.receive("done")];
+      while (items.at(-1) !== "done")
+        items.push(await Promise.race([job.receive("item", { index: items.length }), done]));
+      return items;
+    });
+    assert.equal(await queue.result("a"), [1, 2, 3, "done"]);
+  }));
+
+test("a job wakes only for the message at its index", () =>
+  withWorkflow(async ({ queue, start, waitsIn }) => {
+    let runs = 0;
+    await start((job) => ++runs && job.receive("m", { index: 2 }));
+    for (const value of [1, 2, 3]) await waitsIn("m").then(() => queue.send("a", "m", value));
+    assert.equal([await queue.result("a"), runs], [3, 2]);
+  }));
+
+test("sleeps that are due together end in few commands", () =>
+  withWorkflow(async ({ cluster, queue, start }) => {
+    const readIndex = () => cluster.node("n1").status().commitIndex;
+    const before = readIndex();
+    await start((job) => Promise.all(Array.from({ length: 1_000 }, () => job.sleep("nap", 10_000))).then(() => {}));
+    await queue.result("a");
+    assert.ok((readIndex()) - before < 50);
+  }));
+
+test("a message and a sleep win races against steps that run, and the job then waits for these steps", () =>
   withWorkflow(async ({ queue, start, timeline }) => {
     await start(async (job) => {
-      const hang = () => job.step("hang", () => new Promise(() => {}));
+      const slow = () => job.step("slow", () => sleep(20_000));
       return [
-        await Promise.race([hang(), job.sleep("timeout", 5_000)]),
-        await Promise.race([hang(), job.receive("stop")]),
+        await Promise.race([slow(), job.sleep("timeout", 5_000)]),
+        await Promise.race([slow(), job.receive("stop")]),
       ];
     });
     await sleep(10_000);
-    assert.equal((await timeline()).sort(), ["hang running", "hang running", "stop unfinished", "timeout completed"]);
+    assert.equal((await timeline()).sort(), ["slow running", "slow running", "stop unfinished", "timeout completed"]);
     await queue.send("a", "stop", "now");
-    assert.equal(await queue.result("a", { timeoutMs: 1_000 }), [undefined, "now"]);
+    assert.equal(await queue.result("a"), [undefined, "now"]);
+    assert.ok((await timeline()).every((step) => step.endsWith("completed")));
   }));
 
-test("the job's own calls do not let it suspend early, and other work outside of steps causes a warning", () =>
-  withWorkflow(async ({ queue, ran, warnings, step, start, waitsIn }) => {
-    await start(async (job) => {
-      const work = async () => {
-        await job.log("text");
-        await job.progress(1);
-        await step(job, "reached");
-        await sleep(1_000);
-        await step(job, "missed");
-      };
-      await Promise.race([work(), job.receive("stop")]);
+test("a step's own `attempts` replace those of the job, with the job's back-off", () =>
+  withWorkflow(async ({ cluster, queue, start }) => {
+    const [startMs, reported]: [number, unknown[]] = [cluster.now(), []];
+    const run = async (job: Job<unknown>) => [
+      await job.step("once", decline, { attempts: 1 }).catch(() => "caught"),
+      await job.step("often", ({ attempt }) => (attempt < 6 ? decline() : attempt), { attempts: 6 }),
+    ];
+    await start(run, {
+      backoff: { type: "exponential", delayMs: 1_000 },
+      onError: (_, job) => reported.push(job?.attempt),
     });
-    await waitsIn("stop");
-    await sleep(2_000);
-    assert.equal([ran, warnings.length, (await queue.getJob("a"))?.state], [["reached"], 1, "delayed"]);
-    assert.match(warnings[0] ?? "", /has called step "missed" after the job was suspended/);
+    assert.equal(
+      [await queue.result("a"), reported],
+      [
+        ["caught", 6],
+        [1, 2, 3, 4, 5],
+      ],
+    );
+    assert.is(Math.floor((cluster.now() - startMs) / 1_000), 31);
+  }));
+
+test("`timeoutMs` fails each attempt of a step that hangs, and aborts its signal", () =>
+  withWorkflow(async ({ queue, start }) => {
+    const signals: AbortSignal[] = [];
+    const hang = ({ signal }: { signal: AbortSignal }) => new Promise(() => signals.push(signal));
+    await start((job) => job.step("hang", hang, { timeoutMs: 1_000, attempts: 2 }).catch(({ code }) => code));
+    assert.equal(
+      [await queue.result("a"), signals.map(({ reason }) => reason.code)],
+      ["TIMEOUT", ["TIMEOUT", "TIMEOUT"]],
+    );
   }));
 
 test("each step has all attempts with the job's back-off, and `catch` sees only the final error", () =>
@@ -347,10 +297,15 @@ test("a job that a step's final error fails shows the attempts of that step, als
     assert.equal([attempts, (await queue.getJob("a"))?.attemptsMade], [[1, 2, 3], 3]);
   }));
 
-test("a step that is not awaited has all its attempts, and then fails the job", () =>
-  withWorkflow(async ({ queue, ran, start }) => {
-    await start((job) => void job.step("mail", () => ran.push("mail") && decline()));
-    assert.equal([await failureOf(queue), ran.length], ['Job "a" has failed: Step "mail" has failed: declined', 3]);
+test("a step that is not awaited has all its attempts, and its failure causes a warning", () =>
+  withWorkflow(async ({ queue, ran, warnings, step, start }) => {
+    await start(async (job) => {
+      void job.step("mail", () => ran.push("mail") && decline());
+      await step(job, "other", 100);
+      await job.step("handled", decline, { attempts: 1 }).catch(() => {});
+    });
+    assert.equal([await failureOf(queue), ran.filter((name) => name === "mail").length], ["completed", 3]);
+    assert.match(warnings.join("\n"), /^[^\n]* although job.step\("mail"\) has failed.* declined$/);
   }));
 
 test("a race of steps that have finished before it has the same winner in all runs", () =>
@@ -358,22 +313,12 @@ test("a race of steps that have finished before it has the same winner in all ru
     const winners: string[] = [];
     await start(async (job) => {
       const steps = [step(job, "slow", 2_000), step(job, "fast")];
-      await sleep(1_000);
+      await step(job, "meanwhile", 1_000);
       winners.push(await Promise.race(steps));
       await job.sleep("nap", 10_000);
     });
     await queue.result("a");
     assert.equal(winners, ["fast", "fast"]);
-  }));
-
-test("a job whose steps have changing names does not get new attempts from them", () =>
-  withWorkflow(async ({ queue, ran, step, start }) => {
-    await start(async (job) => {
-      await step(job, "fixed");
-      await step(job, `changing ${ran.length}`);
-      throw new Error("bug");
-    });
-    assert.equal([await failureOf(queue), ran.length], ['Job "a" has failed: bug', 4]);
   }));
 
 test("a final error of a step fails the job at once, and `retry` continues at that step with the same key", () =>
@@ -417,50 +362,11 @@ test("`retry` does not repeat a failed step after its compensation", () =>
     assert.equal([await failureOf(queue), ran], ['Job "a" has failed: sold out', ["ship", "refund"]]);
   }));
 
-test("a deployment can add and remove steps while a job sleeps", () =>
-  withWorkflow(async ({ queue, ran, step, start, waitsIn }) => {
-    const run = (names: string[]) => async (job: Job<unknown>) => {
-      for (const name of names) await (name === "go" ? job.receive(name) : step(job, name));
-    };
-    const old = await start(run(["kept", "removed", "go"]));
-    await waitsIn("go");
-    await old.close();
-    queue.work(run(["added before", "kept", "go", "added after"]));
-    await queue.send("a", "go", true);
-    await queue.result("a");
-    assert.equal(ran, ["kept", "removed", "added before", "added after"]);
-  }));
-
-const MISUSES: readonly (readonly [RegExp, (job: Job<unknown>) => unknown])[] = [
-  [/result of step "big" .* return its key/, (job) => job.step("big", () => "x".repeat(2 ** 20))],
-  [/Invalid result of step "class"/, (job) => job.step("class", () => new URL("http://a"))],
-  [
-    /sleep\("in"\) was called inside step "out"/,
-    (job) => job.step("out", () => sleep(1).then(() => job.sleep("in", 1))),
-  ],
-  [/waitForChildren was called inside step "out"/, (job) => job.step("out", () => job.waitForChildren([{ data: 1 }]))],
-  [/Step "value" needs a function/, (job) => job.step("value", 1 as never)],
-  [/Step "retried" has no options/, ({ step }) => Reflect.apply(step, null, ["retried", () => {}, { retries: 3 }])],
-  [/The time of sleep "when" .* looks like the time/, (job) => job.sleep("when", 1.8e12)],
-  [/first argument of job.sleep is a name/, (job) => job.sleep(1_000 as never, 1)],
-];
-
-test("misuse fails the job at once, with an error that names the step", () =>
-  withWorkflow(async ({ queue }) => {
-    let runs = 0;
-    queue.work((job) => ++runs && MISUSES[job.data as number]?.[1](job), { onError() {} });
-    for (const [i, [message]] of MISUSES.entries()) {
-      await queue.push(i, { id: "a" });
-      assert.match(await failureOf(queue), message);
-    }
-    assert.is(runs, MISUSES.length);
-  }));
-
 test("a sleep that is not awaited causes a warning", () =>
   withWorkflow(async ({ queue, warnings, start }) => {
     await start((job) => void job.sleep("nap", DAY));
     await queue.result("a");
-    assert.match(warnings.join(), /has skipped sleep "nap"/);
+    assert.match(warnings.join(), /job.sleep\("nap"\) has not ended. Put `await`/);
   }));
 
 test("a job of `take` has no steps", () =>
@@ -468,22 +374,6 @@ test("a job of `take` has no steps", () =>
     await queue.push(null);
     assert.is(await codeOf((await queue.take()).step("a", () => {})), "INVALID_ARGUMENT");
   }));
-
-test.full("a job fails when its journal is at the limit, and no `catch` sees that", () =>
-  withWorkflow(
-    async ({ queue, start }) => {
-      await start(async (job) => {
-        await Promise.all(Array.from({ length: MAX_STEPS }, () => job.step("many", () => {})));
-        await job.step("last", () => {}).catch(() => {});
-      });
-      assert.match(
-        await failureOf(queue),
-        /can't start step "last", because its journal has reached the limit of 10000 steps/,
-      );
-    },
-    64 * 2 ** 20,
-  ),
-);
 
 test("a full quota only delays the result of a step, also beyond `maxRunMs`", () =>
   withWorkflow(
@@ -553,7 +443,7 @@ test("a closing worker stores the step that runs, and leaves the next step to an
     );
   }));
 
-test("`waitForChildren` and `moveToDelayed` first store the running steps, except for a step that calls them", () =>
+test("`moveToDelayed` first stores the running steps, except for the step that calls it", () =>
   withWorkflow(async ({ queue, ran, warnings, step, start }) => {
     let isLimited = true;
     const limited = async (job: Job<unknown>) => {
@@ -562,14 +452,18 @@ test("`waitForChildren` and `moveToDelayed` first store the running steps, excep
       isLimited = false;
     };
     await start(async (job) => {
-      if (job.id !== "a") return step(job, "child");
       await Promise.all([step(job, "slow", 1_000), job.step("limited", () => limited(job))]);
-      await Promise.race([step(job, "loser", 1_000), step(job, "winner")]);
-      const values = await job.getChildrenValues();
-      return values.length > 0 ? values : job.waitForChildren([{ data: null }]);
     });
-    assert.equal(await queue.result("a"), ["child"]);
-    assert.equal([ran, warnings], [["slow", "limited", "limited", "loser", "winner", "child"], []]);
+    await queue.result("a");
+    assert.equal([ran, warnings], [["slow", "limited", "limited"], []]);
+  }));
+
+test("`drain` keeps the jobs that have steps, and the children that they wait for", () =>
+  withWorkflow(async ({ queue, start, waitsIn }) => {
+    await start((job) => (job.id === "a" ? job.child("later", { data: null, delayMs: 60_000 }) : "result"));
+    await waitsIn("later");
+    await queue.push(null, { delayMs: DAY });
+    assert.equal([await queue.drain(), await queue.result("a")], [1, "result"]);
   }));
 
 test("a journal is deleted with its job, and a job with steps is not replaced by deduplication", () =>

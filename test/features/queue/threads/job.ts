@@ -89,10 +89,17 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
       });
     const date = await step("charge", 1);
     const code = await step("ship", 2).catch((error) => error.code);
-    await Promise.race([job.receive("approval"), job.sleep("nap", 1)]);
-    const nested = await job.step("outer", () => step("inner")).catch((error) => error.code);
-    const hang = job.step("hang", () => job.progress("started").then(() => new Promise(() => {})));
-    return [date, code, nested, await Promise.race([hang, job.receive("approval")]), job.attempt];
+    const approval = job.receive("approval");
+    await Promise.race([approval, job.sleep("nap", 1)]);
+    const child = await job.child<Job<unknown>>("echo", { name: "echo", data: 1n });
+    await job.step("ask", () => job.progress("started"));
+    return [date, code, child.data, await job.patched("new"), await approval, job.attempt];
+  },
+  /** Charges, and then awaits a timer outside of a step. With data, it waits for a message at the same time. */
+  async misuse(job) {
+    await job.step("charge", () => 7, { undo: (step) => job.log(`undo ${step.state === "completed" && step.result}`) });
+    const work = new Promise((resolve) => setTimeout(resolve, Number(job.data))).then(() => job.step("late", () => {}));
+    await Promise.race([work, ...(job.data ? [job.receive("stop")] : [])]).catch(() => {});
   },
   manySteps: (job) => Promise.all(Array.from({ length: 10_000 }, () => job.step("one of many", () => {}))),
   thread: () => threadId,

@@ -46,8 +46,20 @@ test("a job has steps, sleeps and messages in a thread", () =>
     const id = await queue.push(null, { name: "workflow" });
     await hasStarted(queue, id);
     await queue.send(id, "approval", "yes");
-    assert.equal(await queue.result(id), [new Date(5), "CARD", "INVALID_ARGUMENT", "yes", 1]);
+    assert.equal(await queue.result(id), [new Date(5), "CARD", 1n, true, "yes", 1]);
     assert.equal([await queue.getJobLogs(id), errors.length], [["charge 1", "charge 2", "ship 1", "ship 2"], 2]);
+  }));
+
+test("misuse in a thread blocks a job, also after its suspension, and `cancel` undoes the job", () =>
+  withQueue(async ({ queue, errors, onError }) => {
+    await using _worker = queue.work(MODULE, { onError });
+    for (const delayMs of [0, 100]) {
+      const id = await queue.push(delayMs, { name: "misuse" });
+      await eventually("the block", () => errors.splice(0).some((error) => hasCode(error, "JOB_BLOCKED")));
+      await queue.cancel(id);
+      await queue.result(id).catch(() => {});
+      assert.equal(await queue.getJobLogs(id), ["undo 7"]);
+    }
   }));
 
 test.full("a job in a thread runs the most steps that it can have at the same time", () =>

@@ -1,0 +1,286 @@
+/** The rules that a function with steps has to obey, and the blocked jobs of a function that breaks them. */
+
+import * as assert from "uvu/assert";
+import { MAX_STEPS } from "../../../src/features/queue/bounds.ts";
+import { type ConclaveError, type Job, UnrecoverableError } from "../../../src/index.ts";
+import { eventually } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { DAY, failureOf, withWorkflow } from "./workflows.ts";
+
+const test = virtualSuite("queue: rules of steps");
+
+type Run = (job: Job<unknown>) => unknown;
+
+const MISUSES: readonly (readonly [RegExp, Run])[] = [
+  [
+    /job.step\("late"\) was called after .* Move it into a step/,
+    (job) => sleep(1).then(() => job.step("late", () => {})),
+  ],
+  [
+    /job.sleep\("late"\) was called after/,
+    (job) =>
+      sleep(1)
+        .then(() => job.log("a"))
+        .then(() => job.sleep("late", 1)),
+  ],
+  [/Step "value" needs a function/, (job) => job.step("value", 1 as never)],
+  [/retries/, (job) => job.step("retried", () => {}, { retries: 3 } as never)],
+  [/`attempts` of job.step\("never"\)/, (job) => job.step("never", () => {}, { attempts: 0 })],
+  [/The time of job.sleep\("when"\) .* looks like the time/, (job) => job.sleep("when", 1.8e12)],
+  [/first argument of job.sleep is a name/, (job) => job.sleep(1_000 as never, 1)],
+  [/job.receive\("m"\) is called again.* index/, (job) => Promise.all([job.receive("m"), job.receive("m")])],
+  [/without waiting for job.child\("c"\)/, async (job) => void job.child("c", { data: 1 })],
+];
+
+for (const [message, misuse] of MISUSES) {
+  test(`misuse fails a job without steps at once, and blocks a job with steps, whatever it catches: ${message}`, () =>
+    withWorkflow(async ({ queue, ran, step, start, deploy, blocked }) => {
+      let runs = 0;
+      const swallow = (job: Job<unknown>) => (misuse(job) as Promise<unknown>).catch(() => step(job, "refund"));
+      await start((job) => ++runs && swallow(job));
+      assert.match(await failureOf(queue), message);
+      assert.is(runs, 1);
+      const charge = (job: Job<unknown>) =>
+        job.step("charge", () => ran.push("charge"), { undo: () => ran.push("undo") });
+      await deploy((job) => charge(job).then(() => swallow(job)));
+      await queue.push(null, { id: "a" });
+      assert.match(await blocked(), message);
+      await sleep(60_000);
+      await deploy((job) => charge(job).then(() => step(job, "ship")));
+      assert.equal([await queue.result("a", { timeoutMs: 1_000 }), ran], ["ship", ["charge", "ship"]]);
+    }));
+}
+
+test("a billing run that queries its invoices in a step pays each once, although a charge fails", () =>
+  withWorkflow(async ({ queue, start }) => {
+    const [unpaid, paid]: [Set<number>, number[]] = [new Set([1, 2, 3, 4]), []];
+    await start(async (job) => {
+      for (const invoice of await job.step("list", () => sleep(50).then(() => [...unpaid])))
+        await job.step("charge", ({ attempt }) => {
+          if (invoice === 3 && attempt === 1) throw new TypeError("fetch failed");
+          if (unpaid.delete(invoice)) paid.push(invoice);
+        });
+    });
+    await queue.result("a");
+    assert.equal(paid, [1, 2, 3, 4]);
+  }));
+
+test("misuse rejects the call, so that `finally` runs, but a loop that retries the call ends", () =>
+  withWorkflow(async ({ queue, start }) => {
+    let releases = 0;
+    await start(async (job) => {
+      await sleep(1);
+      for (;;) await job.step("late", () => {}).catch(() => releases++);
+    });
+    assert.match(await failureOf(queue), "Move it into a step");
+    assert.ok(releases > 0);
+  }));
+
+test("a function may await promises without I/O, ticks, and the other calls of its job", () =>
+  withWorkflow(async ({ queue, warnings, step, start }) => {
+    await start(async (job) => {
+      for (let i = 0; i < 1_000; i++) await null;
+      await step(job, "first");
+      await new Promise((resolve) => process.nextTick(resolve));
+      const work = async () => {
+        await Promise.all([job.log("text"), job.progress(1), job.extend(), job.updateData(2), job.getChildren()]);
+        return step(job, "second");
+      };
+      return Promise.race([work(), job.receive("stop")]);
+    });
+    assert.equal([await queue.result("a"), warnings], ["second", []]);
+  }));
+
+test("branches that await other calls of the job continue in the order of these calls", () =>
+  withWorkflow(async ({ queue, start }) => {
+    let runs = 0;
+    await start(async (job) => {
+      const calls = [() => job.updateData(1), () => job.getChildren()];
+      if (++runs === 2) calls.reverse();
+      const results = await Promise.all(calls.map((call, i) => call().then(() => job.step("same", () => i))));
+      await job.sleep("nap", 1_000);
+      return results;
+    });
+    assert.equal(await queue.result("a"), [0, 1]);
+  }));
+
+test("a call after other work blocks a job that was suspended in the meantime", () =>
+  withWorkflow(async ({ queue, ran, step, start, blocked }) => {
+    let runs = 0;
+    await start((job) => ++runs && Promise.race([job.receive("stop"), sleep(500).then(() => step(job, "late"))]));
+    assert.match(await blocked(), /job.step\("late"\) was called after/);
+    await sleep(60_000);
+    assert.equal([ran, runs < 8, (await queue.getJob("a"))?.attemptsMade], [[], true, 0]);
+  }));
+
+for (const [ending, expected] of [
+  ["return", "completed"],
+  ["throw", 'Job "a" has failed: no'],
+]) {
+  test(`a wrapper may await other work after the function's ${ending}, even if a wait has lost a race`, () =>
+    withWorkflow(async ({ queue, start }) => {
+      let flushes = 0;
+      const run = async (job: Job<unknown>) => {
+        await Promise.race([job.receive("stop"), job.step("work", () => {})]);
+        if (ending === "throw") throw new UnrecoverableError("no");
+      };
+      await start((job) => run(job).finally(() => sleep(500).then(() => flushes++)));
+      assert.equal([await failureOf(queue), flushes], [expected, 1]);
+    }));
+}
+
+test("a function that returns while `forEach` still has steps to call is blocked", () =>
+  withWorkflow(async ({ ran, step, start, blocked }) => {
+    await start((job) => void ["x", "y"].map((name) => step(job, name).then(() => step(job, "next").catch(() => {}))));
+    assert.match(await blocked(), /job.step\("next"\) was called after the function had returned/);
+    assert.equal(ran, ["x", "y"]);
+  }));
+
+test("a TypeError between steps blocks the job, with a back-off and an error for onError, and one of a step does not", () =>
+  withWorkflow(async ({ cluster, queue, step, start, deploy, blocked }) => {
+    const errors: ConclaveError[] = [];
+    const onError = (error: unknown) => void errors.push(error as ConclaveError);
+    await start(async (job) => (await step(job, "charge")).length.toFixed.call("no number" as never), { onError });
+    await blocked();
+    await cluster.advanceTime(10 * DAY);
+    assert.equal([errors[0]?.code, errors[0]?.cause instanceof TypeError], ["JOB_BLOCKED", true]);
+    assert.ok(errors.length > 15 && errors.length < 30);
+    const fetch = () => Promise.reject(new TypeError("fetch failed"));
+    await deploy((job) => step(job, "charge").then(() => job.step("fetch", fetch)));
+    assert.is(await failureOf(queue), 'Job "a" has failed: fetch failed');
+  }));
+
+test("a TypeError uses up the attempts of a job without steps", () =>
+  withWorkflow(async ({ queue, start }) => {
+    await start((job) => job.log("text").then(() => Promise.reject(new TypeError("bug"))));
+    assert.equal([await failureOf(queue), (await queue.getJob("a"))?.attemptsMade], ['Job "a" has failed: bug', 3]);
+  }));
+
+const UNSTORABLE: readonly (readonly [RegExp, Run])[] = [
+  [/result of step "bad" .* return its key/, () => "x".repeat(2 ** 20)],
+  [/Invalid result of step "bad"/, () => new URL("http://a")],
+  [/job.sleep\("in"\) was called inside job.step\("bad"\)/, (job) => job.sleep("in", 1).catch(() => {})],
+  [/Call `await job.child/, (job) => job.waitForChildren([{ data: 1 }])],
+];
+
+for (const [message, run] of UNSTORABLE) {
+  test(`a step that has run without a result to store runs again only at \`retry\`: ${message}`, () =>
+    withWorkflow(async ({ queue, ran, start, deploy, blocked }) => {
+      await start((job) => job.step("bad", () => ran.push("bad") && run(job)).catch(() => "caught"));
+      assert.match(await blocked(), message);
+      await deploy((job) => job.step("bad", () => ran.push("good")));
+      await sleep(60_000);
+      assert.match(await blocked(), "queue.retry");
+      assert.equal([await queue.retryAll(), await queue.result("a"), ran], [1, 2, ["bad", "good"]]);
+    }));
+}
+
+/** Each name is a step, except that "go" and "start" are receives, and "a+b" runs steps at the same time. */
+const DEPLOYMENTS: readonly (readonly [before: string, after: string, blockedAt: string | null])[] = [
+  ["a b go", "a b go new", null],
+  ["a b go", "b go", null],
+  ["a b go", "a b new go", null],
+  ["a b go", "new a b go", "a"],
+  ["a b go", "a new go", "b"],
+  ["a b go", "a go", "b"],
+  ["a b go", "a b start", "go"],
+  ["a b go", "", "b"],
+  ["a+b go", "new+b go", "a"],
+  ["a a b go", "a b go", "a"],
+];
+
+for (const [before, after, blockedAt] of DEPLOYMENTS) {
+  test(`after "${before}", the code "${after}" ${blockedAt ? "starts nothing until a rollback" : "continues"}`, () =>
+    withWorkflow(async ({ queue, ran, step, start, deploy, blocked, waitsIn }) => {
+      const toRun = (code: string) => async (job: Job<unknown>) => {
+        for (const names of code.split(" ").filter(Boolean)) {
+          if (["go", "start"].includes(names)) await job.receive(names);
+          else await Promise.all(names.split("+").map((name) => step(job, name)));
+        }
+      };
+      await start(toRun(before));
+      await waitsIn("go");
+      const earlier = [...ran];
+      await deploy(toRun(after));
+      await queue.send("a", "go", true);
+      if (blockedAt !== null) {
+        assert.match(await blocked(), /where an earlier run has called job.* job.patched/);
+        await deploy(toRun(before));
+      }
+      await queue.result("a");
+      assert.equal(ran, blockedAt === null && after.includes("new") ? [...earlier, "new"] : earlier);
+    }));
+}
+
+test("a function that throws or acknowledges before it has replayed its steps is blocked", () =>
+  withWorkflow(async ({ queue, step, start, deploy, blocked, waitsIn }) => {
+    await start((job) => step(job, "charge").then(() => job.receive("go")));
+    await waitsIn("go");
+    await deploy(() => Promise.reject(new UnrecoverableError("no key")));
+    await queue.send("a", "go", true);
+    assert.match(await blocked(), 'The function throws "no key" where');
+    await deploy((job) => job.ack());
+    await eventually("the second block", async () => (await blocked()).includes("calls job.ack"));
+  }));
+
+test("`patched` is false in the rounds that a loop has passed, and true from then on, and its guard can be deleted", () =>
+  withWorkflow(async ({ cluster, queue, ran, step, start, deploy, waitsIn }) => {
+    const toRun = (charge: Run) => async (job: Job<unknown>) => {
+      const stop = job.receive("stop");
+      while (!(await Promise.race([stop, charge(job)]))) await job.sleep("month", 30 * DAY);
+    };
+    await start(toRun((job) => step(job, "charge").then(() => false)));
+    await waitsIn("month");
+    await cluster.advanceTime(45 * DAY);
+    await deploy(toRun(async (job) => void (await step(job, (await job.patched("card")) ? "card" : "charge"))));
+    await cluster.advanceTime(60 * DAY);
+    assert.equal(ran, ["charge", "charge", "card", "card"]);
+    let round = 0;
+    await deploy((job) => {
+      round = 0;
+      return toRun((one) => step(one, round++ < 2 ? "charge" : "card").then(() => false))(job);
+    });
+    await cluster.advanceTime(30 * DAY);
+    assert.equal([ran.length, (await queue.getJob("a"))?.failedReason], [5, null]);
+  }));
+
+test("`patched` is false before the wait in which a job is, and true for a new job", () =>
+  withWorkflow(async ({ queue, start, deploy, waitsIn }) => {
+    await start((job) => job.receive("old"));
+    await waitsIn("old");
+    await deploy(async (job) => job.receive((await job.patched("rename")) ? "new" : "old"));
+    await queue.push(null, { id: "b" });
+    await Promise.all([queue.send("a", "old", 1), queue.send("b", "new", 2)]);
+    assert.equal([await queue.result("a"), await queue.result("b")], [1, 2]);
+  }));
+
+test("a job that calls `waitForChildren` and then a step fails, and adds its children once", () =>
+  withWorkflow(async ({ queue, ran, step, start }) => {
+    await start(async (job) => {
+      if (job.id !== "a") return ran.push("child");
+      await job.waitForChildren([{ data: null }]);
+      return step(job, "mail");
+    });
+    assert.match(await failureOf(queue), "job.child");
+    await sleep(1_000);
+    assert.equal(ran, ["child"]);
+  }));
+
+test.full("a job is blocked when its journal is at the limit, and can still be undone", () =>
+  withWorkflow(
+    async ({ queue, ran, start, blocked }) => {
+      await start(async (job) => {
+        await job.step("first", () => {}, { undo: () => ran.push("undo") });
+        await Promise.all(Array.from({ length: MAX_STEPS - 1 }, () => job.step("many", () => {})));
+        await job.step("last", () => {}).catch(() => {});
+      });
+      assert.match(await blocked(), /job.step\("last"\) can't start, .* limit of 10000 steps/);
+      await queue.cancel("a");
+      assert.equal([await failureOf(queue), ran], ['Job "a" has failed: it was cancelled', ["undo"]]);
+    },
+    64 * 2 ** 20,
+  ),
+);
+
+test.run();
