@@ -96,8 +96,8 @@ export interface Queue<T> {
    */
   work(run: ((job: Job<T>) => unknown) | URL, options?: WorkOptions<T>): QueueWorker;
   /**
-   * Sends a message to an unfinished job, for `job.receive`. The cluster keeps the message until the job asks for it.
-   * Returns false if the job already has a message with the same `options.id`.
+   * Sends a message to an unfinished job, for `job.receive`. The cluster keeps the message, but the job can end
+   * without asking for it. Returns false if the job already has a message with the same `options.id`.
    *
    * @param value a plain value of up to 1 MiB. It can't be null or undefined, which stand for a timeout and a sleep
    * @throws ConclaveError `JOB_FINISHED`, `JOB_NOT_FOUND`, `TOO_LARGE`, `QUOTA_EXCEEDED`, `INVALID_ARGUMENT`
@@ -174,7 +174,9 @@ export interface Queue<T> {
    * Adds a failed job again at the end of its group, with all its attempts. Returns false if the queue keeps no failed
    * job with this id. Also returns false if a newer job has replaced it, or one with its deduplication id is unfinished.
    *
-   * A job with steps continues at the step that has failed, unless it has run further steps after that failure.
+   * A job with steps continues at the step that has failed, unless it has run further steps because of that failure.
+   * A job that was undone repeats only its failed undos. A blocked job runs again at once, and repeats the step whose
+   * result could not be stored.
    *
    * In a flow, retrying a parent retries the descendants that made it fail. After a child is retried, its failed
    * ancestors wait for their children again, unless another child is still failed.
@@ -184,7 +186,7 @@ export interface Queue<T> {
    */
   retry(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
-   * Calls `retry` for all jobs that have failed so far, in the order in which they failed. Returns the number of jobs
+   * Calls `retry` for all blocked jobs, and for all jobs that have failed so far, in the order in which they failed. Returns the number of jobs
    * that were added again. Skips the jobs that were cancelled, and the jobs that `retry` would reject. Of the jobs of
    * one schedule or deduplication id, retries only the newest, and none while another of them is unfinished.
    */
@@ -195,7 +197,7 @@ export interface Queue<T> {
    *
    * The signal of an active job is aborted, and the job stays active until its worker has stopped it. If its function
    * returns before the worker has learned of the cancellation, the job is completed. To wait for the end, for example
-   * before you reuse the id, call `result`.
+   * before you reuse the id, call `result`. A job with an `undo` finishes its running steps, and is undone before it ends.
    */
   cancel(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
@@ -226,15 +228,16 @@ export interface Queue<T> {
   removeDeduplicationId(id: string, options?: CallOptions): Promise<boolean>;
   /**
    * Deletes a job, and its descendants that are neither active nor finished. Removing an unfinished child makes its
-   * parent fail, unless the child is optional.
+   * parent fail, unless the child is optional. It undoes no steps, and a warning names the steps that had an `undo`.
    *
    * Returns false if no job has this id, or if the job is active. Also returns false for the most recent job of a
    * schedule, as long as no worker has taken that job. `cancel` stops such jobs too.
    */
   remove(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
-   * Empties the queue: calls `remove` for each job that waits, is delayed, or sleeps between steps. Returns the number
-   * of removed jobs, including descendants. Active jobs, schedules, and jobs that are added during the call stay.
+   * Empties the queue: calls `remove` for each job that waits or is delayed. Returns the number of removed jobs,
+   * including descendants. Active jobs, unfinished jobs with steps and their children, schedules, and jobs that are added
+   * during the call stay.
    *
    * A large queue is drained by several commands, and no job starts between them. The cluster finishes a drain that
    * has begun, even if this call fails or its process ends.
