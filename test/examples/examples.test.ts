@@ -189,7 +189,7 @@ test.slow("agent: it continues after each kill, and repeats no finished call of 
     // A step starts only when the step before it is stored. The killed step may have finished, and may run again.
     const first = await killAt(/calling trackParcel/);
     const second = await killAt(/may I call refund/);
-    const person = run("agent.mjs", ["approve"]);
+    const person = run("agent.mjs", ["approve", "call-3"]);
     assert.is((await person.exited).code, 0, person.errors);
     const third = run("agent.mjs");
     assert.is((await third.exited).code, 0, third.errors);
