@@ -88,6 +88,7 @@ const DAMAGED = "conclave_disk_damaged_payloads";
 const DONE = 'conclave_queue_completed_jobs_total{queue="mails",';
 const FAILED = 'conclave_queue_failed_jobs_total{queue="mails",cause="error",';
 const EVICTED = 'conclave_queue_evicted_jobs_total{queue="mails",';
+const BLOCKED = 'conclave_queue_blocked_jobs{queue="mails",';
 const both = (values: string): readonly [string, string] => [values, values];
 
 /** The time of Prometheus starts at 0. */
@@ -180,6 +181,13 @@ const SITUATIONS: readonly Situation[] = [
     },
     at: "15m",
   },
+  {
+    name: "a job that stays blocked",
+    series: { [BLOCKED]: both("0x5 1x15") },
+    at: "15m",
+    firing: '{alertname="ConclaveJobsBlocked",queue="mails"}',
+  },
+  { name: "jobs that are blocked only during a deployment", series: { [BLOCKED]: both("0x12 9x3 0x5") }, at: "15m" },
   {
     name: "failed jobs that are evicted",
     series: { [EVICTED]: both("0x9 703x10") },

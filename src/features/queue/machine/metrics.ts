@@ -10,6 +10,7 @@ const newGauges = () => ({
   counts: { waiting: 0, delayed: 0, "waiting-children": 0, active: 0, completed: 0, failed: 0 },
   oldestAt: Number.POSITIVE_INFINITY,
   paused: 0,
+  blocked: 0,
 });
 
 /** Returns the current values for each label. */
@@ -24,6 +25,7 @@ function gaugesOf(state: State) {
     const queue = state.queues.get(name);
     gauges.oldestAt = Math.min(gauges.oldestAt, oldestWaitingAt(queue) ?? Number.POSITIVE_INFINITY);
     if (queue !== undefined && queue.row.pause !== null) gauges.paused++;
+    gauges.blocked += queue?.blocked ?? 0;
   }
   return [...all];
 }
@@ -57,6 +59,12 @@ export function metricsOf(state: State): Metric[] {
       type: "gauge",
       help: `1 if a queue is paused. For "${OTHER_QUEUES}", the number of paused queues.`,
       samples: gauges.map(([queue, { paused }]) => ({ labels: { queue }, value: paused })),
+    },
+    {
+      name: "conclave_queue_blocked_jobs",
+      type: "gauge",
+      help: "The jobs with steps that wait for corrected code.",
+      samples: gauges.map(([queue, { blocked }]) => ({ labels: { queue }, value: blocked })),
     },
     counter("conclave_queue_completed_jobs_total", "Jobs that have completed.", "completed"),
     {

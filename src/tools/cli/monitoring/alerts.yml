@@ -205,6 +205,17 @@ groups:
           runbook: >-
             The history of finished jobs is full. To keep failed jobs, add them with `removeOnFail: false`.
 
+      # During a deployment, an old worker can block a job until a new worker starts.
+      - alert: ConclaveJobsBlocked
+        expr: max by (job, queue) (conclave_queue_blocked_jobs) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanize }} jobs of the queue {{ $labels.queue }} are blocked by a bug in their code"
+          runbook: >-
+            In `npx --no-install conclave client`, `jobs QUEUE --blocked` shows the errors. Deploy corrected code, or roll back:
+            the jobs then continue by themselves. If a step has no stored result, also type `retry-job QUEUE ID`.
+
       - alert: ConclaveMachineFailed
         expr: increase(conclave_machine_failures_total[15m]) > 0
         labels: { severity: warning }
