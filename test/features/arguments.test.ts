@@ -139,19 +139,20 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     job: { ...job, serial: 1, isBrief: true },
     revision: { queue: "q" },
     updateData: { ...job, data: bytes, token: 1 },
-    recordSteps: { ...taken, steps: [{ index: 0, type: "step", name: "n", occurrence: 0, after: 0 }] },
+    recordSteps: { ...taken, steps: [{ index: 0, type: "child", name: "n", occurrence: 0, after: 0, child }] },
+    takeAgain: { ...taken, visibilityTimeoutMs: 100, maxAttempts: 1, process: "p" },
     send: { ...job, name: "n", value: bytes, messageId: "m" },
     journal: { ...job, firstStep: 0, firstMessage: 0, withValues: true },
     cancel: job,
-    nack: { ...taken, delayMs: 0, reason: "why", isUnrecoverable: true },
-    jobs: { queue: "q", state: "failed", cursor: null, limit: 1, name: "n", isBrief: true },
+    nack: { ...taken, delayMs: 0, reason: "why", isUnrecoverable: true, isBlocking: true, isCountedByStep: true },
+    jobs: { queue: "q", state: "failed", cursor: null, limit: 1, name: "n", isBrief: true, isBlocked: true },
     counts: { queue: "q" },
     summary: { queue: "q" },
     overview: { limit: 1 },
     retry: { ...job, state: "failed", resume: { isFirst: true } },
     changeDelay: { ...job, delayMs: 1 },
     ack: { queue: "q", acks: [{ id: "a", consumer: "t", token: 1, result: bytes, resultError: "why" }] },
-    giveBack: { queue: "q", consumer: "t", delayMs: 1, hasStarted: true },
+    giveBack: { queue: "q", consumer: "t", delayMs: 1, hasStarted: true, isUndone: true },
     remove: { ...job, scope: "tree" },
     sweep: { queue: "q", action: "drain", limit: 1, isSelective: true, states: ["waiting"], group: "g" },
     continueOperation: job,
@@ -216,6 +217,7 @@ const OPTIONAL = [
   "waitForChildren.mayWait",
   "giveBack.delayMs",
   "giveBack.hasStarted",
+  ...["giveBack.isUndone", "nack.isBlocking", "nack.isCountedByStep", "recordSteps.steps.0.child"],
   ...OPTIONAL_OF_PUSH.map((name) => `push.jobs.0.${name}`),
   ...["", ".ttlMs", ".extend", ".replace"].map((name) => `push.jobs.0.deduplication${name}`),
   ...[
@@ -233,7 +235,7 @@ const OPTIONAL = [
   "join.types.0.hasDowngrade",
   "save.actor.previous",
   "save.sent",
-  ...["jobs.name", "jobs.isBrief"],
+  ...["jobs.name", "jobs.isBrief", "jobs.isBlocked"],
   "save.receipts",
   "save.joins",
   ...["waitForChildren.descendants", "waitForChildren.child", "log.keep", "log.token"],
@@ -243,7 +245,7 @@ const OPTIONAL = [
   ...Object.keys(SELECTION_OPTIONS).map((name) => `ids.${name}`),
 ];
 /** The positions at which -1 is valid. */
-const SIGNED = ["logs.start", "logs.end", "waitForChildren.descendants.0.parent"];
+const SIGNED = ["logs.start", "logs.end", "waitForChildren.descendants.0.parent", "recordSteps.steps.0.child.parent"];
 const HUGE = "x".repeat(20_000);
 /** Too long for the text of a rejection. A query with a longer key is rejected already when it is decoded. */
 const LONG_KEY = "x".repeat(1_000);

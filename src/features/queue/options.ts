@@ -291,6 +291,8 @@ export interface GetJobsOptions extends ReadOptions {
   readonly group?: string | number | null;
   /** @internal Leaves out large data, progress and results. */
   readonly isBrief?: boolean;
+  /** @internal Lists only blocked jobs. */
+  readonly isBlocked?: boolean;
   /** The maximum number of jobs to return. Default 100; `Infinity` returns all. */
   readonly limit?: number;
   /** Continues a list: pass the `cursor` of the last job of the previous page. */
@@ -303,6 +305,7 @@ export const GET_JOBS_OPTIONS: OptionTypes<GetJobsOptions> = {
   name: "string?",
   group: GROUP,
   isBrief: "boolean?",
+  isBlocked: "boolean?",
   limit: "number?",
   after: "string?",
 };

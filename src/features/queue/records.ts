@@ -462,6 +462,20 @@ export const hasOpenCalls = (job: JobRecord): boolean =>
 export const isCancelling = ({ taken, journal }: OpenJob): boolean =>
   taken?.isCancelled === true || journal?.failure?.cause === "cancelled";
 
+/**
+ * - `undoable`: the job has started a step with an `undo`.
+ * - `undoing`: the job fails once its children have ended and its steps are undone.
+ * - `undone`: the job has failed, and each `undo` has succeeded. It can't be retried.
+ * - `incomplete`: the job has failed, and so has an `undo`. `retry` repeats that `undo`.
+ */
+export type UndoState = "undoable" | "undoing" | "undone" | "incomplete";
+
+export function undoStateOf(job: StoredJob): UndoState | undefined {
+  const { failure, undoCount } = job.journal ?? {};
+  if (failure === undefined) return undoCount && !isFinished(job) ? "undoable" : undefined;
+  return !isFinished(job) ? "undoing" : undoCount ? "incomplete" : "undone";
+}
+
 export const isInFlow = ({ parent, children }: JobRecord): boolean => (parent ?? children) !== undefined;
 
 /** Returns the retention that the program has asked for if a job ends in this state; undefined for the default. */

@@ -14,7 +14,7 @@ import { isJobId } from "../machine/arguments.ts";
 import type { Cursor } from "../machine/job-list.ts";
 import type { GroupInfo, JobRequest, JobResponse, JobView } from "../machine/queries.ts";
 import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSelectedGroup } from "../options.ts";
-import type { Child, FailureCause, JobState, OfJob, WaitingFor } from "../records.ts";
+import type { Child, FailureCause, JobState, OfJob, UndoState, WaitingFor } from "../records.ts";
 import type { Transition } from "../transitions.ts";
 import { waitForPayloads } from "../unavailable.ts";
 import { type StepInfo, toTimeline } from "./timeline.ts";
@@ -54,8 +54,14 @@ export interface JobInfo<T> {
   readonly failedReason: string | null;
   /** The cause of the most recent failure. Null if neither an attempt nor the job has failed. */
   readonly failureCause: FailureCause | null;
-  /** True if `cancel` was called for this active job, and its worker has not stopped it yet. */
+  /** True if `cancel` was called for this job, and its worker has not stopped it or undone its steps yet. */
   readonly isCancelling: boolean;
+  /**
+   * Says whether the job's steps are undone. Null if the job has completed, or has nothing to undo.
+   *
+   * @experimental
+   */
+  readonly undoState: UndoState | null;
   /**
    * The stack of the most recent failed attempt's error, with its causes: one string of at most 2,000 characters. The
    * array is empty if the job's function has never thrown.
@@ -123,8 +129,8 @@ export class JobReader<T> {
   }
 
   async getJobs(given: GetJobsOptions): Promise<ListedJob<T>[]> {
-    const { state, limit = 100, after, name, group, isBrief, ...options } = given;
-    const filter = { name, group: toSelectedGroup(group), isBrief };
+    const { state, limit = 100, after, name, group, isBrief, isBlocked, ...options } = given;
+    const filter = { name, group: toSelectedGroup(group), isBrief, isBlocked };
     const listed: ListedJob<T>[] = [];
     let cursor = after === undefined ? null : parseCursor(after);
     do {
@@ -267,7 +273,7 @@ export const notFound = (id: string): ConclaveError =>
 
 function toJobInfo<T>(job: JobView): JobInfo<T> {
   const { id, name = "", group = null, state, waitingFor, isCancelling, priority, createdAt } = job;
-  const { attemptsMade, maxAttempts = null, process = null } = job;
+  const { attemptsMade, maxAttempts = null, process = null, undoState = null } = job;
   const { dueAt = null, processedAt = null, finishedAt = null } = job;
   const [data, dataProblem] = readData<T>(`data of job "${id}"`, job.data);
   const [result, resultProblem] = readData(`result of job "${id}"`, job.result);
@@ -282,7 +288,7 @@ function toJobInfo<T>(job: JobView): JobInfo<T> {
   const times = { createdAt, dueAt, processedAt, finishedAt };
   const parent = job.parent === undefined ? null : { queue: job.parent.queue, id: job.parent.id };
   const children = job.children === undefined ? null : { count: job.children.count, pending: job.children.pending };
-  const place = { state, waitingFor, process, isCancelling, parent, children, priority };
+  const place = { state, waitingFor, process, isCancelling, undoState, parent, children, priority };
   return {
     id,
     name,

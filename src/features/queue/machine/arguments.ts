@@ -313,7 +313,7 @@ export const createQueueArgs = () => ({
   children: args({ ...JOB, serial: v.optional(COUNT), first: COUNT, limit: v.optional(COUNT), withResults: BOOLEAN }),
   schedules: args({ queue: NAME }),
   job: JOB_REQUEST,
-  jobs: args({ ...SELECTION, limit: PAGE.limit, isBrief: FLAG }),
+  jobs: args({ ...SELECTION, limit: PAGE.limit, isBrief: FLAG, isBlocked: FLAG }),
   throttle: args({ queue: NAME, durationMs: number(0, MAX_RATE_DURATION_MS) }),
   announce: args({ queue: NAME, text: text(MAX_ANNOUNCEMENT_LENGTH) }),
   detach: args({ ...JOB, parent: fields(JOB) }),

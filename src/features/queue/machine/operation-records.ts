@@ -10,6 +10,8 @@ export interface JobFilter {
   readonly name?: string | undefined;
   /** Selects only the jobs with a priority above 0, or only the others. */
   readonly isPrioritized?: boolean | undefined;
+  /** If true, selects only blocked jobs. */
+  readonly isBlocked?: boolean | undefined;
   /** Selects only the jobs that were added, most recently started, or finished by this time, whichever came last. */
   readonly until?: number | undefined;
   /** Selects only the jobs whose delay ends by this time. */

@@ -23,6 +23,7 @@ import {
   type Stored,
   stateOfAny,
   sumOfBytes,
+  undoStateOf,
 } from "../records.ts";
 import { idleWorkersOf } from "../waits/idle-workers.ts";
 import { ITEM_BYTES } from "./batch.ts";
@@ -247,6 +248,7 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
     process: taken?.process,
     cause,
     isCancelling: open !== undefined && isCancelling(open),
+    ...(job.journal && { undoState: undoStateOf(job) }),
     maxAttempts:
       taken === undefined || taken.maxAttempts === COUNTED_BY_CONSUMER
         ? options.attempts

@@ -38,7 +38,9 @@ export function* select(
   }
 }
 
-export function matches(job: StoredJob, { group, name, isPrioritized, until, dueUntil }: JobFilter): boolean {
+export function matches(job: StoredJob, filter: JobFilter): boolean {
+  const { group, name, isPrioritized, isBlocked, until, dueUntil } = filter;
+  if (isBlocked && !job.journal?.isBlocked) return false;
   if ((group ?? groupOf(job)) !== groupOf(job) || (name ?? job.options.name) !== job.options.name) return false;
   if (isPrioritized !== undefined && isPrioritized !== Boolean(job.options.priority)) return false;
   if (isFinished(job)) return until === undefined || job.finishedAt <= until;

@@ -2,7 +2,7 @@
 
 import type { FlowNode, JobInfo } from "../../../features/queue/caller/reader.ts";
 import type { QueueSummary } from "../../../features/queue/machine/queries.ts";
-import type { FailureCause, JobState, WaitingFor } from "../../../features/queue/records.ts";
+import type { FailureCause, JobState, UndoState, WaitingFor } from "../../../features/queue/records.ts";
 import type { Button, Cell, Row, Table } from "../../../live-page/protocol.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";
@@ -31,6 +31,7 @@ import {
   readGroup,
   readQueue,
   STATES,
+  UNBLOCK_CONSEQUENCE,
 } from "./queue-listings.ts";
 import { describeWaits, stepTable } from "./step-listings.ts";
 
@@ -44,11 +45,14 @@ const NO_OPEN_JOBS = { active: 0, waiting: 0, delayed: 0, "waiting-children": 0 
 
 /** Completes the name of a queue, and then the id of one of its first jobs in these states. */
 export const completeJob =
-  (states: readonly JobState[] = STATES) =>
+  (states: readonly (JobState | "blocked")[] = STATES) =>
   async (words: readonly string[], context: ConsoleContext): Promise<readonly string[]> => {
     if (words.length !== 2) return completeQueue(words, context);
     const queue = context.client.queue(words[0] ?? "");
-    const pages = states.map((state) => queue.getJobs({ state, isBrief: true, signal: context.signal }));
+    const pages = states.map((state) => {
+      const selection = state === "blocked" ? ({ state: "delayed", isBlocked: true } as const) : { state };
+      return queue.getJobs({ ...selection, isBrief: true, signal: context.signal });
+    });
     return (await Promise.all(pages)).flat().map(({ id }) => id);
   };
 
@@ -85,9 +89,9 @@ function waitText({ waitingFor }: Pick<FlowNode, "waitingFor">, summary?: QueueS
   return waitingFor === "worker" && hasNoWorker ? "no worker takes jobs from the queue" : WAITS_BECAUSE[waitingFor];
 }
 
-/** Returns true if a job with steps waits for a sleep or a message. */
-const isSuspended = ({ waitingFor }: Pick<JobInfo<unknown>, "waitingFor">): boolean =>
-  waitingFor === "sleep" || waitingFor === "message";
+/** Returns true if a job with steps waits for a sleep, a message or a child. */
+const isSuspended = ({ state, waitingFor }: JobInfo<unknown>): boolean =>
+  state === "delayed" && (waitingFor === "sleep" || waitingFor === "message" || waitingFor === "children");
 
 const CAUSES: Readonly<Record<FailureCause, string>> = {
   error: "its function has thrown an error, or has called nack",
@@ -104,23 +108,71 @@ function attemptsText({ state, attemptsMade, maxAttempts }: JobInfo<unknown>): s
 }
 
 const CANCELLING = "cancelled, its worker has not stopped it yet";
+const UNDO_NOTES: Readonly<Record<UndoState, string | null>> = {
+  undoable: null,
+  undoing: "is being undone, and then fails",
+  undone: "its steps are undone",
+  incomplete: "some of its steps are not undone",
+};
+const BLOCKED_REMEDY =
+  "Deploy corrected code, or roll back. The job keeps its steps, and continues when a worker starts. " +
+  "Only a step that has no stored result also needs retry-job.";
+
+/** Returns what the state of a job does not say about its end, or null. */
+const noteOf = ({ undoState, isCancelling }: JobInfo<unknown>): string | null =>
+  (undoState && UNDO_NOTES[undoState]) ?? (isCancelling ? CANCELLING : null);
+
+function stateCell(job: JobInfo<unknown>): Cell {
+  const notes = [job.waitingFor === "blocked" && "blocked", noteOf(job)].filter(Boolean).join("; ");
+  return notes === ""
+    ? { text: job.state, isBad: job.state === "failed" }
+    : { text: `${job.state}: ${notes}`, isBad: true };
+}
+
+/** Returns the consequence of `retry-job`, or null if the job can't be retried. */
+function describeRetry({ state, waitingFor, undoState, children }: JobInfo<unknown>): string | null {
+  if (waitingFor === "blocked") return `It continues from its stored steps. ${UNBLOCK_CONSEQUENCE}`;
+  if (state !== "failed" || undoState === "undone") return null;
+  if (undoState === "incomplete") return "Only its failed undos run again. It then ends as failed.";
+  return `It runs again, with all of its attempts.${children === null ? "" : " Children that have made it fail run first."}`;
+}
+
+function describeCancel({ state, waitingFor, undoState, parent, children }: JobInfo<unknown>): string {
+  const isUndoable = undoState === "undoable";
+  const stop = isUndoable ? "Its running steps finish first." : "Its worker aborts the job's signal.";
+  return [
+    state === "active" && stop,
+    isUndoable && `A worker undoes its steps${waitingFor === "blocked" ? ", once its code can replay them" : ""}.`,
+    "It ends as failed, without another attempt.",
+    (parent ?? children) !== null && "Its unfinished children are cancelled too, and a parent that needs it fails.",
+  ]
+    .filter(Boolean)
+    .join(" ");
+}
+
+function describeRemove({ undoState, parent, children }: JobInfo<unknown>): string {
+  return [
+    "It is deleted.",
+    undoState !== null && undoState !== "undone" && "Its steps are not undone, so their effects stay.",
+    (parent ?? children) !== null && FLOW_CONSEQUENCE,
+    "This can't be undone.",
+  ]
+    .filter(Boolean)
+    .join(" ");
+}
 
 function jobButtons(queue: string, job: JobInfo<unknown>): Button[] {
-  const { id, state, parent, children, isCancelling } = job;
+  const { id, state, isCancelling, undoState } = job;
   const button = (label: string, name: string, consequence: string): Button => {
     return { label, question: `${label} job ${id} of ${queue}?`, consequence, command: commandOf(name, [queue, id]) };
   };
-  const isInFlow = (parent ?? children) !== null;
-  const retry = `It runs again, with all of its attempts.${children === null ? "" : " Children that have made it fail run first."}`;
-  const remove = `It is deleted. ${isInFlow ? `${FLOW_CONSEQUENCE} ` : ""}This can't be undone.`;
-  const stop = state === "active" ? "Its worker aborts the job's signal. " : "";
-  const cancel = `${stop}It ends as failed, without another attempt.${isInFlow ? " Its unfinished children are cancelled too, and a parent that needs it fails." : ""}`;
-  const canCancel = state !== "failed" && state !== "completed" && !isCancelling;
+  const retry = describeRetry(job);
+  const canCancel = state !== "failed" && state !== "completed" && !isCancelling && undoState !== "undoing";
   return [
-    ...(canCancel ? [{ ...button("Cancel", "cancel-job", cancel), label: "Cancel job" }] : []),
-    ...(state === "failed" ? [button("Retry", "retry-job", retry)] : []),
+    ...(canCancel ? [{ ...button("Cancel", "cancel-job", describeCancel(job)), label: "Cancel job" }] : []),
+    ...(retry === null ? [] : [button("Retry", "retry-job", retry)]),
     ...(state === "delayed" && !isSuspended(job) ? [button("Promote", "promote-job", "Its delay ends now.")] : []),
-    ...(state === "active" ? [] : [button("Remove", "remove-job", remove)]),
+    ...(state === "active" ? [] : [button("Remove", "remove-job", describeRemove(job))]),
   ];
 }
 
@@ -163,16 +215,17 @@ function jobTable(
   const [time, field] = TIMES[state];
   const last = state === "active" ? "progress" : state === "completed" ? "result" : "reason";
   const rows = jobs.map((job) => {
-    const { id, name, group, data, failedReason, failureCause, isCancelling } = job;
+    const { id, name, group, data, failedReason, failureCause, waitingFor } = job;
+    const note = noteOf(job);
     const cells = [
       { text: id, link: commandOf("job", [queue, id]) },
       textOf(name || NOTHING),
       groupCell(queue, group),
       attemptsText(job),
       agoText(job[field] ?? job.createdAt, context),
-      state === "waiting" || isSuspended(job) ? waitText(job, summary) : NOTHING,
+      state === "waiting" || waitingFor === "blocked" || isSuspended(job) ? waitText(job, summary) : NOTHING,
       textOf(job.process ?? NOTHING),
-      isCancelling ? { text: CANCELLING, isBad: true } : NOTHING,
+      note === null ? NOTHING : { text: note, isBad: true },
       data === undefined ? "…" : textOf(data),
       (state === "failed" && failureCause) || NOTHING,
       last === "reason" ? reasonCell(failedReason) : dataText(job[last]),
@@ -189,10 +242,10 @@ function jobTable(
 
 const jobs = listingCommand({
   name: "jobs",
-  usage: "jobs QUEUE [STATE] [--group ID] [--find ID-OR-NAME] [--limit N]",
+  usage: "jobs QUEUE [STATE] [--group ID] [--find ID-OR-NAME] [--blocked] [--limit N]",
   help: `show jobs; STATE is ${STATES.slice(0, -1).join(", ")} or ${STATES.at(-1)}`,
   words: [1, 2],
-  options: { ...PAGE_OPTIONS, ...GROUP_OPTION, "--find": "the id or the name of a job" },
+  options: { ...PAGE_OPTIONS, ...GROUP_OPTION, "--find": "the id or the name of a job", "--blocked": null },
   complete: async (words, context) => (words.length === 2 ? STATES : completeQueue(words, context)),
   read: async (args, context) => {
     const { client, signal } = context;
@@ -201,6 +254,7 @@ const jobs = listingCommand({
     const states = stateText === undefined ? STATES : [parseState(stateText, STATES, "To find a job, use --find.")];
     const [text, group, after] = [options.get("--find") || undefined, options.get("--group"), options.get("--after")];
     if (after !== undefined && stateText === undefined) throw invalidArgument("--after needs a STATE.");
+    const isBlocked = options.has("--blocked") || undefined;
     const limit = stateText === undefined && !options.has("--limit") ? OVERVIEW_LIMIT : limitOf(args);
     const queue = client.queue(name);
     const summary = await readQueue(name, context);
@@ -208,13 +262,18 @@ const jobs = listingCommand({
     // Skips the states in which the group has no jobs, because finding a group's jobs means searching the whole queue.
     const counts = group === undefined ? summary.counts : { ...summary.counts, ...(ofGroup?.counts ?? NO_OPEN_JOBS) };
     const byId = text === undefined || after !== undefined ? null : await queue.getJob(text, { signal });
-    const isMatch = byId !== null && byId.name !== text && (group === undefined || group === byId.group);
+    const isMatch =
+      byId !== null &&
+      byId.name !== text &&
+      (group === undefined || group === byId.group) &&
+      (!isBlocked || byId.waitingFor === "blocked");
     const filter = { ...(text && { name: text }), ...(group !== undefined && { group }), ...(after && { after }) };
     const tables = [queueTable(summary, context), ...(ofGroup ? [groupTable("Group", name, [ofGroup], context)] : [])];
     const result = { jobs: [] as JobInfo<unknown>[], more: false };
     for (const state of states) {
-      const request = { state, limit: limit + 1, isBrief: true, signal, ...filter };
-      const page = counts[state] === 0 ? [] : await queue.getJobs(request);
+      const request = { state, limit: limit + 1, isBrief: true, signal, ...filter, ...(isBlocked && { isBlocked }) };
+      const isEmpty = counts[state] === 0 || (isBlocked && (summary.blocked === 0 || !(state in NO_OPEN_JOBS)));
+      const page = isEmpty ? [] : await queue.getJobs(request);
       const listed = page.slice(0, limit);
       const found = isMatch && byId.state === state ? [byId, ...listed] : listed;
       const rest = {
@@ -222,15 +281,16 @@ const jobs = listingCommand({
         "--find": text,
         "--limit": options.get("--limit"),
         "--after": listed.at(-1)?.cursor,
+        "--blocked": isBlocked,
       };
       const next = page.length > limit ? commandOf("jobs", [name, state], rest) : undefined;
-      const buttons = state === "failed" && text === undefined ? failedButtons(name, group) : [];
+      const buttons = state === "failed" && text === undefined ? failedButtons(summary, group) : [];
       if (found.length > 0) tables.push({ ...jobTable(summary, state, found, context), buttons, next });
       result.jobs.push(...found);
       result.more ||= next !== undefined;
     }
     const inGroup = group === undefined ? "" : ` in the group "${group}"`;
-    const none = `No ${stateText ?? "such"} jobs${inGroup}${text === undefined ? "" : ` with the id or name "${text}"`}.`;
+    const none = `No ${isBlocked ? "blocked" : (stateText ?? "such")} jobs${inGroup}${text === undefined ? "" : ` with the id or name "${text}"`}.`;
     const note = isUnused(summary) ? 'The queue has no jobs and no workers. "queues" lists the others.' : none;
     if (result.jobs.length === 0) tables.push({ title: "Jobs", columns: [], rows: [], note });
     const command = ["jobs", ...(group === undefined ? [] : ["--group", group]), "--find", null, "--", name];
@@ -256,7 +316,8 @@ const job = listingCommand({
     const [queue = "", id = ""] = args.words;
     const found = await context.client.queue(queue).getJob(id, { signal: context.signal });
     if (found === null) return noSuchJob(queue, id);
-    const { state, group, waitingFor, parent, children, resultError, stacktrace } = found;
+    const { group, waitingFor, parent, children, resultError, stacktrace } = found;
+    const isBlocked = waitingFor === "blocked";
     const summary = await readQueue(queue, context);
     const logs = (await context.client.queue(queue).getJobLogs(id, { signal: context.signal })) ?? [];
     const steps = (await context.client.queue(queue).getJobSteps(id, { signal: context.signal })) ?? [];
@@ -274,19 +335,15 @@ const job = listingCommand({
       queueRow(queue),
       row(["name", found.name || NOTHING]),
       ...field("group", group, () => groupCell(queue, group)),
-      row([
-        "state",
-        found.isCancelling
-          ? { text: `${state}: ${CANCELLING}`, isBad: true }
-          : { text: state, isBad: state === "failed" },
-      ]),
+      row(["state", stateCell(found)]),
       ...field("process", found.process, (name) => textOf(name)),
       ...field("waits because", waitingFor, () => waits[0] ?? waitText(found, summary)),
       ...waits.slice(1).map((text) => row(["", text])),
       ...field("flow", flowText || null, (text) => ({ text, link: commandOf("flow", [queue, id]) })),
       row(["attempts", attemptsText(found)]),
-      ...field("cause", found.failureCause, (cause) => `${cause}: ${CAUSES[cause]}`),
+      ...field("cause", isBlocked ? null : found.failureCause, (cause) => `${cause}: ${CAUSES[cause]}`),
       row(["reason", reasonCell(found.failedReason, MAX_DATA_LENGTH)]),
+      ...(isBlocked ? [row(["remedy", BLOCKED_REMEDY])] : []),
       ...stacktrace.map((text) => row(["stack", { text, hasLines: true }])),
       ...field("log", logs.length === 0 ? null : logs, logCell),
       row(["priority", found.priority]),

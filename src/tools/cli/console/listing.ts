@@ -62,14 +62,16 @@ function toJson(value: unknown, depth = 0): unknown {
 
 /**
  * Returns the words of a command. Inserts `--` if an argument looks like an option. Options whose value is undefined
- * are left out.
+ * are left out, and an option whose value is true gets no value.
  */
 export function commandOf(
   name: string,
   words: readonly string[],
-  options: Readonly<Record<string, string | undefined>> = {},
+  options: Readonly<Record<string, string | true | undefined>> = {},
 ): CommandWords {
-  const given = Object.entries(options).flatMap(([option, value]) => (value === undefined ? [] : [option, value]));
+  const given = Object.entries(options).flatMap(([option, value]) =>
+    value === undefined ? [] : value === true ? [option] : [option, value],
+  );
   return words.some((word) => word.startsWith("--")) ? [name, ...given, "--", ...words] : [name, ...words, ...given];
 }
 

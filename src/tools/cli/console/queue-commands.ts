@@ -1,5 +1,6 @@
 /** Commands that retry, cancel and remove jobs, send them messages, and empty, pause and limit queues. */
 
+import type { JobInfo } from "../../../features/queue/caller/reader.ts";
 import type { JobLimits, JobRateLimit } from "../../../features/queue/records.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
@@ -23,53 +24,63 @@ const REMOVABLE_STATES = STATES.filter((state) => state !== "active");
 
 const jobsText = (count: number): string => `${count} ${count === 1 ? "job" : "jobs"}`;
 
+const stateText = ({ state, undoState }: JobInfo<unknown>): string =>
+  undoState === "undone" ? undoState : undoState === "undoing" ? "being undone" : state;
+
 interface JobChange extends Pick<ConsoleCommand, "name" | "aliases" | "help" | "complete"> {
   /** The word for the result, such as "removed". */
   readonly done: string;
   /** Says which jobs the command can change. */
   readonly rule: string;
+  /** Returns what is still to come after the change, or "". */
+  describeRest?(job: JobInfo<unknown>): string;
   change(queue: string, id: string, context: ConsoleContext): Promise<boolean>;
 }
 
-const jobCommand = ({ done, rule, change, ...command }: JobChange): ConsoleCommand => ({
+const jobCommand = ({ done, rule, describeRest, change, ...command }: JobChange): ConsoleCommand => ({
   ...command,
   usage: `${command.name} QUEUE ID`,
   words: [2, 2],
   run: async ({ words: [queue = "", id = ""] }, context) => {
     const { client, signal, print } = context;
-    if (await change(queue, id, context)) {
-      print(onOneLine(`${done} job ${id} of ${queue}`));
-      return { queue, id };
-    }
-    const job = await client.queue(queue).getJob(id, { signal });
-    throw invalidArgument(job === null ? `"${queue}" has no job "${id}".` : `Job "${id}" is ${job.state}. ${rule}`);
+    const isChanged = await change(queue, id, context);
+    const job = isChanged && !describeRest ? null : await client.queue(queue).getJob(id, { signal });
+    if (!isChanged)
+      throw invalidArgument(
+        job === null ? `"${queue}" has no job "${id}".` : `Job "${id}" is ${stateText(job)}. ${rule}`,
+      );
+    print(onOneLine(`${done} job ${id} of ${queue}${(job && describeRest?.(job)) ?? ""}`));
+    return { queue, id };
   },
 });
 
 const retryJob = jobCommand({
   name: "retry-job",
-  help: "run a failed job again, with all of its attempts",
-  complete: completeJob(["failed"]),
+  help: "run a failed or blocked job again",
+  complete: completeJob(["failed", "blocked"]),
   done: "retried",
-  rule: "Only failed jobs are retried, and only if no newer job has their deduplication id.",
+  rule: "Only failed and blocked jobs are retried, and only if they are not undone, and no newer job has their deduplication id.",
   change: (queue, id, { client, signal }) => client.queue(queue).retry(id, { signal }),
 });
 
 const retryJobs: ConsoleCommand = {
   name: "retry-jobs",
   usage: "retry-jobs QUEUE [--name NAME] [--group ID]",
-  help: "retry all failed jobs of a queue, or those with this name or in this group",
+  help: "retry the failed and blocked jobs of a queue, or those with this name or group",
   words: [1, 1],
   options: { "--name": "the name of jobs", ...GROUP_OPTION },
   complete: completeQueue,
-  run: async ({ words: [queue = ""], options }, { client, signal, print }) => {
+  run: async ({ words: [queue = ""], options }, context) => {
+    const { client, signal, print } = context;
     const jobs = client.queue(queue);
     const [name, group] = [options.get("--name"), options.get("--group")];
     const filter = { ...(name !== undefined && { name }), ...(group !== undefined && { group }) };
-    const { failed } = await jobs.getJobCounts({ signal });
+    const { counts, blocked } = await readQueue(queue, context);
     const retried = await jobs.retryAll({ ...filter, signal });
-    const hasSkipped = (name ?? group) === undefined && retried < failed;
-    const rest = hasSkipped ? ", but no jobs that were cancelled or replaced, or whose flow has lost a job" : "";
+    const hasSkipped = (name ?? group) === undefined && retried < counts.failed + blocked;
+    const rest = hasSkipped
+      ? ", but no jobs that were cancelled, undone or replaced, or whose flow has lost a job"
+      : "";
     print(onOneLine(`retried ${jobsText(retried)} of ${nameOfJobs(queue, group)}${rest}`));
     return { queue, retried };
   },
@@ -87,16 +98,18 @@ const promoteJob = jobCommand({
 const cancelJob = jobCommand({
   name: "cancel-job",
   aliases: ["cancel"],
-  help: "stop a job and its children, also while they run; they end as failed",
+  help: "stop a job and its children, also while they run; they undo their steps, and fail",
   complete: completeJob(OPEN_STATES),
   done: "cancelled",
-  rule: "Only unfinished jobs are cancelled.",
+  rule: "Only unfinished jobs are cancelled, and only before their undoing begins.",
+  describeRest: ({ undoState }) =>
+    undoState === "undoable" || undoState === "undoing" ? ". It fails when its steps are undone" : "",
   change: (queue, id, { client, signal }) => client.queue(queue).cancel(id, { signal }),
 });
 
 const removeJob = jobCommand({
   name: "remove-job",
-  help: "delete a job that is not active",
+  help: "delete a job that is not active, without undoing its steps",
   complete: completeJob(REMOVABLE_STATES),
   done: "removed",
   rule: `A job can't be removed while a worker has it, or while it is the next one of a schedule. "cancel-job" stops it.`,
@@ -143,22 +156,31 @@ const sendMessage: ConsoleCommand = {
   },
 };
 
+const KEPT_BY_DRAIN = "The next job of a schedule stays, and so do jobs that have started steps, and their children";
+
 const drainQueue: ConsoleCommand = {
   name: "drain-queue",
   aliases: ["empty-queue"],
   usage: "drain-queue QUEUE [STATE] [--group ID]",
-  help: "delete all jobs of a queue or a group that wait or are delayed, or all in STATE",
+  help: "delete the waiting and delayed jobs, or all in STATE, except unfinished workflows",
   words: [1, 2],
   options: GROUP_OPTION,
   complete: async (words, context) => (words.length === 2 ? REMOVABLE_STATES : completeQueue(words, context)),
-  run: async ({ words: [queue = "", state], options }, { client, signal, print }) => {
+  run: async ({ words: [queue = "", text], options }, context) => {
+    const { client, signal, print } = context;
     const group = options.get("--group");
+    const state = text === undefined ? undefined : parseState(text, REMOVABLE_STATES, "Active jobs can't be removed.");
     const removed = await client.queue(queue).drain({
-      ...(state !== undefined && { states: [parseState(state, REMOVABLE_STATES, "Active jobs can't be removed.")] }),
+      ...(state !== undefined && { states: [state] }),
       ...(group !== undefined && { group }),
       signal,
     });
-    print(onOneLine(`removed ${jobsText(removed)} of ${nameOfJobs(queue, group)}`));
+    const { counts } =
+      (group === undefined ? await readQueue(queue, context) : await readGroup(queue, group, context)) ?? {};
+    const drained = OPEN_STATES.filter((one) => one !== "active" && one === (state ?? one));
+    const left = drained.reduce((sum, one) => sum + (counts?.[one] ?? 0), 0);
+    const rest = left === 0 ? "" : `, and left ${left}. ${KEPT_BY_DRAIN}`;
+    print(onOneLine(`removed ${jobsText(removed)} of ${nameOfJobs(queue, group)}${rest}`));
     return { queue, removed };
   },
 };

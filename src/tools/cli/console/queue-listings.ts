@@ -69,6 +69,8 @@ export function limitsText({ concurrency, rateLimit, group }: QueueLimits): stri
 const countCell = (count: number, link: CommandWords, isBad = false): Cell =>
   count === 0 ? { text: "0" } : { text: String(count), link, isBad };
 
+export const blockedJobsCommand = (queue: string): CommandWords => commandOf("jobs", [queue], { "--blocked": true });
+
 export const nameOfJobs = (queue: string, group: string | undefined): string =>
   group === undefined ? queue : `the group ${group} of ${queue}`;
 
@@ -79,7 +81,8 @@ function emptyButtons(queue: string, counts: GroupInfo["counts"], group?: string
     label: group === undefined ? "Empty" : "Empty group",
     question: `Empty ${nameOfJobs(queue, group)}?`,
     consequence:
-      `All of its jobs that wait or are delayed are deleted. There are ${count} now. Active and finished jobs stay. ` +
+      `All of its jobs that wait or are delayed are deleted. There are ${count} now. Active and finished jobs stay, ` +
+      "and so do jobs that have started steps, and their children. " +
       `${FLOW_CONSEQUENCE} This can't be undone.`,
     command: commandOf("drain-queue", [queue], { "--group": group }),
   };
@@ -89,16 +92,21 @@ function emptyButtons(queue: string, counts: GroupInfo["counts"], group?: string
 export const FLOW_CONSEQUENCE =
   "In a flow, the children that have not started are deleted too, and a parent that needs a deleted job fails.";
 
-const RETRY_CONSEQUENCE = "Each of them runs again, with all of its attempts, unless it was cancelled.";
+export const UNBLOCK_CONSEQUENCE = "A step that has run but has no stored result runs again.";
+const RETRY_CONSEQUENCE = "Each failed job runs again, with all of its attempts, unless it was cancelled or undone.";
+
+/** `retry-jobs` also retries blocked jobs, so its buttons have to say that. */
+const blockedConsequence = (blocked: number): string =>
+  blocked === 0 ? "" : ` Blocked jobs run again too, and the queue has ${blocked}. ${UNBLOCK_CONSEQUENCE}`;
 
 /** Returns the buttons for all failed jobs of a queue or of a group. */
-export function failedButtons(queue: string, group: string | undefined): Button[] {
+export function failedButtons({ name: queue, blocked }: QueueSummary, group: string | undefined): Button[] {
   const [jobs, options] = [`all failed jobs of ${nameOfJobs(queue, group)}`, { "--group": group }];
   return [
     {
       label: "Retry all",
       question: `Retry ${jobs}?`,
-      consequence: RETRY_CONSEQUENCE,
+      consequence: RETRY_CONSEQUENCE + blockedConsequence(blocked),
       command: commandOf("retry-jobs", [queue], options),
     },
     {
@@ -122,15 +130,19 @@ export function pauseButton(queue: string, isPaused: boolean, group?: string): B
   };
 }
 
-/** Returns the button that retries the failed jobs of a queue, if there are any. */
-export function retryButtons({ name, counts: { failed } }: QueueSummary): Button[] {
+/** Returns the button that retries the failed and the blocked jobs of a queue, if there are any. */
+export function retryButtons({ name, counts: { failed }, blocked }: QueueSummary): Button[] {
+  const kind = failed > 0 ? "failed" : "blocked";
   const button = {
-    label: "Retry failed",
-    question: `Retry all failed jobs of ${name}?`,
-    consequence: `${RETRY_CONSEQUENCE} There are ${failed} now.`,
+    label: failed > 0 ? "Retry failed" : "Retry all",
+    question: `Retry all ${kind} jobs of ${name}?`,
+    consequence:
+      failed > 0
+        ? `${RETRY_CONSEQUENCE} There are ${failed} now.${blockedConsequence(blocked)}`
+        : `Each of them continues from its stored steps. There are ${blocked} now. ${UNBLOCK_CONSEQUENCE}`,
     command: commandOf("retry-jobs", [name]),
   };
-  return failed === 0 ? [] : [button];
+  return failed + blocked === 0 ? [] : [button];
 }
 
 const pauseCell = ({ isPaused, resumesAt }: PauseStatus, otherwise: string, context: ConsoleContext): Cell =>
@@ -147,10 +159,11 @@ export function longestWaitText({ oldestWaitingAt }: QueueSummary, { clock }: Co
 
 function queuesTable(items: readonly QueueSummary[], context: ConsoleContext): Table {
   const rows = items.map((summary) => {
-    const { name, counts, groups, schedules, idleWorkers, bytes, isPaused } = summary;
+    const { name, counts, blocked, groups, schedules, idleWorkers, bytes, isPaused } = summary;
     const cells = [
       { text: name, link: commandOf("jobs", [name]) },
       ...STATES.map((state) => countCell(counts[state], commandOf("jobs", [name, state]), state === "failed")),
+      countCell(blocked, blockedJobsCommand(name), true),
       longestWaitText(summary, context),
       countCell(groups, commandOf("groups", [name])),
       countCell(schedules, commandOf("schedules", [name])),
@@ -160,8 +173,19 @@ function queuesTable(items: readonly QueueSummary[], context: ConsoleContext): T
     ];
     return row(cells, [...retryButtons(summary), ...emptyButtons(name, counts), pauseButton(name, isPaused)]);
   });
-  const columns = ["queue", ...STATES, "longest wait", "groups", "schedules", "size", "idle workers", "paused"];
-  return withoutEmpty(["waiting-children", "longest wait", "groups", "schedules"], { title: "Queues", columns, rows });
+  const columns = [
+    "queue",
+    ...STATES,
+    "blocked",
+    "longest wait",
+    "groups",
+    "schedules",
+    "size",
+    "idle workers",
+    "paused",
+  ];
+  const optional = ["waiting-children", "blocked", "longest wait", "groups", "schedules"];
+  return withoutEmpty(optional, { title: "Queues", columns, rows });
 }
 
 /** Returns the table of one queue, with its limits. */

@@ -10,13 +10,16 @@ import { commandOf, isNever, limitOf, NOTHING, row, textOf, timeText, withoutEmp
 const MAX_SHOWN_WAITS = 5;
 const MAX_ERROR_LENGTH = 200;
 
-/** Returns true for a sleep or a receive that a suspended job waits for. */
+/** Returns true for a sleep, a receive or a child that a suspended job waits for. */
 export const isAwaited = ({ type, state }: StepInfo): boolean => state === "waiting" && type !== "message";
 
-/** Returns one sentence for each message and sleep that a job waits for. Messages are first, because they need a sender. */
+/** Returns one sentence for each message, child and sleep that a job waits for. Messages are first, because they need a sender. */
 export function describeWaits(steps: readonly StepInfo[], context: ConsoleContext): string[] {
-  const waits = ["receive", "sleep"].flatMap((type) => steps.filter((step) => isAwaited(step) && step.type === type));
+  const waits = ["receive", "child", "sleep"].flatMap((type) =>
+    steps.filter((step) => isAwaited(step) && step.type === type),
+  );
   const lines = waits.slice(0, MAX_SHOWN_WAITS).map(({ type, name, dueAt }) => {
+    if (type === "child") return `its child "${textOf(name)}" has not finished`;
     const until = dueAt === null || isNever(dueAt) ? null : ` until ${timeText(dueAt, context)}`;
     return type === "receive"
       ? `it needs the message "${textOf(name)}", and waits${until ?? " without a timeout"}`
@@ -36,7 +39,7 @@ function stateCell({ type, state, error, hasTimedOut }: StepInfo): Cell {
 function durationText(step: StepInfo, { clock }: ConsoleContext): string {
   const { type, state, startedAt, finishedAt } = step;
   const text = (ms: number): string => (ms < 10 ? `${Math.max(0, Math.round(ms))} ms` : duration(ms));
-  if (type === "message") return NOTHING;
+  if (type === "message" || type === "patched") return NOTHING;
   if (finishedAt !== null) return text(finishedAt - startedAt);
   return state === "running" || state === "waiting" ? `${text(clock.timeMs() - startedAt)} so far` : NOTHING;
 }
@@ -50,7 +53,7 @@ function stepRow(step: StepInfo, index: number, context: ConsoleContext): Row {
     stateCell(step),
     new Date(startedAt).toJSON(),
     durationText(step, context),
-    type === "step" ? attempts : NOTHING,
+    type === "step" || type === "undo" ? attempts : NOTHING,
     error === null ? NOTHING : { text: textOf(error, MAX_ERROR_LENGTH), isBad: true },
   ]);
 }

@@ -97,7 +97,7 @@ test("jobs are retried, promoted and removed, and an error says why one is not",
     assert.equal(await complete("jobs mails f"), ["failed "]);
     assert.equal(await run("retry-job mails ann"), ["retried job ann of mails"]);
     assert.equal(await run("retry-job mails ann"), [
-      'INVALID_ARGUMENT Job "ann" is waiting. Only failed jobs are retried, and only if no newer job has their deduplication id.',
+      'INVALID_ARGUMENT Job "ann" is waiting. Only failed and blocked jobs are retried, and only if they are not undone, and no newer job has their deduplication id.',
     ]);
     await mails.take();
     assert.match((await run("remove-job mails ann"))[0] ?? "", /^INVALID_ARGUMENT Job "ann" is active\./);
@@ -126,7 +126,7 @@ test("cancel-job stops waiting and active jobs, and retry-jobs leaves them faile
     assert.equal(await run("cancel-job mails waits"), ["cancelled job waits of mails"]);
     assert.ok((await run("job mails waits")).includes("cause | cancelled: a client has cancelled it"));
     assert.equal(await run("cancel mails waits"), [
-      'INVALID_ARGUMENT Job "waits" is failed. Only unfinished jobs are cancelled.',
+      'INVALID_ARGUMENT Job "waits" is failed. Only unfinished jobs are cancelled, and only before their undoing begins.',
     ]);
     assert.equal(await run("cancel-job mails hangs"), ["cancelled job hangs of mails"]);
     assert.ok((await run("job mails hangs")).includes("state | active: cancelled, its worker has not stopped it yet"));
@@ -375,7 +375,7 @@ test("retry-jobs goes on after a parent whose child was removed, and can be limi
     await fail(mails, ["ann"]);
     assert.equal(await run("retry-jobs mails --group a"), ["retried 0 jobs of the group a of mails"]);
     assert.equal(await run("retry-jobs mails"), [
-      "retried 1 job of mails, but no jobs that were cancelled or replaced, or whose flow has lost a job",
+      "retried 1 job of mails, but no jobs that were cancelled, undone or replaced, or whose flow has lost a job",
     ]);
   }));
 

@@ -3,7 +3,11 @@
 // @slow
 
 import * as assert from "uvu/assert";
-import { type StepInfo, UnrecoverableError } from "../../../../src/client.ts";
+import { type Client, type StepInfo, UnrecoverableError } from "../../../../src/client.ts";
+import { standardClock } from "../../../../src/platform/runtime/clock.ts";
+import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
+import { JOB_LISTINGS } from "../../../../src/tools/cli/console/job-listings.ts";
+import { QUEUE_LISTINGS } from "../../../../src/tools/cli/console/queue-listings.ts";
 import { secretFor } from "../../../support/secrets.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";
@@ -16,6 +20,17 @@ const HOUR_MS = 3_600_000;
 const withoutTimes = (lines: readonly string[]): string[] =>
   lines.map((line) => line.replace(/\S+Z (\| )?/, "").replace(/\d+ ms/, "0 s"));
 const timelineOf = (lines: readonly string[]): string[] => withoutTimes(lines.slice(lines.indexOf("Steps") + 1));
+
+/** Returns the buttons that the live page has for a listing: the consequence of each, by its label. */
+async function buttonsOf(client: Client, line: string): Promise<Record<string, string>> {
+  const [name, ...words] = line.split(" ");
+  const { signal } = new AbortController();
+  const context = { client, clock: standardClock, disk: new MemoryDisk(), nodes: [], signal, print() {} };
+  const command = [...JOB_LISTINGS, ...QUEUE_LISTINGS].find((one) => one.name === name);
+  const { tables = [] } = (await command?.read({ words, options: new Map() }, context)) ?? {};
+  const buttons = tables.flatMap((table) => [table, ...table.rows].flatMap((part) => part.buttons ?? []));
+  return Object.fromEntries(buttons.map(({ label, consequence }) => [label, consequence]));
+}
 
 test("job shows a timeline of the steps, with their durations, attempts and errors", () =>
   withPrompt(async ({ client, run, json }) => {
@@ -135,6 +150,100 @@ test("send-message sends a value once, completes its name, and says if the job d
       await sleep(1_000);
     }
     assert.equal(await orders.result("7"), [{ by: "ann" }, true]);
+  }));
+
+test("job names the child that a job waits for, and its timeline has children and patches", () =>
+  withPrompt(async ({ client, run }) => {
+    const orders = client.queue("orders");
+    await using _worker = orders.work(async (job) => {
+      await job.patched("invoices");
+      await job.child("invoice", { queue: "invoices", data: "" });
+    });
+    await orders.push("", { id: "7" });
+    await sleep(60_000);
+    const lines = await run("job orders 7");
+    assert.ok(lines.includes('waits because | its child "invoice" has not finished'), lines.join("\n"));
+    assert.equal(timelineOf(lines).slice(1), [
+      "1 | patched | invoices | completed | – | –",
+      "2 | child | invoice | waiting | 1 min 0 s so far | –",
+    ]);
+    assert.is((await run("jobs orders")).at(-1), "7 | – | 0 | never | not all of its children have finished | –");
+    assert.equal(Object.keys(await buttonsOf(client, "job orders 7")), ["Cancel job", "Remove"]);
+  }));
+
+test("the listings show blocked jobs with their error and the remedy, and retry-job repeats the held step", () =>
+  withPrompt(async ({ client, run, complete }) => {
+    const orders = client.queue("orders");
+    let result: unknown = () => {};
+    await using _worker = orders.work(
+      (job) => (job.id === "sleeps" ? job.sleep("pause", HOUR_MS) : job.step("charge", () => result)),
+      { onError() {} },
+    );
+    await orders.pushBulk(["sleeps", "7", "8"].map((id) => ({ id, data: "" })));
+    await sleep(10_000);
+    const [columns = [], cells = []] = (await run("queues")).slice(-2).map((line) => line.split(" | "));
+    assert.is(cells[columns.indexOf("blocked")], "2");
+    const listed = (await run("jobs orders --blocked --limit 1")).slice(-2).join("\n");
+    assert.match(listed, /^7 .* it is blocked .*\nThe next ones: jobs orders delayed .* --blocked$/);
+    assert.not.match((await run("jobs orders --blocked")).join("\n"), "sleeps");
+    const text = (await run("job orders 7")).join("\n");
+    assert.match(text, /^state \| delayed: blocked$/m);
+    assert.match(text, /^reason \| job.step\("charge"\) has run, but has no stored result/m);
+    assert.match(text, /^remedy \| Deploy corrected code/m);
+    assert.not.match(text, /^cause/m);
+    assert.match((await buttonsOf(client, "job orders 7"))["Retry"] ?? "", "has no stored result runs again");
+    assert.match((await buttonsOf(client, "queues"))["Retry all"] ?? "", "There are 2 now.");
+    assert.match((await buttonsOf(client, "queues"))["Empty"] ?? "", "jobs that have started steps");
+    assert.equal(await run("drain-queue orders"), [
+      "removed 0 jobs of orders, and left 3. The next job of a schedule stays, and so do jobs that have started steps, and their children",
+    ]);
+    assert.equal(await complete("retry-job orders "), ["7 ", "8 "]);
+    result = "paid";
+    assert.equal(await run("retry-job orders 7"), ["retried job 7 of orders"]);
+    assert.is(await orders.result("7"), "paid");
+    assert.equal(await run("retry-jobs orders"), ["retried 1 job of orders"]);
+    assert.is(await orders.result("8"), "paid");
+  }));
+
+test("job and its buttons say whether the steps of a job can be undone, are being undone, or are undone", () =>
+  withPrompt(async ({ client, run }) => {
+    const orders = client.queue("orders");
+    let isBankDown = true;
+    const undo = async (): Promise<void> => {
+      await sleep(5_000);
+      if (isBankDown) throw new UnrecoverableError("503");
+    };
+    await using _worker = orders.work(
+      async (job) => {
+        await job.step("charge", () => {}, { undo });
+        await job.receive("approval");
+      },
+      { onError() {} },
+    );
+    const stateAfter = async (ms: number) => {
+      await sleep(ms);
+      return (await run("job orders 7")).find((line) => line.startsWith("state"));
+    };
+    const buttons = () => buttonsOf(client, "job orders 7");
+    await orders.push("", { id: "7" });
+    assert.is(await stateAfter(1_000), "state | delayed");
+    assert.match((await buttons())["Cancel job"] ?? "", "A worker undoes its steps");
+    assert.match((await buttons())["Remove"] ?? "", "Its steps are not undone");
+    assert.equal(await run("cancel-job orders 7"), ["cancelled job 7 of orders. It fails when its steps are undone"]);
+    assert.is(await stateAfter(1_000), "state | active: is being undone, and then fails");
+    assert.equal(await buttons(), {});
+    assert.match((await run("cancel-job orders 7"))[0] ?? "", 'Job "7" is being undone.');
+    assert.is(await stateAfter(5_000), "state | failed: some of its steps are not undone");
+    assert.match((await buttons())["Retry"] ?? "", "Only its failed undos run again");
+    isBankDown = false;
+    await run("retry-job orders 7");
+    assert.is(await stateAfter(6_000), "state | failed: its steps are undone");
+    assert.match(
+      timelineOf(await run("job orders 7")).at(-1) ?? "",
+      /^3 \| undo \| charge \| completed \| 1\d s \| 2 \| 503$/,
+    );
+    assert.equal(Object.keys(await buttons()), ["Remove"]);
+    assert.match((await run("retry-job orders 7"))[0] ?? "", 'Job "7" is undone.');
   }));
 
 test("the names and errors of steps never control the terminal", () =>
