@@ -223,6 +223,32 @@ inBrowser("an operator sees the steps of a job and the message that it needs, bu
   }),
 );
 
+inBrowser("the headline leads an operator to a blocked job, which the operator retries", (browser) =>
+  withSecret(async (cluster) => {
+    const orders = (await cluster.client()).queue("orders");
+    await orders.push("", { id: "order-7" });
+    const { promise: blocked, resolve: onError } = Promise.withResolvers<unknown>();
+    const faulty = orders.work((job) => job.step("charge", () => () => {}), { onError });
+    await blocked;
+    await faulty.close();
+    await orders.changeDelay("order-7", { delayMs: 3_600_000 }); // The back-off must not end during the test.
+    await withPage(["ui", "--config", cluster.configFile], {}, async (url) => {
+      const page = await browser.newPage();
+      await page.goto(url);
+      await heading(page, "1 job in orders is blocked.");
+      await page.getByRole("link", { name: "Show the blocked jobs" }).click();
+      await page.getByRole("link", { name: "order-7" }).click();
+      await page.getByRole("row", { name: /^remedy Deploy corrected code/i }).waitFor();
+      await page.locator("#tables").getByRole("button", { name: "Retry" }).click();
+      await page.getByRole("dialog").getByRole("button", { name: "Retry" }).click();
+      await page.getByText("retried job order-7").waitFor();
+      await using _worker = orders.work((job) => job.step("charge", () => "paid"));
+      assert.is(await orders.result("order-7"), "paid");
+      await heading(page, /^Healthy/);
+    });
+  }),
+);
+
 inBrowser("the page of conclave start isolates a leader, and connects it again", async (browser) => {
   const cluster = await Cluster.prepare(3, LONG_TIMEOUTS);
   const args = ["start", "--no-prompt", "--config", cluster.configFile, "--data-dir", cluster.dataDir];

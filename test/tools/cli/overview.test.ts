@@ -82,4 +82,50 @@ test("of many queues, the overview has twelve, and first a failing queue that ha
     assert.is(await titleOf(client), "100 % of the jobs in the queues without a chart have failed.");
   }));
 
+/** Adds a job to a queue, and returns its id when the job is blocked. */
+async function block(client: Client, name: string): Promise<string> {
+  const queue = client.queue(name);
+  await using _worker = queue.work(
+    async (job) => {
+      await job.step("charge", () => {});
+      throw new TypeError("a bug");
+    },
+    { onError() {} },
+  );
+  const id = await queue.push(null);
+  await eventually("the job is blocked", async () => (await queue.getJob(id))?.waitingFor === "blocked");
+  return id;
+}
+
+test("the headline and the metrics name blocked jobs until they end, and the headline prefers them to failures", () =>
+  withPrompt(async ({ client }) => {
+    const mails = client.queue("mails", { maxAttempts: 1 });
+    await mails.push(null);
+    await (await mails.take()).nack();
+    const id = await block(client, "orders");
+    const { trouble, queues } = await read(client);
+    assert.equal(
+      [trouble?.title, trouble?.link.command],
+      ["1 job in orders is blocked.", ["jobs", "orders", "--blocked"]],
+    );
+    assert.equal([queues[0]?.name.text, queues[0]?.status.text], ["orders", "1 blocked job"]);
+    assert.match(await client.cluster.metrics(), 'conclave_queue_blocked_jobs{queue="orders"} 1');
+    await client.queue("orders").remove(id);
+    assert.is(await titleOf(client), "100 % of the jobs in mails have failed.");
+    assert.not.match(await client.cluster.metrics(), /^conclave_queue_blocked_jobs\S+ [^0]/m);
+  }));
+
+test("the headline counts the blocked jobs of the queues that the overview leaves out", () =>
+  withPrompt(async ({ client }) => {
+    await Promise.all(Array.from({ length: 100 }, (_, i) => client.queue(`idle ${i}`).push(null)));
+    await Promise.all(Array.from({ length: 14 }, (_, i) => block(client, `orders ${i}`)));
+    const { trouble, queues } = await read(client);
+    assert.equal(
+      [trouble?.title, trouble?.link.command],
+      ["14 jobs in 14 queues are blocked.", ["jobs", "orders 0", "--blocked"]],
+    );
+    assert.is(queues.filter(({ name }) => name.text.startsWith("orders")).length, 12);
+    assert.match(await client.cluster.metrics(), 'conclave_queue_blocked_jobs{queue="(other)"} 14');
+  }));
+
 test.run();

@@ -22,6 +22,8 @@ export interface QueuesOverview {
   /** The number of all queues, and of the failed jobs that they keep. */
   readonly queueCount: number;
   readonly failedCount: number;
+  /** The number of all blocked jobs, and of the queues that have them. */
+  readonly blocked: { readonly jobs: number; readonly queues: number };
   /** The sums of the series `recent`, for each row of the statistics. */
   readonly recent: readonly { readonly name: string; readonly ends: Ends }[];
   /** The activity of the queues without statistics of their own; null if there have never been such queues. */
@@ -29,7 +31,7 @@ export interface QueuesOverview {
 }
 
 /** The number of different results of `rankOf`. */
-const RANKS = 5;
+const RANKS = 6;
 const RECENT_MS = SCALES.recent.bucketMs * SCALES.recent.buckets;
 
 export const sumOf = (series: readonly Ends[]): Ends =>
@@ -51,10 +53,11 @@ export function overview(state: State, { limit }: { readonly limit: number }, co
   const labelOf = (name: string): string => (name === OTHER_QUEUES ? "" : name); // That row is not the queue's own.
   // The names decide within a rank, so that the queues do not change their places with every job.
   const ranks = Array.from({ length: RANKS }, (): string[] => []);
-  let failedCount = 0;
+  let [failedCount, blockedCount] = [0, 0];
   for (const name of names) {
     ranks[rankOf(state, name, recent.get(labelOf(name)), nowMs)]?.push(name);
     failedCount += state.history.listOf(name, "failed")?.size ?? 0;
+    blockedCount += state.queues.get(name)?.blocked ?? 0;
   }
   const first = ranks.flatMap((ofRank) => firstNames(ofRank, "", "", limit)).slice(0, limit);
   const queues = first.map((name): QueueOverview => {
@@ -70,21 +73,27 @@ export function overview(state: State, { limit }: { readonly limit: number }, co
     queues,
     queueCount: names.size,
     failedCount,
+    blocked: { jobs: blockedCount, queues: ranks[0]?.length ?? 0 },
     recent: Array.from(recent, ([name, ends]) => ({ name, ends })),
     others: activityOf(statistics.get(OTHER_QUEUES), nowMs),
   };
 }
 
-/** Returns a low number for a queue that needs attention. @param ends the queue's recent ends, if it has statistics */
+/**
+ * Returns a low number for a queue that needs attention, and 0 only for a queue with blocked jobs.
+ *
+ * @param ends the queue's recent ends, if it has statistics
+ */
 function rankOf(state: State, name: string, ends: Ends | undefined, nowMs: number): number {
+  if (state.queues.get(name)?.blocked) return 0;
   const [completed, failed, retried] = ends ?? [0, 0, 0];
   const job = lastFailureOf(state, name);
-  if (failed > 0 || (job !== null && nowMs - job.sinceMs < RECENT_MS)) return 0;
-  if (retried > 0) return 1;
+  if (failed > 0 || (job !== null && nowMs - job.sinceMs < RECENT_MS)) return 1;
+  if (retried > 0) return 2;
   const lists = state.queues.get(name)?.lists;
   const [waiting, active] = [lists?.waiting.size ?? 0, lists?.active.size ?? 0];
-  if (waiting > 0 && completed === 0 && active === 0) return 2;
-  return waiting + active + completed > 0 || job !== null ? 3 : 4;
+  if (waiting > 0 && completed === 0 && active === 0) return 3;
+  return waiting + active + completed > 0 || job !== null ? 4 : 5;
 }
 
 function lastFailureOf({ history }: State, name: string) {

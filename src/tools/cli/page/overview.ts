@@ -12,7 +12,7 @@ import { type Ends, OTHER_QUEUES } from "../../../features/queue/machine/statist
 import type { Cell, Chart, Overview, QueueRow, Trouble } from "../../../live-page/protocol.ts";
 import type { ConsoleContext } from "../console/command.ts";
 import { agoText, commandOf, textOf } from "../console/listing.ts";
-import { longestWaitText, pauseButton, retryButtons } from "../console/queue-listings.ts";
+import { blockedJobsCommand, longestWaitText, pauseButton, retryButtons } from "../console/queue-listings.ts";
 
 const MAX_QUEUES = 12;
 const MAX_NAME_LENGTH = 40;
@@ -43,7 +43,7 @@ export async function readOverview(context: ConsoleContext): Promise<Overview> {
     activities.every((one) => endsIn(toChart(one)) >= endsIn(one.hour));
   const { period, toChart } = PERIODS.find(showsAll) ?? HOUR;
   return {
-    trouble: findFailures(found) ?? findMissingWorker(found, context),
+    trouble: findBlockedJobs(found) ?? findFailures(found) ?? findMissingWorker(found, context),
     queues: found.queues.map((queue) => ({
       ...describeQueue(queue, context),
       chart: queue.activity && toChart(queue.activity),
@@ -64,6 +64,21 @@ const countText = (count: number, noun: string): string => `${numberText(count)}
 function percentText(part: number, whole: number): string {
   const percent = (100 * part) / whole;
   return percent < 1 ? "Less than 1\u00a0%" : `${percent > 99 ? Math.floor(percent) : Math.round(percent)}\u00a0%`;
+}
+
+/** Describes the blocked jobs of all queues. They come before failures, because they never end without an operator. */
+function findBlockedJobs({ blocked, queues: [first] }: QueuesOverview): Trouble | null {
+  if (blocked.jobs === 0 || first === undefined) return null;
+  const isOneQueue = blocked.queues === 1;
+  const where = isOneQueue ? nameText(first.name) : countText(blocked.queues, "queue");
+  return {
+    title: `${countText(blocked.jobs, "job")} in ${where} ${blocked.jobs === 1 ? "is" : "are"} blocked.`,
+    details: "A blocked job has hit a bug in its code. It keeps its steps, and waits for a corrected deployment.",
+    link: {
+      text: `Show the blocked jobs${isOneQueue ? "" : ` of ${nameText(first.name)}`}`,
+      command: blockedJobsCommand(first.name),
+    },
+  };
 }
 
 /** Describes the queue with the most failed jobs in the last five minutes, or else with the most failed attempts. */
@@ -109,10 +124,11 @@ const isUnattended = (queue: QueueOverview): boolean =>
   lacksWorker(queue) && endsIn(queue.activity?.recent.slice(-2) ?? []) === 0;
 
 function describeStatus(queue: QueueOverview, context: ConsoleContext): Cell {
-  const { isPaused, resumesAt, counts, idleWorkers } = queue;
+  const { name, isPaused, resumesAt, counts, idleWorkers, blocked } = queue;
   if (isPaused)
     return { text: `paused${resumesAt === null ? "" : `, resumes ${agoText(resumesAt, context)}`}`, isBad: true };
   if (isUnattended(queue)) return { text: "no worker", isBad: true };
+  if (blocked > 0) return { text: countText(blocked, "blocked job"), link: blockedJobsCommand(name), isBad: true };
   if (counts.active > 0 || lacksWorker(queue)) return { text: "working" };
   return { text: idleWorkers > 0 ? countText(idleWorkers, "idle worker") : "idle" };
 }
