@@ -137,6 +137,16 @@ test("a function that returns while `forEach` still has steps to call is blocked
     assert.equal(ran, ["x", "y"]);
   }));
 
+test("a function that returns because an earlier outcome wins a race is not blocked", () =>
+  withWorkflow(async ({ queue, ran, step, start }) => {
+    await start(async (job) => {
+      const stop = step(job, "stop");
+      await step(job, "work", 100);
+      await Promise.race([stop, step(job, "loser").then(() => step(job, "never")), job.child("c", { data: 1 })]);
+    });
+    assert.equal([await failureOf(queue), ran], ["completed", ["stop", "work", "loser"]]);
+  }));
+
 test("a TypeError between steps blocks the job, with a back-off and an error for onError, and one of a step does not", () =>
   withWorkflow(async ({ cluster, queue, step, start, deploy, blocked }) => {
     const errors: ConclaveError[] = [];

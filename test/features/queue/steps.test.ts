@@ -205,7 +205,7 @@ test("sleeps that are due together end in few commands", () =>
     const before = readIndex();
     await start((job) => Promise.all(Array.from({ length: 1_000 }, () => job.sleep("nap", 10_000))).then(() => {}));
     await queue.result("a");
-    assert.ok((readIndex()) - before < 50);
+    assert.ok(readIndex() - before < 50);
   }));
 
 test("a message and a sleep win races against steps that run, and the job then waits for these steps", () =>
@@ -452,10 +452,11 @@ test("`moveToDelayed` first stores the running steps, except for the step that c
       isLimited = false;
     };
     await start(async (job) => {
-      await Promise.all([step(job, "slow", 1_000), job.step("limited", () => limited(job))]);
+      const slow = step(job, "slow", 1_000).then(() => step(job, "next", 1_000));
+      await Promise.all([slow, job.step("limited", () => limited(job))]);
     });
     await queue.result("a");
-    assert.equal([ran, warnings], [["slow", "limited", "limited"], []]);
+    assert.equal([ran, warnings], [["slow", "limited", "limited", "next"], []]);
   }));
 
 test("`drain` keeps the jobs that have steps, and the children that they wait for", () =>

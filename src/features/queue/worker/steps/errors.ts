@@ -9,9 +9,9 @@ import type { Ending } from "./outcomes.ts";
 export const describeCall = ({ type, name }: StepName): string =>
   type === "undo" ? `the undo of job.step("${name}")` : `job.${type}("${name}")`;
 
-export const calledAfterOtherWork = (step: StepName): Error =>
+export const calledAfterOtherWork = (call: string): Error =>
   invalidArgument(
-    `${describeCall(step)} was called after the function had awaited something other than its job, such as a query or a ` +
+    `${call} was called after the function had awaited something other than its job, such as a query or a ` +
       "timer. That work would run again in each run, and could give another result. Move it into a step: " +
       '`const value = await job.step("name", () => …)`.',
   );

@@ -12,15 +12,13 @@ export interface MadeCall {
   readonly round: number;
 }
 
-export const isWait = ({ step }: MadeCall): boolean => step.type === "sleep" || step.type === "receive";
-
 export class RunHistory {
   /** The number of outcomes that the function has received before its end. */
   round = 0;
   /** The highest `order` of a failure among them, now and when the function made its most recent call. */
   #failureOrder = 0;
   #handledOrder = 0;
-  /** True if a wait has ended beside other calls. The function might then leave calls open because they lost a race. */
+  /** True if a call has ended beside other calls. The function might then leave calls open because they lost a race. */
   #mayRace = false;
   #latest: MadeCall | null = null;
   /** The failed steps by their errors, and those to which the function has not reacted. */
@@ -46,7 +44,7 @@ export class RunHistory {
 
   addOutcome(call: MadeCall, hasOpenCalls: boolean, hasEnded: boolean): void {
     this.#latest = call;
-    this.#mayRace ||= hasOpenCalls && isWait(call);
+    this.#mayRace ||= hasOpenCalls && !hasEnded;
     if (!hasEnded) this.round++;
   }
 

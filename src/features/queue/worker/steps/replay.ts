@@ -25,7 +25,7 @@ import { markUnrecoverable } from "../unrecoverable.ts";
 import { runAttempt, type StepOwner, toFailedStep } from "./attempt.ts";
 import type { Request, RunRequest } from "./calls.ts";
 import * as errors from "./errors.ts";
-import { isWait, type MadeCall, RunHistory } from "./history.ts";
+import { type MadeCall, RunHistory } from "./history.ts";
 import type { JournalAccess, StepWrite } from "./journal-client.ts";
 import { JournalCopy, type WaitEnd } from "./journal-copy.ts";
 import {
@@ -75,6 +75,7 @@ interface Call extends MadeCall {
 /** The call whose function is running. */
 const currentCall = newContextVariable<readonly [Replay, Call]>();
 
+const isWait = ({ step }: Call): boolean => step.type === "sleep" || step.type === "receive";
 const toBug = (error: unknown): FailedEnding => ({ error, isBlocking: true });
 
 export class Replay {
@@ -129,6 +130,10 @@ export class Replay {
     return this.#state !== "unused";
   }
 
+  get isSuspended(): boolean {
+    return this.isUsed && this.#givenBack !== null;
+  }
+
   /** True while the function has not made the calls that the journal needs. */
   get isBehind(): boolean {
     return this.#host.hasSteps && (this.#copy.stepCount === 0 || this.#copy.findMissing(false) !== undefined);
@@ -176,9 +181,9 @@ export class Replay {
   afterRunningSteps(send: () => Promise<void>): Promise<void> {
     const outer = this.#findOuterCall();
     if (outer !== undefined && this.#running.has(outer)) outer.state = "ending";
-    if (!this.#isBusy) return send();
+    if (!this.#isBusy) return this.holdUntil(send());
     this.#idle ??= withResolvers();
-    return this.#idle.promise.then(send);
+    return this.holdUntil(this.#idle.promise.then(send));
   }
 
   /** Notes a call that gives the job back. Misuse after that takes the job again. */

@@ -87,10 +87,12 @@ export class Steps {
   /** Makes a call that ends the attempt, once the running steps are stored. A step that makes the call is not stored. */
   endAttempt(method: string, send: () => Promise<void>): Promise<void> {
     if (method === "waitForChildren") return this.#waitForChildren(send);
-    const isInStep = this.#replay.findOuterStep() !== undefined;
-    // Neither the replay of a failing job nor a function that has misused the job decides how the attempt ends.
-    if ((this.#host.isUndoing && !isInStep) || this.#misuse !== null) return Promise.resolve();
-    if (method !== "moveToDelayed" && this.#replay.isBehind) return this.#refuse(errors.endsBeforeReplay(method));
+    if (this.#replay.findOuterStep() === undefined) {
+      // Neither the replay of a failing job nor a function that has misused the job decides how the attempt ends.
+      if (this.#host.isUndoing || this.#misuse !== null) return Promise.resolve();
+      if (this.#replay.isSuspended) return this.#refuse(errors.calledAfterOtherWork(`job.${method}`));
+      if (method !== "moveToDelayed" && this.#replay.isBehind) return this.#refuse(errors.endsBeforeReplay(method));
+    }
     return this.track(this.#replay.afterRunningSteps(send));
   }
 
@@ -133,7 +135,7 @@ export class Steps {
     if (this.#isAddingChildren) throw errors.waitsForChildren();
     const outer = this.#replay.findOuterStep();
     if (outer !== undefined) throw errors.calledInsideStep(step, outer);
-    if (this.#moment.isOver) throw errors.calledAfterOtherWork(step);
+    if (this.#moment.isOver) throw errors.calledAfterOtherWork(errors.describeCall(step));
   }
 
   /** Ends the run with an error, even if the function catches the rejection. */
