@@ -92,17 +92,14 @@ test("a function may await promises without I/O, ticks, and the other calls of i
     assert.equal([await queue.result("a"), warnings], ["second", []]);
   }));
 
-test("branches that await other calls of the job continue in the order of these calls", () =>
+test("branches that await other calls of the job continue in the order of these calls, although the first is slower", () =>
   withWorkflow(async ({ queue, start }) => {
-    let runs = 0;
-    await start(async (job) => {
-      const calls = [() => job.updateData(1), () => job.getChildren()];
-      if (++runs === 2) calls.reverse();
-      const results = await Promise.all(calls.map((call, i) => call().then(() => job.step("same", () => i))));
-      await job.sleep("nap", 1_000);
-      return results;
-    });
-    assert.equal(await queue.result("a"), [0, 1]);
+    const started: number[] = [];
+    await start((job) =>
+      Promise.all([0, 1, 2].map((i) => job.progress(i).then(() => job.step("same", () => started.push(i))))),
+    );
+    await queue.result("a");
+    assert.equal(started, [0, 1, 2]);
   }));
 
 test("a call after other work blocks a job that was suspended in the meantime", () =>

@@ -77,6 +77,10 @@ const currentCall = newContextVariable<readonly [Replay, Call]>();
 
 const isWait = ({ step }: Call): boolean => step.type === "sleep" || step.type === "receive";
 const toBug = (error: unknown): FailedEnding => ({ error, isBlocking: true });
+const toFatalMark = ({ type, name, occurrence, after }: Step): Step => ({
+  ...{ type, name, occurrence, after },
+  isFatal: true,
+});
 
 export class Replay {
   readonly #host: ReplayHost;
@@ -96,8 +100,8 @@ export class Replay {
   #isCancelled = false;
   readonly #copy = new JournalCopy();
   readonly #history = new RunHistory();
-  /** A call that is treated as new, and its stored failure. See `#lookUp`. */
-  #withheld: readonly [Call, Step] | null = null;
+  /** The stored failure of a call that is treated as new. See `#lookUp`. */
+  #withheld: Step | null = null;
   /** The replayed steps with an undo, by `keyOfStep`. */
   readonly #undoable = new Map<string, RunRequest>();
   /** The calls whose promises have not settled. The next four collections are parts of it. */
@@ -112,8 +116,7 @@ export class Replay {
   /** The `order` of the most recent `patched` that is false. These are negative, because they are not in the journal. */
   #patchOrder = Number.MIN_SAFE_INTEGER;
   #writeCount = 0;
-  /** The number of the function's other calls of the job, such as `log`, that have not ended. */
-  #otherCallCount = 0;
+  #holdCount = 0;
   /** Resolves when no step runs or is being stored. */
   #idle: Resolvers<void> | null = null;
 
@@ -167,23 +170,23 @@ export class Replay {
     if (this.#state === "unused") this.#end({ error });
   }
 
-  /** Holds the run back until another call of the job has ended, because the function might await it between steps. */
-  holdUntil<R>(call: Promise<R>): Promise<R> {
+  /** Holds the run back while the function might await another call of the job. Returns a function that releases it. */
+  hold(): () => void {
     this.#history.addReaction();
-    this.#otherCallCount++;
-    return call.finally(() => {
-      this.#otherCallCount--;
+    this.#holdCount++;
+    return () => {
+      this.#holdCount--;
       this.#requestAdvance();
-    });
+    };
   }
 
   /** Calls `send` once the running steps are stored. A step that makes this call is not stored. */
   afterRunningSteps(send: () => Promise<void>): Promise<void> {
     const outer = this.#findOuterCall();
     if (outer !== undefined && this.#running.has(outer)) outer.state = "ending";
-    if (!this.#isBusy) return this.holdUntil(send());
-    this.#idle ??= withResolvers();
-    return this.holdUntil(this.#idle.promise.then(send));
+    if (this.#isBusy) this.#idle ??= withResolvers();
+    const release = this.hold();
+    return (this.#idle?.promise.then(send) ?? send()).finally(release);
   }
 
   /** Notes a call that gives the job back. Misuse after that takes the job again. */
@@ -265,7 +268,7 @@ export class Replay {
       this.#idle?.resolve();
       this.#idle = null;
     }
-    if (this.#state === "ended" || this.#otherCallCount > 0) return;
+    if (this.#state === "ended" || this.#holdCount > 0) return;
     if (this.#isOver) this.#stop();
     else if (this.#state === "reading" || this.#isCancelled) return;
     else if (this.#halt !== null) this.#endWhenStored(this.#halt);
@@ -302,7 +305,7 @@ export class Replay {
    *
    * After a `retry`, the step whose error has failed the job has to run again, unless the function has compensated for it.
    * So its failure is withheld. If the function makes all later calls of the journal without it, they were no
-   * compensation. Otherwise it gets the failure after all.
+   * compensation. Otherwise the job runs again and gets the failure after all, at its place among the outcomes.
    */
   #lookUp(call: Call): void {
     const stored = this.#copy.replay(call.step);
@@ -310,7 +313,7 @@ export class Replay {
     const { attempts, failures, reason, hasUndo, isInDoubt, isHeld, messageOccurrence, dueMs } = stored;
     if (hasUndo) this.#undoable.set(keyOfStep(stored), call.request as RunRequest);
     call.step = { ...call.step, attempts, reason, hasUndo, isInDoubt, isHeld, messageOccurrence };
-    if (stored.isFatal && !this.#host.isUndoing) this.#withheld = [call, stored];
+    if (stored.isWithheld && !this.#host.isUndoing) this.#withheld = stored;
     else if (stored.order !== undefined) this.#setFinished(call, stored);
     else {
       call.step = { ...call.step, failures };
@@ -359,10 +362,10 @@ export class Replay {
   /** Returns true if the run may go on. Blocks the job if the function has left the path of the journal. */
   #hasCaughtUp(): boolean {
     if (!this.#copy.hasUnreplayedSteps) return true;
-    const withheld = this.#withheld;
-    if (withheld?.[0].state === "new" && this.#ending === null) {
-      this.#setFinished(...withheld);
-      this.#requestAdvance();
+    if (this.#withheld !== null) {
+      const { journal } = this.#host;
+      this.#hasLeftFunction = true;
+      this.#giveBack(journal.write({ step: toFatalMark(this.#withheld) }).then(() => journal.suspend([], 0)));
       return false;
     }
     const added = this.#select("new");
@@ -412,7 +415,7 @@ export class Replay {
   #endWait({ wait: call, message }: WaitEnd<Call>): void {
     const { childEvent, reason } = this.#copy.messages[message ?? -1] ?? {};
     const failure = childEvent === "failed" && { hasFailed: true as const, reason: toStepReason(reason) };
-    if (childEvent === "completed" && reason !== undefined) void this.#hold(call, call.step, reason);
+    if (childEvent === "completed" && reason !== undefined) void this.#blockAt(call, call.step, reason);
     else void this.#write(call, "finished", { step: { ...call.step, message, ...failure } });
   }
 
@@ -444,7 +447,7 @@ export class Replay {
     const attempted = mayRun && !this.#isOver ? await runAttempt(this.#host, step, request, around) : null;
     this.#running.delete(call);
     if (attempted === null || this.#isOver || this.#state === "ended") return this.#requestAdvance();
-    if (call.error !== undefined) return this.#hold(call, step, call.error);
+    if (call.error !== undefined) return this.#blockAt(call, step, call.error);
     if ("value" in attempted) return this.#storeResult(call, step, attempted.value);
     const failed = toFailedStep(job, step, request, attempted);
     call.error = attempted.error;
@@ -456,12 +459,12 @@ export class Replay {
       const finished = { ...step, value: encodeStepResult(step, result), failures: undefined };
       await this.#write(call, "finished", { step: finished });
     } catch (error) {
-      await this.#hold(call, step, error);
+      await this.#blockAt(call, step, error);
     }
   }
 
   /** Blocks the job because of a call that has done its work, and so must not run again by itself. */
-  async #hold(call: Call, step: Step, cause: unknown): Promise<void> {
+  async #blockAt(call: Call, step: Step, cause: unknown): Promise<void> {
     const held = { ...step, isHeld: true, isInDoubt: step.hasUndo, reason: toStepReason(cause) } as const;
     if (this.#halt?.error === cause) this.#halt = null;
     this.#haltWith(toBug(errors.isHeld(step, describeThrown(cause))));
@@ -485,7 +488,7 @@ export class Replay {
       return true;
     } catch (error) {
       if (step.value === undefined || this.#isOver) this.#haltWith(toBug(error));
-      else await this.#hold(call, { ...write.step, value: undefined, hasFailed: undefined }, error);
+      else await this.#blockAt(call, { ...write.step, value: undefined, hasFailed: undefined }, error);
       return false;
     } finally {
       this.#writeCount--;
@@ -549,8 +552,7 @@ export class Replay {
   #endWithError(ending: FailedEnding): void {
     const step = this.#history.takeHandledStep(ending.error);
     if (step !== undefined && !step.isFatal) {
-      const { type, name, occurrence, after } = step;
-      const call = this.#toCall({ type, name, occurrence, after, isFatal: true }, null);
+      const call = this.#toCall(toFatalMark(step), null);
       void this.#write(call, "busy", { step: call.step });
     }
     this.#endWhenStored(ending);

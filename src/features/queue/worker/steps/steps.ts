@@ -9,6 +9,7 @@
 import type { DateObject } from "../../../../platform/codec/plain-value.ts";
 import { invalidArgument } from "../../../../platform/errors.ts";
 import type { Moment } from "../../../../platform/runtime/async/moment.ts";
+import { type Resolvers, withResolvers } from "../../../../platform/runtime/async/resolvers.ts";
 import { isName, NAME_RULE } from "../../../shared/checks.ts";
 import type { StepName } from "../../journal.ts";
 import type { CalledChild } from "../../options.ts";
@@ -39,8 +40,8 @@ export class Steps {
   /** The first misuse, and the number of calls that were rejected because of it. */
   #misuse: Error | null = null;
   #rejectionCount = 0;
-  /** Resolves when the function has the outcomes of its other calls, such as `log`. Null if it has them already. */
-  #otherCalls: Promise<void> | null = null;
+  /** The function's other calls, such as `log`, while some of them have not ended. */
+  #otherCalls: { count: number; readonly settled: Resolvers<void>; release(): void } | null = null;
   #isAddingChildren = false;
 
   constructor(host: StepsHost) {
@@ -70,18 +71,25 @@ export class Steps {
   }
 
   /**
-   * Lets the function await another call of the job between steps. Such calls settle one at a time, and in the order in
-   * which they were made, so that parallel branches continue in the same order in each run.
+   * Lets the function await another call of the job between steps. Such calls of one moment settle together, and in the
+   * order in which they were made, so that parallel branches continue in the same order in each run.
    */
   track<R>(call: Promise<R>): Promise<R> {
     if (this.#moment.isOver || this.#replay.findOuterStep() !== undefined) return call;
-    const turn = this.#otherCalls?.then(() => new Promise<void>((resolve) => this.#host.clock.defer(resolve)));
-    const settled: Promise<void> = Promise.allSettled([turn, call]).then(() => {
-      if (this.#otherCalls === settled) this.#otherCalls = null;
+    this.#otherCalls ??= { count: 0, settled: withResolvers(), release: this.#replay.hold() };
+    const calls = this.#otherCalls;
+    const settle = (): void => {
+      if (--calls.count > 0) return;
+      this.#otherCalls = null;
       this.#resume();
-    });
-    this.#otherCalls = settled;
-    return this.#replay.holdUntil(settled.then(() => call));
+      calls.settled.resolve();
+      calls.release();
+    };
+    // `progress` sometimes needs no turn of the event loop. That must not change the order of steps.
+    const onEnd = this.#replay.isUsed ? () => this.#host.clock.defer(settle) : settle;
+    calls.count++;
+    call.then(onEnd, onEnd);
+    return calls.settled.promise.then(() => call);
   }
 
   /** Makes a call that ends the attempt, once the running steps are stored. A step that makes the call is not stored. */
