@@ -195,6 +195,15 @@ test("a child runs once, returns its result, and throws its failure", () =>
     assert.equal(ran, ["1", "2", "3"]);
   }));
 
+test("a job with many children does not run again for each of them", () =>
+  withWorkflow(async ({ queue, start }) => {
+    let runs = 0;
+    const fanOut = (job: Job<unknown>) =>
+      Promise.all(Array.from({ length: 200 }, (_, data) => job.child("c", { data })));
+    await start((job) => (job.id === "a" ? ++runs && fanOut(job) : job.data));
+    assert.equal([await queue.result("a"), runs < 30], [[...Array(200).keys()], true]);
+  }));
+
 test("a failing job cancels its children, and undoes its steps after theirs", () =>
   withWorkflow(async ({ queue, ran, start }) => {
     await start(async (job) => {

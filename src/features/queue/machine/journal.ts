@@ -117,7 +117,12 @@ export const journalCommands = {
       const text = `The message "${name}" does not fit into the journal of job "${job.id}". ${limit}`;
       throw new Rejection("TOO_LARGE", undefined, `${text} Let a new job continue the work.`);
     }
-    deliver(queue, { ...job, journal }, context);
+    deliver(
+      queue,
+      { ...job, journal },
+      state.journals.hasAwaitedMessage(queue.name, journal, before.messages.count),
+      context,
+    );
     return "sent";
   },
 };
@@ -156,17 +161,16 @@ function recordStep(queue: QueueState, active: OpenJob, sent: SentStep, token: n
   let job = active;
   if (sent.index > (job.journal as Journal).steps.count) throw invalid("The indexes of steps must not have gaps.");
   const before = journals.step(queue.name, job.journal as Journal, sent.index);
-  if (sent.isFatal && before?.hasFailed)
-    return {
-      ...job,
-      journal: journals.putStep(queue.name, job.journal as Journal, sent.index, { ...before, isFatal: true }),
-    };
-  if (before?.order !== undefined && !before.isFatal) return job;
+  if (sent.isFatal && before?.hasFailed) {
+    const fatal = { ...before, isFatal: true, isWithheld: undefined } as const;
+    return { ...job, journal: journals.putStep(queue.name, job.journal as Journal, sent.index, fatal) };
+  }
+  if (before?.order !== undefined && !before.isWithheld) return job;
   let childIndex = before?.childIndex;
   if (sent.child !== undefined && childIndex === undefined) {
     childIndex = job.children?.count ?? 0;
     job = addChild(queue, job, sent.child, sent.index, context);
-  } else if (sent.child !== undefined && before !== undefined && (before.dueMs === undefined || before.isFatal))
+  } else if (sent.child !== undefined && before !== undefined && (before.dueMs === undefined || before.isWithheld))
     job = retryChild(queue, job, before, context);
   const step = { ...toStoredStep(sent, before, token, context), childIndex };
   const stored = journals.putStep(queue.name, job.journal as Journal, sent.index, step);

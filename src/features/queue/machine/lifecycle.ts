@@ -177,7 +177,7 @@ function reportToCaller(state: State, parent: Parent, link: ParentLink, outcome:
     openQueue(state, link.queue),
     withChildEnd(state, { ...parent, journal }, link, outcome, context),
   ];
-  if (isFinished(next) || stateOfAny(parent) !== "waiting-children") deliver(queue, next, context);
+  if (isFinished(next) || stateOfAny(parent) !== "waiting-children") deliver(queue, next, true, context);
   else if (next.children.pending > 0 || journal.undoCount) transition(queue, "child-finished", next, context);
   else finish(queue, next, { state: "failed", token: 0 }, context);
 }

@@ -3,19 +3,28 @@
 import { payloadBytesOf } from "../../../platform/codec/payload.ts";
 import { MAX_JOURNAL_BYTES } from "../bounds.ts";
 import type { Message, StoredStep } from "../journal.ts";
-import { type ChildOutcome, isFinished, type Journal, type ParentLink, type StoredJob } from "../records.ts";
+import {
+  type ChildOutcome,
+  isFinished,
+  type Journal,
+  type OpenJob,
+  type ParentLink,
+  type StoredJob,
+} from "../records.ts";
 import type { Parent } from "./flows.ts";
-import { enqueued } from "./placement.ts";
+import { enqueued, suspendedFor, wakeDelayOf } from "./placement.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { amend, transition } from "./transition.ts";
 
 const JOURNAL_IS_FULL = `The messages and the children's results of a job can have at most ${MAX_JOURNAL_BYTES} bytes.`;
 
-/** Stores a job whose journal has a further message, and wakes the job if it waits for that message. */
-export function deliver(queue: QueueState, job: StoredJob, context: Context): void {
-  const journal = job.journal as Journal;
-  if (!isFinished(job) && queue.state.journals.hasAwaitedMessage(queue.name, journal, journal.messages.count - 1))
-    transition(queue, "due", enqueued(job, 0, context), context);
+/** Stores a job whose journal has a further message, and wakes the job if it is suspended and waits for that message. */
+export function deliver(queue: QueueState, job: StoredJob, isAwaited: boolean, context: Context): void {
+  const delayMs = isAwaited && !isFinished(job) && job.journal?.waits ? wakeDelayOf(job) : null;
+  const open = job as OpenJob;
+  if (delayMs === 0) transition(queue, "due", enqueued(open, 0, context), context);
+  else if (delayMs !== null && context.elapsedMs + delayMs < (open.dueMs ?? 0))
+    transition(queue, "rescheduled", suspendedFor(open, delayMs, context), context);
   else amend(queue, job, context);
 }
 

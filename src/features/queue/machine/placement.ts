@@ -7,6 +7,8 @@ import { positionOf } from "./job-list.ts";
 import { newJournal } from "./journal-tables.ts";
 import type { Context, QueueState } from "./state.ts";
 
+const MANY_CHILDREN = 20;
+
 export const toDueMs = (nowMs: number, delayMs: number): number => Math.min(nowMs + delayMs, Number.MAX_SAFE_INTEGER);
 
 /** Returns a job as waiting or as delayed, at the end of its group, unless it `keepsPosition`. */
@@ -35,9 +37,21 @@ export function suspended(
   const dueMs = Math.min(...waits.map((index) => journals.step(name, journal, index)?.dueMs ?? Number.NaN));
   if (!Number.isFinite(dueMs) || waits.length > journal.steps.count)
     throw invalid("A job can only be suspended in the waits of its journal.");
-  if (dueMs <= context.elapsedMs || journals.hasAwaitedMessage(name, journal, messageCount))
-    return enqueued({ ...job, journal }, 0, context);
-  return { ...enqueued(job, dueMs - context.elapsedMs, context), journal };
+  const wakeMs = journals.hasAwaitedMessage(name, journal, messageCount) ? wakeDelayOf(job) : Number.POSITIVE_INFINITY;
+  return suspendedFor({ ...job, journal }, Math.min(dueMs - context.elapsedMs, wakeMs), context);
+}
+
+/** Returns a job that stays in the waits of its journal for some time. After that time, it is waiting. */
+export const suspendedFor = (job: OpenJob, delayMs: number, context: Context): OpenJob =>
+  delayMs > 0 ? { ...enqueued(job, delayMs, context), journal: job.journal } : enqueued(job, 0, context);
+
+/**
+ * Returns the time that a suspended job still waits after its message has come. Each run replays the whole journal, so a
+ * job with many unfinished children collects their reports, for a millisecond for each of them.
+ */
+export function wakeDelayOf({ children }: OpenJob): number {
+  const pending = children?.pending ?? 0;
+  return pending < MANY_CHILDREN ? 0 : pending;
 }
 
 /** Returns a job without the errors and stalls of its earlier attempts, and with this number of attempts. */
