@@ -454,6 +454,9 @@ export const stateOfAny = (job: StoredJob): JobState => (isFinished(job) ? job.s
 
 export const hasSteps = ({ journal }: JobRecord): boolean => journal !== undefined && journal.steps.count > 0;
 
+/** Returns true if a job has steps, or is the child of a job with steps, which can't finish without it. */
+export const hasBegun = (job: JobRecord): boolean => hasSteps(job) || job.parent?.onFailure === "call";
+
 /** Returns true if a job has children of `job.child` that have not finished. */
 export const hasOpenCalls = (job: JobRecord): boolean =>
   hasSteps(job) && job.children !== undefined && job.children.pending > 0 && job.children.dependencies === 0;

@@ -79,12 +79,34 @@ test.virtual.slow("the journal of a parent does not keep its children from start
   await using cluster = await start();
   const queue = cluster.client.queue("parent");
   await using _worker = queue.work(async (job) => {
-    if (job.id !== "parent" || (await job.getChildren()).length > 0) return;
+    if (job.id !== "parent") return;
     for (let i = 0; i < 25; i++) await job.step("grow", () => LARGE);
-    await job.waitForChildren([{ data: null }]);
+    await job.child("child", { data: null });
   });
   await queue.result(await queue.push(null, { id: "parent" }));
 });
+
+for (const name of ["parents", "children"]) {
+  test.virtual.slow(
+    `a full queue "parents" drains if its jobs store a step and then call a child in "${name}"`,
+    async () => {
+      await using cluster = await start();
+      for (const queue of ["parents", "children"]) collectWarnings(queue);
+      const parents = cluster.client.queue("parents", ONE_ATTEMPT);
+      let [count, done] = [0, 0];
+      while ((await outcomeOf(parents.push("x".repeat(20_000), { name: "parent" }))) === "done") count++;
+      const run = async (job: Job<unknown>) => {
+        if (job.name !== "parent") return "x".repeat(20_000);
+        await job.step("before", () => "x".repeat(20_000));
+        await job.child("child", { queue: name, data: "x".repeat(2_000) });
+        return void done++;
+      };
+      await using _parents = parents.work(run, { concurrency: 3 });
+      await using _children = cluster.client.queue("children").work(run, { concurrency: 3 });
+      while (done < count) await sleep(1_000);
+    },
+  );
+}
 
 const BACKLOGS = [
   { name: "parents", groups: 1, limits: {} },

@@ -8,6 +8,7 @@ import { LastRuns, type MissedRuns } from "../../schedule/last-runs.ts";
 import {
   byteLengthOf,
   groupOf,
+  hasBegun,
   hasSteps,
   isInFlow,
   type JobData,
@@ -272,7 +273,7 @@ export class QueueState {
   readonly ordered = new JobList<OpenJob>(ORDERS.added);
   /** The jobs that have an identity, in any state. */
   readonly identified = new JobList<OpenJob>(ORDERS.identity);
-  /** The waiting jobs that have steps, and that wait for no earlier job. */
+  /** The waiting jobs that have begun, see `hasBegun`, and that wait for no earlier job. */
   readonly begun = new JobList<OpenJob>(ORDERS.waiting);
   /** The size of the journals of the jobs that have steps, and that wait for no other job: in memory, and as payloads. */
   journalBytes = 0;
@@ -411,8 +412,8 @@ export class QueueState {
       this.childBytes += sign * sizeOfJob(job);
       this.childPayloadBytes += sign * payloadBytesOfJob(job);
     }
+    if (state === "waiting" && !job.isBehind && hasBegun(job)) this.begun.update(job, sign);
     if (job.journal !== undefined && hasSteps(job) && !job.isBehind && state !== "waiting-children") {
-      if (state === "waiting") this.begun.update(job, sign);
       this.journalBytes += sign * sizeOfJournal(job.journal);
       this.journalPayloadBytes += sign * job.journal.steps.payloadBytes;
     }

@@ -6,7 +6,7 @@ import {
   type AssignedJob,
   consumerOf,
   groupOf,
-  hasSteps,
+  hasBegun,
   type OfConsumer,
   type OpenJob,
   sumOfBytes,
@@ -127,15 +127,15 @@ function hasCapacityToStart({ name, consumers }: QueueState, count: number, cont
 
 /**
  * Returns the job that starts in place of the next job. While the queue's journals lack the capacity to double, only
- * jobs that have steps start. Otherwise a backlog would fill the quota with sleeping jobs, and none of them could store
- * its next step. Small journals hold no job back, so that a full queue of other jobs still drains.
+ * jobs that have steps start, and their children. Otherwise a backlog would fill the quota with sleeping jobs, and none
+ * of them could store its next step. Small journals hold no job back, so that a full queue of other jobs still drains.
  *
  * @param count the number of jobs that the running command has taken so far
  * @throws Rejection `QUOTA_EXCEEDED` instead of letting the command take no job
  */
 function admit(queue: QueueState, next: OpenJob, count: number, context: Context): OpenJob | undefined {
   const { name, begun, journalBytes: bytes, journalPayloadBytes: payloadBytes } = queue;
-  if (bytes === 0 || hasSteps(next)) return next;
+  if (bytes === 0 || hasBegun(next)) return next;
   const isSmall = bytes <= context.historyBytes && payloadBytes <= context.historyPayloadBytes;
   if (isSmall || context.findShortage("accepted", name, { bytes, payloadBytes }) === null) return next;
   let job = begun.firstOf(groupOf(next)) ?? begun.first;
