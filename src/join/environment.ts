@@ -31,8 +31,9 @@ export function environmentOf(options: EnvironmentOptions, read?: SecretReader):
   if (proxies.length > 0) throw invalidArgument(UNUSED_PROXIES);
   // Do not spread the environment: the `security` getter of the real one reads CONCLAVE_SECRET, even if `secret`
   // overrides it.
-  const { clock, random, network, disk, memoryBytes, resolver, processName, warn, wrapHandler } = environment;
-  return { clock, random, network, disk, memoryBytes, resolver, processName, security, warn, wrapHandler };
+  const { clock, random, network, disk, memoryBytes, resolver, processName, warn, wrapHandler, beginMoment } =
+    environment;
+  return { clock, random, network, disk, memoryBytes, resolver, processName, security, warn, wrapHandler, beginMoment };
 }
 
 /** @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` */
