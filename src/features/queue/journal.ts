@@ -57,6 +57,8 @@ export interface StoredStep extends Step {
   readonly token?: number | undefined;
   /** The position of a child among the children of its parent. */
   readonly childIndex?: number | undefined;
+  /** Set by `retry` for a step with `isFatal`, until the step has run again or its failure is confirmed. */
+  readonly isWithheld?: true | undefined;
 }
 
 /** A message of `queue.send`, or the report of a child. */

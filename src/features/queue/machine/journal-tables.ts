@@ -114,8 +114,11 @@ export class JournalTables {
       return hasFailed === true && (type === "undo" || (order > handled && !failed.isBlocked));
     };
     for (const [index, step] of steps.entries()) {
-      const { order, value, hasFailed, failures, finishedAt, isHeld, isFatal, message, dueMs, ...unfinished } = step;
+      const { order, value, hasFailed, failures, finishedAt, isHeld, isFatal, isWithheld, ...rest } = step;
+      const { message, dueMs, ...unfinished } = rest;
       if (isRepeated(step)) journal = this.putStep(queue, journal, index, unfinished);
+      else if (isFatal && !failed.isBlocked && failed.failure === undefined)
+        journal = this.putStep(queue, journal, index, { ...step, isWithheld: true });
     }
     return journal;
   }
