@@ -32,6 +32,8 @@ export class JournalCopy {
   readonly #stored = new Map<string, StoredStep>();
   /** The part of them that this run has not called yet. It leaves out the steps that corrected code may always omit. */
   readonly #unreplayed = new Map<string, StoredStep>();
+  /** The keys of the held steps that this run may omit, and has not called yet. */
+  readonly #uncalledHeld = new Set<string>();
   /** The `order` of the newest outcome of earlier runs, and of the newest one that this run has received. */
   #newestOrder = 0;
   #receivedOrder = 0;
@@ -52,7 +54,7 @@ export class JournalCopy {
 
   /** True while the function is at a place that an earlier run has passed. */
   get isInPast(): boolean {
-    if (this.#receivedOrder < this.#newestOrder) return true;
+    if (this.#receivedOrder < this.#newestOrder || this.#uncalledHeld.size > 0) return true;
     for (const { order } of this.#unreplayed.values()) if (order === undefined) return true;
     return false;
   }
@@ -75,6 +77,7 @@ export class JournalCopy {
       this.stepCount++;
       this.#count(step);
       if (step.hasUndo) this.undoable.push(step);
+      if (step.isHeld && !step.hasUndo) this.#uncalledHeld.add(keyOfStep(step));
       if (step.type === "patched" || step.type === "undo" || (step.isHeld && !step.hasUndo)) continue;
       this.#unreplayed.set(keyOfStep(step), step);
       this.#newestOrder = Math.max(this.#newestOrder, step.order ?? 0);
@@ -85,6 +88,7 @@ export class JournalCopy {
   replay(step: StepName): StoredStep | undefined {
     const stored = this.#stored.get(keyOfStep(step));
     this.#unreplayed.delete(keyOfStep(step));
+    this.#uncalledHeld.delete(keyOfStep(step));
     if (stored === undefined && step.type !== "patched" && step.type !== "undo")
       this.#hasNewCallInPast ||= this.#receivedOrder < this.#newestOrder;
     return stored;
