@@ -35,8 +35,9 @@ export async function runJobs(send: Send): Promise<string | null> {
   return null;
 }
 
-/** Wakes the suspended jobs, because their waits might have no end. */
+/** Wakes the blocked jobs, and the suspended jobs, because their waits might have no end. */
 async function wakeJobs(send: Send, queue: string): Promise<void> {
+  await send("sweep", { queue, states: ["delayed"], action: "unblock" });
   for (const { id } of (await send("jobs", { queue, state: "delayed", cursor: null, limit: 100 })).jobs) {
     const journal = await send("journal", { queue, id, firstStep: 0, firstMessage: 0, withValues: false });
     if (journal?.waits !== undefined) await send("changeDelay", { queue, id, delayMs: 0 });
@@ -57,7 +58,8 @@ async function runJob(send: Send, queue: string): Promise<boolean> {
   if (job === undefined) return false;
   const attempt = { id: job.id, serial: job.serial, consumer: consumerOf(CONSUMER, 0), token: job.token };
   if ((await send("ack", { queue, acks: [attempt] }))[0]) return true;
-  if ((await send("waitForChildren", { queue, ...attempt })) === "aborted") {
+  // A job with steps can't wait for the children that BullMQ has added to it.
+  if (job.journal?.hasSteps || (await send("waitForChildren", { queue, ...attempt })) === "aborted") {
     await send("nack", { queue, ...attempt, delayMs: 0, isUnrecoverable: true });
   }
   return true;

@@ -4,8 +4,9 @@
  */
 
 import { MAX_MESSAGES, MAX_STEPS } from "../../../../../src/features/queue/bounds.ts";
-import { type SentStep, STEP_TYPES } from "../../../../../src/features/queue/journal.ts";
+import { STEP_TYPES } from "../../../../../src/features/queue/journal.ts";
 import type { Pushed } from "../../../../../src/features/queue/machine/deduplication.ts";
+import type { SentStep } from "../../../../../src/features/queue/machine/journal.ts";
 import type { queues } from "../../../../../src/features/queue/machine/machine.ts";
 import type { OperationStatus } from "../../../../../src/features/queue/machine/operation-records.ts";
 import type { TakeResponse } from "../../../../../src/features/queue/machine/take.ts";
@@ -55,13 +56,14 @@ const RECENT = 4;
 /** The commands that are missing on purpose. Timers call most of them, and the others need the outbox of PostgreSQL. */
 type Unused =
   | ("wake" | "jobExpired" | "scheduleDue" | "operationDue" | "operationExpired" | "deduplicationExpired")
+  | "cancelChildren"
   | ("historyExpired" | "historyFull" | "pushFromOutbox" | "deleteReceipts" | "refuseCommand" | "deleteGarbage");
 type Used = Exclude<keyof Commands, Unused>;
 
 /** The frequency of each command. The compiler demands an entry for each new command. */
 // biome-ignore format: a table
 const WEIGHTS: Readonly<Record<Used, number>> = {
-  push: 21, take: 16, giveBack: 2, extend: 1, progress: 1,
+  push: 21, take: 16, takeAgain: 2, giveBack: 2, extend: 1, progress: 1,
   ack: 8, nack: 10, waitForChildren: 6, recordSteps: 5, send: 4,
   updateData: 1, updateProgress: 1, log: 1, trimLog: 1, changePriority: 2, changeDelay: 1, releaseDeduplication: 1,
   retry: 5, cancel: 3, detach: 2, remove: 4, sweep: 5, continueOperation: 6, obliterate: 1,
@@ -112,6 +114,11 @@ export class RandomCommands {
       const { queue, consumer, steps } = args as ArgsOf<"recordSteps">;
       const waits = steps.flatMap(({ index, delayMs }) => (delayMs === undefined ? [] : index));
       await send("giveBack", { queue, consumer, hasStarted: true, suspension: { waits, messageCount: prng.below(3) } });
+    }
+    if (name === "takeAgain" && result !== null) {
+      const { queue, id, serial, consumer } = args as ArgsOf<"takeAgain">;
+      const { token } = (result as { job: OfTakenJob }).job;
+      this.#attempts = [...this.#attempts, { queue, id, serial, consumer, token }].slice(-RECENT);
     }
     if (name === "take") {
       const { queue, consumer } = args as ArgsOf<"take">;
@@ -166,17 +173,18 @@ class Arguments {
         maxAttempts: prng.pick([1, 2, null, null, null]),
         ...this.#some({ labels: ["label", "label"], needsRecords: true, throttle: RATE_LIMIT }),
       }),
+      takeAgain: () => ({ ...this.#attempt(), ...timeout, maxAttempts: prng.pick([1, 2, null]) }),
       giveBack: () => {
         const { queue, consumer } = this.#attempt();
         const waits = this.#list(3, () => this.#forge(prng.below(2), MAX_STEPS - 1));
         const suspension = { waits, messageCount: this.#forge(0, MAX_MESSAGES) };
         const optional = this.#some({ hasStarted: true, delayMs: this.#delay(), isFirst: true }, 0.5);
-        return { queue, consumer, ...optional, ...this.#some({ suspension }) };
+        return { queue, consumer, ...optional, ...this.#some({ suspension, isUndone: true }) };
       },
       recordSteps: () => {
         const first = this.#forge(0, 2);
         const steps = this.#list(3, () => null).map((_, i) => this.#step(first + i));
-        return { ...this.#attempt(), steps, ...this.#some({ resetsAttempts: true }) };
+        return { ...this.#attempt(), steps };
       },
       send: () => ({
         ...job,
@@ -189,7 +197,10 @@ class Arguments {
         const acks = this.#list(prng.pick([1, 1, 3]), () => ({ ...this.#report(), result: this.#bytes() }));
         return { queue: acks[0]?.queue ?? queue, acks: acks.map(({ queue: _, ...ack }) => ack) };
       },
-      nack: () => ({ ...this.#report(), delayMs: this.#delay(), reason: "failed", isUnrecoverable: prng.chance(0.6) }),
+      nack: () => ({
+        ...{ ...this.#report(), delayMs: this.#delay(), reason: "failed", isUnrecoverable: prng.chance(0.6) },
+        ...this.#some({ isBlocking: true, isCountedByStep: true }),
+      }),
       waitForChildren: () => ({
         ...this.#report(),
         ...this.#some({ descendants: this.#descendants(false), mayWait: true }, 0.5),
@@ -209,7 +220,7 @@ class Arguments {
       sweep: () => ({
         ...group(),
         ...this.#resumption(),
-        action: prng.pick(["drain", "clean", "retry", "promote"]),
+        action: prng.pick(["drain", "clean", "retry", "promote", "unblock"]),
         states: JOB_STATES.filter((state) => state !== "active").filter(() => prng.chance(0.4)),
         ...this.#some({ isPrioritized: prng.chance(0.5), isSelective: true, limit: 1 + prng.below(4) }),
       }),
@@ -286,6 +297,8 @@ class Arguments {
       ...this.#some({ delayMs: this.#forge(this.#delay(0.8)) }, 0.7),
       ...this.#some({ order, value: this.#value(), hasFailed: true, reason: "failed" }, 0.4),
       ...this.#some({ attempts, failures: attempts, ranMs, isRunning: true, message: this.#forge(0, MAX_MESSAGES) }),
+      ...this.#some({ hasUndo: true, isInDoubt: true, isHeld: true, isFatal: true, messageOccurrence: this.#forge(1) }),
+      ...this.#some({ child: this.#descendants(prng.chance(0.1))[0] }),
     };
   }
 

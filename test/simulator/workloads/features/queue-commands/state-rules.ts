@@ -78,8 +78,9 @@ function* findWrongIndexes(queue: QueueState, jobs: readonly OpenJob[]): Generat
   yield* compare(
     "the list begun",
     listed(queue.begun),
-    ids((job) => hasSteps(job) && !job.isBehind && stateOfAny(job) === "waiting"),
+    ids((job) => (hasSteps(job) || job.parent?.onFailure === "call") && !job.isBehind && stateOfAny(job) === "waiting"),
   );
+  yield* compare("blocked", [queue.blocked], [ids((job) => job.journal?.isBlocked).length]);
   yield* compare(
     "consumers",
     [...queue.consumers.values()],

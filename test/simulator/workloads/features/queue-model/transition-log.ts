@@ -26,8 +26,9 @@ export interface LoggedTransition {
 const TABLE: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   null: { waiting: "added", delayed: "added", "waiting-children": "added" },
   waiting: {
-    waiting: "replaced updated progress",
+    waiting: "replaced rescheduled updated progress",
     delayed: "replaced rescheduled",
+    "waiting-children": "rescheduled",
     active: "started",
     failed: "failed",
     null: "removed skipped",
@@ -35,12 +36,13 @@ const TABLE: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   delayed: {
     waiting: "due replaced rescheduled child-finished",
     delayed: "replaced rescheduled updated progress",
+    "waiting-children": "rescheduled",
     failed: "failed",
     null: "removed skipped",
   },
   "waiting-children": {
-    "waiting-children": "child-finished updated progress",
-    waiting: "child-finished",
+    "waiting-children": "child-finished rescheduled updated progress",
+    waiting: "child-finished rescheduled",
     delayed: "child-finished",
     failed: "failed",
     null: "removed",
