@@ -34,6 +34,11 @@ export const NO_COVERAGE = {
   callsReplayed: 0,
   suspensions: 0,
   messagesReceived: 0,
+  undosRun: 0,
+  childrenCalled: 0,
+  runsBlocked: 0,
+  /** Functions that have ended after their job was suspended. */
+  lateEnds: 0,
   /** Times that the subscriber of a queue was told that it has missed events. */
   eventGaps: 0,
   /** Operations that clients have started with features other than actors and queues. */

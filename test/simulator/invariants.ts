@@ -124,7 +124,14 @@ export const INVARIANTS = {
     "A workflow gets the outcome of a step only once it is stored, and then the step never runs again. Each step has its own idempotency key.",
   "replays-equal": "Each run of a workflow makes the same calls, and gets the same outcomes in the same order.",
   "messages-exact":
-    "A workflow receives each message once and in order, unless the timeout came first. A receive that has lost a race gets none.",
+    "A receive returns the message with its name and index, unless the timeout came first. A job gets one message for each id.",
+  "past-unchanged":
+    "A run starts nothing until it has replayed the journal, even if the code has changed. `patched` is false only at places that the job has passed.",
+  "undos-exact":
+    "A job that fails undoes each begun step, the newest first and with its true outcome, after its steps and children have ended. No other job undoes a step.",
+  "children-once": "A call of `job.child` adds one child, and gets the outcome of that child.",
+  "bugs-block":
+    "A bug blocks a job that has steps, and repeats none of them. A correct function is never blocked or refused.",
   "waits-on-time": "A suspended workflow wakes when its message has come or its wait is due. No wait ends early.",
   "waiting-bounded": "The calls of `result` of one client for one queue share one watch.",
   "actors-exact":

@@ -1,5 +1,6 @@
 /** A simulated process: its clock, random numbers, network and disk. After it has exited, none of its events happen. */
 
+import type { Moment } from "../../../src/platform/runtime/async/moment.ts";
 import { type DiskOperation, MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import type {
   AcceptedSocket,
@@ -94,6 +95,7 @@ export class Process implements NetworkProcess {
       network: network.of(this),
       disk,
       security: options.security,
+      beginMoment: () => beginMoment(scheduler),
       warn: (_kind, text, detail = "") => void this.warnings.set(text, detail),
     };
   }
@@ -176,6 +178,16 @@ export class Process implements NetworkProcess {
     const delayMs = this.#prng.skewed(Math.max(minMs, MIN_OPERATION_MS), maxMs);
     return new Promise((resolve) => void this.#schedule(delayMs, "disk", resolve));
   }
+}
+
+/** The microtasks of a simulation never run out, so a moment lasts until the next event. */
+function beginMoment(scheduler: Scheduler): Moment {
+  const { events } = scheduler;
+  return {
+    get isOver() {
+      return scheduler.events !== events;
+    },
+  };
 }
 
 /** Accepts connections at a port of a process. The simulated network needs no other options. */

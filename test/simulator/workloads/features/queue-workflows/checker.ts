@@ -1,25 +1,33 @@
 /**
  * Checks one workflow. It compares what the runs of the function observe with each other, and with the commands that the
- * cluster has accepted. It does not read the journal.
+ * cluster has accepted.
  */
 
-import { keyOfStep, type SentStep } from "../../../../../src/features/queue/journal.ts";
-import type { JobState } from "../../../../../src/features/queue/records.ts";
+import { keyOfStep } from "../../../../../src/features/queue/journal.ts";
+import type { SentStep } from "../../../../../src/features/queue/machine/journal.ts";
+import type { AssignedJob, Failure, JobState } from "../../../../../src/features/queue/records.ts";
+import type { UndoContext } from "../../../../../src/features/queue/worker/job.ts";
 import type { Invariant } from "../../../invariants.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { LoggedTransition } from "../queue-model/transition-log.ts";
-import { CHANGING_NAME, type MadeCall, outcomeOfStep, type Run, type RunListener } from "./run.ts";
-import { NEVER, type Wait, type Workflow } from "./workflow.ts";
+import { isCompleted, JournalModel, type StoredCall } from "./journal-model.ts";
+import {
+  CHILD_FAILED,
+  type Execution,
+  type MadeCall,
+  outcomeOfStep,
+  RENAMED,
+  type Run,
+  type RunListener,
+  TIMED_OUT,
+  TYPE_ERROR,
+} from "./run.ts";
+import { UndoChecker } from "./undo-checker.ts";
+import type { Child, Program, Wait } from "./workflow.ts";
 
 export const MAX_ATTEMPTS = 3;
-
-/** A call whose command the cluster has accepted. */
-interface StoredCall extends Pick<SentStep, "after" | "order" | "hasFailed"> {
-  /** The run that has stored it. */
-  readonly token: number;
-  /** The cluster's `elapsedMs` at which a wait ends. */
-  readonly dueMs: number;
-}
+/** Matches the errors of all bugs. */
+const BUG = new RegExp(`${TYPE_ERROR}|was called|where an earlier run|has no stored result`);
 
 export interface SentMessage {
   readonly name: string;
@@ -28,197 +36,315 @@ export interface SentMessage {
   readonly messageId: string | undefined;
 }
 
-interface StoredMessage extends SentMessage {
-  readonly sentMs: number;
-  /** The key of the call that has received it. */
-  receivedBy?: string;
-}
-
-/** The position of a run that has left the common path on purpose, or whose function has ended. */
-const OFF_PATH = Number.POSITIVE_INFINITY;
-
 export class WorkflowChecker implements RunListener {
   readonly id: string;
-  readonly workflow: Workflow;
+  readonly program: Program;
+  readonly parent: WorkflowChecker | null;
+  readonly journal = new JournalModel();
+  readonly messages: (SentMessage & { readonly sentMs: number })[] = [];
   /** Null before the job is added, and after it is removed. */
   state: JobState | null = null;
   /** The number of finished calls and of failed attempts. */
   progress = 0;
-  /** The token of the most recent attempt. */
-  token = 0;
-  readonly messages: StoredMessage[] = [];
+  /** True once the job has had a run with the patches of its function. */
+  hasPatches = false;
+  /** True once a client has called `remove`. */
+  isUnwanted = false;
+  /** True if the job was cancelled, or its most recent attempt has failed. */
+  mayFail = false;
+  /** The run in whose waits the job is suspended. */
+  suspendedBy: Run | undefined;
   readonly #context: FeatureContext;
-  /** By the key of the call, as in the next two maps. */
-  readonly #stored = new Map<string, StoredCall>();
+  readonly #undos = new UndoChecker(this.journal, (detail) => this.#report("undos-exact", detail));
+  /** By the key of the call, as in the next three maps. */
   readonly #outcomes = new Map<string, string>();
-  readonly #steps = new Map<string, { readonly idempotencyKey: string; readonly tokens: number[] }>();
-  /** The events of the run that has come furthest, and the position of each run among them. */
-  readonly #path: string[] = [];
-  readonly #positions = new Map<Run, number>();
-  /** The runs by their tokens. Those with a token below `#firstToken` have started before the most recent `retry`. */
+  readonly #executions = new Map<string, Execution[]>();
+  /** The runs that have stored a failed attempt of a step since the most recent `retry`. */
+  readonly #stepFailures = new Map<string, Set<number>>();
+  readonly #children = new Map<string, WorkflowChecker>();
+  /** The states in which the job has ended. It can be retried before its parent runs. */
+  readonly #ends = new Set<JobState | null>();
+  /** The events of the run that has come furthest with the current code, and the position of the current run. */
+  #path: string[] = [];
+  #position = 0;
+  /** The runs by their tokens, and the token of the most recent attempt. */
   readonly #runs = new Map<number, Run>();
+  #token = 0;
+  /** The runs with a lower token have started before the most recent `retry`. */
   #firstToken = 0;
-  /** The run that has suspended the job, until a call finishes. */
-  #suspendedBy: Run | undefined;
-  #isSuspended = false;
+  /** True from a suspension until a call finishes. */
+  #isWaiting = false;
   /** The tokens of the attempts that have failed since the job has made progress. */
   #failures: number[] = [];
-  #hasChangingName = false;
-  #isNewestChanging = false;
 
-  constructor(context: FeatureContext, id: string, workflow: Workflow) {
+  constructor(context: FeatureContext, id: string, program: Program, parent: WorkflowChecker | null = null) {
     this.#context = context;
     this.id = id;
-    this.workflow = workflow;
+    this.program = program;
+    this.parent = parent;
   }
 
   get isOpen(): boolean {
     return this.state !== null && this.state !== "completed" && this.state !== "failed";
   }
 
-  /** The waits in which the job is suspended. */
+  get isHeld(): boolean {
+    return this.journal.filter(({ isHeld }) => isHeld).length > 0;
+  }
+
+  /** The sleeps and receives in which the job is suspended. */
   get waits(): Wait[] {
-    const calls = this.#isSuspended ? [...(this.#suspendedBy?.calls.values() ?? [])] : [];
-    return calls.flatMap(({ call, state }) => (state === "open" && call.type !== "step" ? call : []));
+    const calls = [...(this.suspendedBy?.calls.values() ?? [])];
+    return calls.flatMap(({ call, isOpen }) => (isOpen && "ms" in call ? call : []));
   }
 
   get completedCalls(): number {
-    return [...this.#stored.values()].filter(({ order, hasFailed }) => order !== undefined && !hasFailed).length;
+    return this.journal.filter(isCompleted).length;
   }
 
   addRun(run: Run): void {
     this.#runs.set(run.token, run);
+    if (run.code.hasPatches !== this.hasPatches) [this.hasPatches, this.#path] = [true, []];
   }
 
-  onPath(run: Run, event: string): void {
-    const position = this.#positions.get(run) ?? 0;
-    if (position === OFF_PATH || run.token < this.#firstToken) return;
-    if (event.includes(CHANGING_NAME)) {
-      this.#hasChangingName = true;
-      this.#positions.set(run, OFF_PATH);
-      return;
-    }
-    this.#path[position] ??= event;
-    if (this.#path[position] !== event)
-      this.#report("replays-equal", `has ${event} with token ${run.token}, but an earlier run ${this.#path[position]}`);
-    this.#positions.set(run, event === "the end" ? OFF_PATH : position + 1);
+  addChild(id: string, key: string, token: number): WorkflowChecker {
+    if (this.#children.has(key)) this.#report("children-once", `adds a second child for ${key}`);
+    const call = this.#runs.get(token)?.calls.get(key)?.call as Child;
+    const child = new WorkflowChecker(this.#context, id, call.program, this);
+    this.#children.set(key, child);
+    this.#context.count("childrenCalled");
+    return child;
   }
 
-  onStepStart({ token }: Run, key: string, idempotencyKey: string): number {
-    const step = this.#steps.get(key) ?? { idempotencyKey, tokens: [] };
-    this.#steps.set(key, step);
-    const stored = this.#stored.get(key);
-    // A run that has lost the job can't know what later runs have stored.
-    const isStored = stored?.order !== undefined && stored.token <= token && token >= this.#firstToken;
-    if (isStored || step.tokens.includes(token)) this.#report("steps-once", `runs ${key} again, with token ${token}`);
-    const owner = [...this.#steps].find(([, one]) => one.idempotencyKey === idempotencyKey)?.[0];
-    if (owner !== key) this.#report("steps-once", `gives ${key} the idempotency key of ${owner ?? "no earlier run"}`);
-    this.#context.count("stepsRun");
-    return step.tokens.push(token) - 1;
+  onCall(run: Run, { key, call }: MadeCall): void {
+    if (!this.#isOnPath(run)) return;
+    this.#addToPath(`a call of ${key}`);
+    if (call !== (this.journal.calls.get(key)?.call ?? call))
+      this.#report("replays-equal", `calls ${key} at another place, with token ${run.token}`);
   }
 
-  onOutcome({ token }: Run, made: MadeCall, outcome: string): void {
-    if (token < this.#firstToken) return;
-    const { key, call } = made;
-    const stored = this.#stored.get(key);
-    const expected = call.type === "step" ? outcomeOfStep(key, stored?.token ?? 0) : this.#outcomes.get(key);
-    if (stored?.order === undefined) this.#report("steps-once", `gets the outcome of ${key} before it is stored`);
-    else if (outcome !== (expected ?? outcome)) this.#report("replays-equal", `gets "${outcome}" for "${expected}"`);
-    else if (this.#outcomes.has(key)) this.#context.count("callsReplayed");
-    else if (call.type === "receive") this.#checkReceived(made, outcome, stored.dueMs);
+  onOutcome(run: Run, { key, call }: MadeCall, outcome: string): void {
+    if (!this.#isOnPath(run)) return;
+    if (run.state === "running") this.#addToPath(`"${outcome}" from ${key}`);
+    const [stored, earlier] = [this.journal.calls.get(key), this.#outcomes.get(key)];
     this.#outcomes.set(key, outcome);
+    if (BUG.test(outcome)) this.#report("bugs-block", `has no bug, but gets "${outcome}"`);
+    else if (outcome !== (earlier ?? outcome)) this.#report("replays-equal", `gets "${outcome}" for "${earlier}"`);
+    else if (earlier !== undefined) this.#context.count("callsReplayed");
+    else if (call.type === "patched" && outcome === "false") {
+      if (!this.journal.isAheadOf(run)) this.#report("past-unchanged", `skips ${key} at a new place`);
+    } else if (stored?.order === undefined)
+      this.#report("steps-once", `gets the outcome of ${key} before it is stored`);
+    else if (call.type === "receive") this.#checkReceived(key, call, outcome, stored.dueMs);
+    else if (call.type === "child") this.#checkChild(key, outcome);
+    else if (call.type === "step") {
+      const expected = stored.reason?.includes("`timeoutMs`") && stored.hasFailed ? TIMED_OUT : undefined;
+      if (outcome !== (expected ?? outcomeOfStep(key, stored.token)))
+        this.#report("replays-equal", `gets "${outcome}" from ${key}, which token ${stored.token} has stored`);
+    }
   }
 
-  /** Follows an accepted command `recordSteps`. */
+  onExecution(run: Run, execution: Execution): number {
+    const { key, token, idempotencyKey } = execution;
+    const [executions, stored] = [this.#executions.get(key) ?? [], this.journal.calls.get(key)];
+    this.#executions.set(key, [...executions, execution]);
+    // A run that has lost the job can't know what later runs have stored.
+    const known = stored !== undefined && stored.token <= token && token >= this.#firstToken ? stored : undefined;
+    if ((known?.order !== undefined && !known.mayRepeat) || executions.some((one) => one.token === token))
+      this.#report("steps-once", `runs ${key} again, with token ${token}`);
+    if (known?.isHeld) this.#report("bugs-block", `repeats ${key} without a retry`);
+    const [owner] = [...this.#executions].find(([, [first]]) => first?.idempotencyKey === idempotencyKey) ?? [];
+    if (owner !== key) this.#report("steps-once", `gives ${key} the idempotency key of ${owner ?? "no earlier run"}`);
+    this.#checkCaughtUp(run, key);
+    this.#undos.onExecution(run, execution);
+    this.#context.count("stepsRun");
+    return executions.length;
+  }
+
+  onUndo(run: Run, key: string, context: UndoContext<unknown>): void {
+    if (run.token !== this.#token) return;
+    this.#undos.onUndo(run, key, context);
+    const child = [...this.#children.values()].find((one) => one.#ends.size === 0);
+    if (child !== undefined) this.#report("undos-exact", `undoes ${key} before its child ${child.id} has ended`);
+    this.#context.count("undosRun");
+  }
+
+  onAcceptedMisuse(): void {
+    this.#report("bugs-block", "starts a step after the function has awaited other work");
+  }
+
+  /** Follows an accepted `take`. With `lateToken`, follows a `takeAgain` of that run. */
+  take({ token, journal }: AssignedJob, lateToken?: number): void {
+    if (token <= this.#token) return; // The client has repeated its command.
+    [this.#token, this.#position] = [token, 0];
+    if (lateToken !== undefined) this.#runs.set(token, this.#runs.get(lateToken) as Run);
+    if (journal?.isUndoing && !this.#undos.hasBegun) {
+      if (!this.#mayBeFailing) this.#report("undos-exact", "is undone, although it has not failed");
+      [this.#undos.firstToken, this.#failures, this.#path] = [token, [], []];
+    }
+    this.mayFail = false;
+  }
+
+  /** Follows an accepted `recordSteps`. */
   record(token: number, steps: readonly SentStep[]): void {
-    const { elapsedMs } = this.#context.log;
+    const [{ elapsedMs }, run] = [this.#context.log, this.#runs.get(token) as Run];
     for (const step of steps) {
-      const { type, name, after, order, hasFailed, message } = step;
-      const [key, before] = [keyOfStep(step), this.#stored.get(keyOfStep(step))];
-      if (before?.order !== undefined) continue; // The client has repeated its command.
-      const { ms = NEVER } = (this.#runs.get(token)?.calls.get(key)?.call ?? {}) as Partial<Wait>;
-      const dueMs = before?.dueMs ?? elapsedMs + ms;
-      this.#stored.set(key, { token, after, order, hasFailed, dueMs });
-      if (order === undefined) continue;
-      if (type !== "step" && message === undefined && elapsedMs < dueMs)
-        this.#report("waits-on-time", `ends ${key} ${dueMs - elapsedMs} ms early`);
-      const isChanging = name.startsWith(CHANGING_NAME);
-      if (!isChanging || !this.#isNewestChanging) this.#failures = [];
-      [this.#isNewestChanging, this.#suspendedBy] = [isChanging, undefined];
+      const key = keyOfStep(step);
+      if (!this.journal.calls.has(key)) this.#checkCaughtUp(run, key);
+      // The run might have tried the path on which this call has not failed.
+      if (step.isFatal && this.journal.calls.get(key)?.mayRepeat) this.#path = [];
+      const stored = this.journal.record(run, step, elapsedMs);
+      if (stored === null) continue;
+      this.#outcomes.delete(key);
+      this.#checkAttempts(key, stored);
+      if (step.order === undefined) continue;
+      if (stored.call && "ms" in stored.call && step.message === undefined && elapsedMs < stored.dueMs)
+        this.#report("waits-on-time", `ends ${key} ${stored.dueMs - elapsedMs} ms early`);
+      [this.#failures, this.#isWaiting] = [[], false];
       this.progress++;
     }
   }
 
-  /** Follows a command `send`. @param isKept false if the history has deleted the job, and so the ids of its messages */
+  /** Follows an accepted `nack`. */
+  nack(token: number, { reason = "", isBlocking }: Failure): void {
+    const isBug = isBlocking === true || BUG.test(reason.split("has failed")[0] as string);
+    const mayHaveBug = this.#runs.get(token)?.code.bug || this.isHeld;
+    if (isBug && !mayHaveBug) this.#report("bugs-block", `has no bug, but gets "${reason}"`);
+    if (!isBug || this.journal.calls.size === 0) this.mayFail = true;
+    else if (this.state === "delayed") this.#context.count("runsBlocked");
+    else if (!this.#mayBeFailing) this.#report("bugs-block", `is ${this.state} after "${reason}"`);
+  }
+
+  /** Follows a `send`. @param isKept false if the history has deleted the job, and so the ids of its messages */
   send(message: SentMessage, response: unknown, isKept: boolean): void {
     const { messageId } = message;
     const isDuplicate = messageId !== undefined && this.messages.some((one) => one.messageId === messageId);
-    const expected = isDuplicate ? "duplicate" : this.isOpen ? "sent" : "finished";
+    const isFailing = this.#undos.hasBegun || (this.#mayBeFailing && response === "finished");
+    const expected = isDuplicate ? "duplicate" : this.isOpen && !isFailing ? "sent" : "finished";
     if (isKept || this.isOpen ? response !== expected : response !== "finished" && response !== "not-found")
       this.#report("messages-exact", `is ${this.state}, and responds with "${response}" to "${message.value}"`);
     if (response === "sent") this.messages.push({ ...message, sentMs: this.#context.log.elapsedMs });
     this.#checkAwake();
   }
 
-  /** Follows an accepted command `giveBack` with a suspension. */
+  /** Follows an accepted `giveBack` with a suspension. */
   suspend(): void {
-    if (this.#suspendedBy !== undefined) this.#report("waits-on-time", "was woken, although no wait was over");
-    [this.#suspendedBy, this.#isSuspended] = [this.#runs.get(this.token), this.state === "delayed"];
+    const run = this.#runs.get(this.#token) as Run;
+    if (this.#isWaiting && !this.#mayBeFailing && run.state !== "broken")
+      this.#report("waits-on-time", "was woken, although no wait was over");
+    [this.#isWaiting, this.suspendedBy] = [true, this.state === "delayed" ? run : undefined];
     this.#context.count("suspensions");
     this.#checkAwake();
   }
 
-  follow({ type, to, attempt }: LoggedTransition): void {
-    [this.state, this.#isSuspended] = [to, false];
-    if (type === "attempt-failed") {
-      this.progress++;
-      this.#failures.push(this.token);
+  /** @param failure the arguments of a `nack` that has caused the transition, or "stalled" for a timer */
+  follow({ type, from, to, attempt }: LoggedTransition, failure: Failure | "stalled" | null): void {
+    const wasOpen = this.isOpen;
+    [this.state, this.suspendedBy] = [to, undefined];
+    if (wasOpen && !this.isOpen) this.#ends.add(to);
+    if (type === "rescheduled") this.#isWaiting = false;
+    if (failure === "stalled" && from === "active" && to !== "active") {
+      this.#undos.addStall(this.#token);
+      this.mayFail = true;
+    }
+    if (type === "attempt-failed") this.progress++;
+    if (type === "attempt-failed" && !(failure as Failure | null)?.isCountedByStep) {
+      this.#failures.push(this.#token);
       // A stalled attempt is taken back if its function has never started.
       const count = this.#failures.filter((token) => this.#runs.has(token)).length;
       if (count >= MAX_ATTEMPTS) this.#report("starts-bounded", `goes on after ${count} failures without progress`);
     }
-    // A run that has not replayed the newest step makes progress without getting new attempts.
-    if (type === "started" && attempt > 1 + this.#failures.length && !this.#hasChangingName)
+    if (type === "started" && attempt > 1 + this.#failures.length)
       this.#report("jobs-exact", `has attempt ${attempt} after ${this.#failures.length} failures without progress`);
+    if (type === "completed" && this.#undos.hasBegun) this.#report("undos-exact", "completes after it was undone");
+    if (type === "completed" && this.#runs.get(this.#token)?.state !== "ended")
+      this.#report("bugs-block", "completes, although its function has not reached its end");
+    if (type === "removed" && wasOpen && !this.#mayBeRemoved && (this.parent || this.journal.calls.size > 0))
+      this.#report("jobs-exact", "is drained in the middle of a workflow");
   }
 
-  /** Forgets the failures after which the function has called nothing. @param serial is above all earlier tokens */
-  retry(serial: number): void {
-    [this.#firstToken, this.#failures, this.#suspendedBy] = [serial, [], undefined];
-    const handled = Math.max(0, ...Array.from(this.#stored.values(), ({ after }) => after));
-    for (const [key, { order = 0, hasFailed, ...unfinished }] of this.#stored) {
-      if (!hasFailed || order <= handled) continue;
-      this.#stored.set(key, unfinished);
-      this.#outcomes.delete(key);
-      const position = this.#path.indexOf(`the outcome of ${key}`);
-      if (position >= 0) this.#path.length = position;
-    }
+  /** @param reason the `failedReason` of the job, unless the history has already deleted the job */
+  checkFailed(reason = "Not undone"): void {
+    this.#undos.checkFailed(reason, this.#failures.length < MAX_ATTEMPTS - 1);
   }
 
-  #findUnreceived(name: string): StoredMessage | undefined {
-    return this.messages.find((message) => message.name === name && message.receivedBy === undefined);
+  retry(isBlocked: boolean): void {
+    this.journal.retry(isBlocked, this.#undos.hasBegun);
+    [this.#firstToken, this.#path, this.#isWaiting] = [this.#token + 1, [], false];
+    if (!isBlocked) this.#failures = [];
+    this.#stepFailures.clear();
+    for (const key of this.#outcomes.keys()) if (!this.journal.calls.has(key)) this.#outcomes.delete(key);
   }
 
-  #checkReceived({ key, call, state }: MadeCall, outcome: string, dueMs: number): void {
-    const report = (detail: string): void => this.#report("messages-exact", `gets "${outcome}" in ${key}, ${detail}`);
-    const message = this.messages.find(({ value }) => value === outcome);
-    const oldest = this.#findUnreceived(call.name);
-    // After a changing name, a run can end before it has replayed a receive.
-    const isSkipped = oldest !== undefined && oldest !== message && !this.#hasChangingName;
-    if (isSkipped && (message !== undefined || oldest.sentMs < dueMs)) report(`and not "${oldest.value}"`);
-    if (outcome === "null") return;
-    if (message?.name !== call.name) report("which was not sent with this name");
-    else if (message.receivedBy !== undefined) report(`and also in ${message.receivedBy}`);
-    else if (state === "lost") report("which has lost its race");
-    else if (message.sentMs > dueMs) report("whose timeout has come first");
-    else message.receivedBy = key;
-    this.#context.count("messagesReceived");
+  /** The end of a parent cancels its children. */
+  get #mayBeFailing(): boolean {
+    const { parent } = this;
+    return this.mayFail || (parent !== null && (!parent.isOpen || parent.#ends.size > 0 || parent.#mayBeFailing));
+  }
+
+  get #mayBeRemoved(): boolean {
+    const { parent } = this;
+    return this.isUnwanted || (parent !== null && (parent.#ends.size > 0 || parent.#mayBeRemoved));
+  }
+
+  /** A run that has lost the job might read what later runs have stored. */
+  #isOnPath({ token, code }: Run): boolean {
+    return token === this.#token && this.state === "active" && code.renamed === undefined;
+  }
+
+  #addToPath(event: string): void {
+    this.#path[this.#position] ??= event;
+    const earlier = this.#path[this.#position++];
+    if (earlier !== event) this.#report("replays-equal", `has ${event} with token ${this.#token}, and had ${earlier}`);
+  }
+
+  #checkCaughtUp(run: Run, key: string): void {
+    if (run.token !== this.#token) return;
+    const missing = this.journal.findUnreplayed(run);
+    if (missing !== undefined)
+      this.#report("past-unchanged", `starts ${key} before it has called ${keyOfStep(missing)}`);
+    else if (key.endsWith(RENAMED)) this.#report("past-unchanged", `starts ${key}`);
+  }
+
+  /** A step with its own `attempts` fails permanently after exactly so many stored failures. */
+  #checkAttempts(key: string, { call, token, failures, isRunning, isHeld, hasFailed }: StoredCall): void {
+    if (call?.type !== "step" || failures === undefined || isRunning || isHeld) return;
+    const tokens = (this.#stepFailures.get(key) ?? new Set<number>()).add(token);
+    this.#stepFailures.set(key, tokens);
+    const { attempts } = call.options;
+    if (
+      attempts !== undefined &&
+      (hasFailed ? tokens.size < attempts && !call.isUnrecoverable : tokens.size >= attempts)
+    )
+      this.#report(
+        "starts-bounded",
+        `${hasFailed ? "gives up" : "repeats"} ${key} after ${tokens.size} of ${attempts}`,
+      );
+  }
+
+  #checkChild(key: string, outcome: string): void {
+    const child = this.#children.get(key);
+    const ends = child === undefined ? [] : [...child.#ends];
+    const isTrue = ends.some((end) => outcome === (end === "completed" ? child?.id : CHILD_FAILED));
+    if (!isTrue) this.#report("children-once", `gets "${outcome}" from ${key}, which has ended as [${ends}]`);
+  }
+
+  #findMessage({ name, index }: Wait) {
+    return this.messages.filter((message) => message.name === name)[index];
+  }
+
+  #checkReceived(key: string, call: Wait, outcome: string, dueMs: number): void {
+    const message = this.#findMessage(call);
+    const expected = message !== undefined && message.sentMs <= dueMs ? message.value : "null";
+    // A message can come in the millisecond of the timeout, but after it.
+    if (outcome !== expected && !(outcome === "null" && message?.sentMs === dueMs))
+      this.#report("messages-exact", `gets "${outcome}" from ${key}, and not "${expected}"`);
+    if (outcome !== "null") this.#context.count("messagesReceived");
   }
 
   #checkAwake(): void {
-    const [message] = this.waits.flatMap(({ type, name }) => (type === "receive" && this.#findUnreceived(name)) || []);
-    if (message !== undefined && !this.#hasChangingName)
-      this.#report("waits-on-time", `is suspended, although "${message.value}" has come`);
+    const [message] = this.waits.flatMap((wait) => (wait.type === "receive" && this.#findMessage(wait)) || []);
+    if (message !== undefined) this.#report("waits-on-time", `is suspended, although "${message.value}" has come`);
   }
 
   #report(invariant: Invariant, detail: string): void {

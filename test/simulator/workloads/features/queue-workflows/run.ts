@@ -1,155 +1,196 @@
 /** One call of a worker's function. It follows a random workflow, and tells its listener what the function observes. */
 
 import { type Job, UnrecoverableError } from "../../../../../src/client.ts";
-import { keyOfStep } from "../../../../../src/features/queue/journal.ts";
+import { keyOfStep, type StepName } from "../../../../../src/features/queue/journal.ts";
+import type { StepContext, UndoContext } from "../../../../../src/features/queue/worker/job.ts";
 import { MIN_PAYLOAD_BYTES } from "../../../../../src/platform/codec/payload.ts";
+import { hasCode } from "../../../../../src/platform/errors.ts";
+import { withResolvers } from "../../../../../src/platform/runtime/async/resolvers.ts";
 import type { Worker } from "../../../workload.ts";
-import { type Call, isCall, NEVER, type Step, type Workflow } from "./workflow.ts";
+import { type Call, MAX_STEP_MS, NEVER, type Patch, type Program, type Work, type Workflow } from "./workflow.ts";
 
-export const CHANGING_NAME = "changing";
-/** Some steps are long enough to be stored as running, and to overlap the end of a wait. */
-const MAX_STEP_MS = 500;
+/**
+ * The bugs of a bad deployment. The function awaits other work before a call, throws a `TypeError`, returns a result
+ * that can't be stored, or has renamed calls that the job has already made.
+ */
+export const BUGS = ["awaits", "throws", "unstorable", "renames"] as const;
 
-/** A call of `step`, `sleep` or `receive` in one run. */
-export interface MadeCall {
-  readonly call: Call;
-  /** As `keyOfStep`. */
-  readonly key: string;
-  /** `lost` means that another call has decided its `Promise.race` or `Promise.all`. An async function can't do that. */
-  state: "unused" | "open" | "lost" | "settled";
+/** The version of the function. */
+export interface Code {
+  readonly hasPatches: boolean;
+  readonly bug: (typeof BUGS)[number] | null;
+  readonly renamed: Pick<StepName, "type" | "name"> | undefined;
 }
 
-type Listen = (onSettled?: (hasFailed: boolean) => void) => Promise<void>;
+export const RENAMED = "renamed";
+export const TYPE_ERROR = "a bug between steps";
+/** The chance that a bug shows at one call. */
+const BUG_CHANCE = 0.3;
+const MAX_OTHER_WORK_MS = 100;
+
+/** A call of the job in one run. */
+export interface MadeCall {
+  readonly call: Call | Patch;
+  /** As `keyOfStep`. */
+  readonly key: string;
+  isOpen: boolean;
+}
+
+/** One call of the function of a step or of an undo. */
+export interface Execution extends StepContext {
+  /** The key of the step or of the undo. */
+  readonly key: string;
+  readonly token: number;
+  state: "running" | "returned" | "thrown";
+}
 
 export interface RunListener {
-  /** Is called for each call of the job, for each outcome, and for the end of the function. */
-  onPath(run: Run, event: string): void;
-  /** Returns the number of earlier runs of the step's function. */
-  onStepStart(run: Run, key: string, idempotencyKey: string): number;
+  onCall(run: Run, made: MadeCall): void;
   onOutcome(run: Run, made: MadeCall, outcome: string): void;
+  /** Returns the number of earlier executions. */
+  onExecution(run: Run, execution: Execution): number;
+  onUndo(run: Run, key: string, context: UndoContext<unknown>): void;
+  onAcceptedMisuse(run: Run): void;
 }
 
 /** Makes some values large enough to be stored on disk. `trimEnd` undoes that. */
 export const pad = ({ prng }: Worker, text: string): string => text.padEnd(prng.chance(0.2) ? MIN_PAYLOAD_BYTES : 0);
 
+export const outcomeOfStep = (key: string, token: number): string => `${key} with token ${token}`;
+export const TIMED_OUT = "timed out";
+export const CHILD_FAILED = "the child has failed";
+
+/** The id differs in each run, so that the cluster would accept a second child for a call. */
+export const idOfChild = (parent: string, key: string, token: number): string => `${parent}/${key}/${token}`;
+
+const never = (): Promise<never> => new Promise(() => {});
+
 export class Run {
   readonly token: number;
+  readonly code: Code;
+  readonly worker: Worker;
   /** By their keys. */
   readonly calls = new Map<string, MadeCall>();
-  readonly #worker: Worker;
+  /** `broken` means that a bug has shown between steps. A run makes calls only while it is `running`. */
+  state: "running" | "broken" | "ended" = "running";
   readonly #job: Job<unknown>;
   readonly #listener: RunListener;
   readonly #occurrences = new Map<string, number>();
+  /** Ends the function after a bug, past the `catch` blocks of the workflow. */
+  readonly #exit = withResolvers<void>();
 
-  constructor(worker: Worker, job: Job<unknown>, listener: RunListener) {
+  constructor(worker: Worker, job: Job<unknown>, code: Code, listener: RunListener) {
     this.token = job.fencingToken;
-    this.#worker = worker;
+    this.code = code;
+    this.worker = worker;
     this.#job = job;
     this.#listener = listener;
   }
 
-  async start(workflow: Workflow): Promise<void> {
+  /** Returns the id of the job. */
+  async start({ body, flushes }: Program): Promise<string> {
     try {
-      await this.#follow(workflow);
+      await Promise.race([this.#follow(body), this.#exit.promise]);
+      return this.#job.id;
     } finally {
-      this.#listener.onPath(this, "the end");
+      if (this.state === "running") this.state = "ended";
+      if (flushes) await this.#doOtherWork();
     }
   }
 
   async #follow(part: Workflow): Promise<void> {
-    if (isCall(part)) await this.#call(part)[1]();
-    else if (part.type === "sequence") for (const one of part.parts) await this.#follow(one);
-    else if (part.type === "race")
-      await this.#follow(part.after[await Promise.race(this.#startAll(part.parts, true))] as Workflow);
-    else if (part.type === "later") await this.#awaitLater(part);
-    else if (part.type === "try") {
+    if (part.type === "sequence") for (const one of part.parts) await this.#follow(one);
+    else if (part.type === "all") await Promise.all(part.parts.map((one) => this.#follow(one)));
+    else if (part.type === "race") {
+      const winner = await Promise.race(part.parts.map((one, index) => this.#follow(one).then(() => index)));
+      await this.#follow(part.after[winner] as Workflow);
+    } else if (part.type === "later") {
+      const promise = this.#call(part.call);
+      promise.catch(() => {});
+      if (part.rival !== null) await Promise.race([promise, this.#call(part.rival)]);
+      await this.#follow(part.between);
+      await promise;
+    } else if (part.type === "try") {
       await this.#follow(part.body).catch(async (error: unknown) => {
         await this.#follow(part.compensation);
         if (part.rethrows) throw error;
       });
-    } else if (part.type === "bug") {
-      const name = `${CHANGING_NAME} ${this.token}`;
-      if (part.hasChangingName) await this.#follow({ type: "step", name, failures: 0, isUnrecoverable: false });
-      throw new Error("failed outside of a step");
-    } else await Promise.all(this.#startAll(part.parts, false));
+    } else if (part.type === "patched")
+      await this.#follow(this.code.hasPatches && (await this.#call(part)) ? part.after : part.before);
+    else if (part.type === "throw") throw new Error("failed outside of a step");
+    else await this.#call(part as Call);
   }
 
-  /**
-   * Returns promises for the indexes of the parts.
-   *
-   * @param isRace if false, only a failure ends the wait for the other parts
-   */
-  #startAll(parts: readonly Workflow[], isRace: boolean): Promise<number>[] {
-    const calls: MadeCall[] = [];
-    return parts.map((part, index) => {
-      if (!isCall(part)) return this.#follow(part).then(() => index);
-      const [made, listen] = this.#call(part);
-      calls.push(made);
-      return listen((hasFailed) => lose(isRace || hasFailed ? calls : [])).then(() => index);
-    });
-  }
-
-  async #awaitLater({ call, rival, between }: Extract<Workflow, { type: "later" }>): Promise<void> {
-    const [made, listen] = this.#call(call);
-    let promise: Promise<void> | undefined;
-    if (rival !== null) {
-      const [other, listenToOther] = this.#call(rival);
-      promise = listen(() => lose([other]));
-      await Promise.race([promise, listenToOther(() => lose([made]))]);
-    }
-    await this.#follow(between);
-    if (made.state === "lost") made.state = "open";
-    await (promise ?? listen());
-  }
-
-  /** Returns the call, and a function that begins to use its promise. */
-  #call(call: Call): [MadeCall, Listen] {
-    const { type, name } = call;
+  #call(call: Call | Patch): Promise<unknown> {
+    if (this.state !== "running") return never();
+    if (this.#shows("awaits") || this.#shows("throws")) return this.#break().then(never);
+    const { type } = call;
+    const name = this.code.renamed?.type === type && this.code.renamed.name === call.name ? RENAMED : call.name;
     const occurrence = this.#occurrences.get(`${type} ${name}`) ?? 0;
     this.#occurrences.set(`${type} ${name}`, occurrence + 1);
-    const made: MadeCall = { call, key: keyOfStep({ type, name, occurrence }), state: "unused" };
+    const made: MadeCall = { call, key: keyOfStep({ type, name, occurrence }), isOpen: true };
     this.calls.set(made.key, made);
-    this.#listener.onPath(this, `a call of ${made.key}`);
-    const promise = this.#begin(made);
-    const listen: Listen = (onSettled) => {
-      const settle = (outcome: string, hasFailed: boolean): void => {
-        this.#listener.onOutcome(this, made, outcome);
-        this.#listener.onPath(this, `the outcome of ${made.key}`);
-        made.state = "settled";
-        onSettled?.(hasFailed);
-      };
-      made.state = "open";
-      return promise.then(
-        (value) => settle(String(value).trimEnd(), false),
-        (error: Error) => {
-          settle(error.message, true);
-          throw error;
-        },
-      );
+    this.#listener.onCall(this, made);
+    const settle = <T>(outcome: string, proceed: () => T): T | Promise<never> => {
+      made.isOpen = false;
+      this.#listener.onOutcome(this, made, outcome);
+      return this.state === "running" ? proceed() : never();
     };
-    return [made, listen];
+    return this.#begin(call, { type, name, occurrence }).then(
+      (value) => settle(String(value).trimEnd(), () => value),
+      (error: Error) => settle(describeFailure(error), () => Promise.reject(error)),
+    );
   }
 
-  #begin({ call, key }: MadeCall): Promise<unknown> {
-    if (call.type === "step")
-      return this.#job.step(call.name, ({ idempotencyKey }) => this.#runStep(call, key, idempotencyKey));
-    if (call.type === "sleep") return this.#job.sleep(call.name, call.ms);
-    return this.#job.receive(call.name, call.ms === NEVER ? {} : { timeoutMs: call.ms });
+  #begin(call: Call | Patch, step: StepName): Promise<unknown> {
+    const [job, key, { name, occurrence }] = [this.#job, keyOfStep(step), step];
+    if (call.type === "patched") return job.patched(name);
+    if (call.type === "child") return job.child(name, { id: idOfChild(job.id, key, this.token), data: null });
+    if (call.type === "step") {
+      const undo = (context: UndoContext<unknown>): Promise<unknown> => {
+        this.#listener.onUndo(this, key, context);
+        return this.#execute(call.undo as Work, keyOfStep({ ...step, type: "undo" }), context);
+      };
+      const options = { ...call.options, ...(call.undo && { undo }) };
+      return job.step(name, (context) => this.#execute(call, key, context), options);
+    }
+    const { type, ms, index } = call;
+    if (type === "sleep") return job.sleep(name, ms);
+    return job.receive(name, { ...(index + occurrence > 0 && { index }), ...(ms !== NEVER && { timeoutMs: ms }) });
   }
 
   /** The result and the error name the run, so that the checker can tell which of several runs was stored. */
-  async #runStep({ failures, isUnrecoverable }: Step, key: string, idempotencyKey: string): Promise<string> {
-    const { prng, sleep } = this.#worker;
-    const earlierRuns = this.#listener.onStepStart(this, key, idempotencyKey);
+  async #execute({ failures, isUnrecoverable }: Work, key: string, context: StepContext): Promise<unknown> {
+    const { prng, sleep } = this.worker;
+    const execution: Execution = { ...context, key, token: this.token, state: "running" };
+    const throws = this.#listener.onExecution(this, execution) < failures;
     if (prng.chance(0.7)) await sleep(prng.skewed(0, MAX_STEP_MS));
-    const outcome = outcomeOfStep(key, this.token);
-    if (earlierRuns < failures) throw isUnrecoverable ? new UnrecoverableError(outcome) : new Error(outcome);
-    return pad(this.#worker, outcome);
+    execution.state = throws ? "thrown" : "returned";
+    const outcome = context.signal.aborted ? "an outcome after the abort" : outcomeOfStep(key, this.token);
+    if (throws) throw isUnrecoverable ? new UnrecoverableError(outcome) : new TypeError(outcome);
+    return this.#shows("unstorable") ? () => {} : pad(this.worker, outcome);
+  }
+
+  #shows(bug: Code["bug"]): boolean {
+    return this.code.bug === bug && this.worker.prng.chance(BUG_CHANCE);
+  }
+
+  /** The other branches stop, because the corrected function could not replay calls that have overtaken this one. */
+  async #break(): Promise<void> {
+    this.state = "broken";
+    if (this.code.bug === "throws") return this.#exit.reject(new TypeError(TYPE_ERROR));
+    await this.#doOtherWork();
+    // The function swallows the error, and returns.
+    await this.#job.step("misuse", () => this.#listener.onAcceptedMisuse(this)).catch(() => {});
+    this.#exit.resolve();
+  }
+
+  #doOtherWork(): Promise<void> {
+    return this.worker.sleep(this.worker.prng.skewed(0, MAX_OTHER_WORK_MS));
   }
 }
 
-export const outcomeOfStep = (key: string, token: number): string => `${key} with token ${token}`;
-
-function lose(calls: readonly MadeCall[]): void {
-  for (const made of calls) if (made.state === "open") made.state = "lost";
+function describeFailure(error: Error): string {
+  if (hasCode(error, "TIMEOUT")) return TIMED_OUT;
+  return hasCode(error, "JOB_FAILED") ? CHILD_FAILED : (error as Error).message;
 }

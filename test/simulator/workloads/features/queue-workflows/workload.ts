@@ -1,10 +1,13 @@
-/** Clients that add random workflows, send them messages, cancel and retry them, and workers that come and go. */
+/**
+ * Clients that add random workflows, send them messages, and cancel, retry and remove them. Workers come and go, and some
+ * of them have code with a bug.
+ */
 
 import type { Job, Queue, QueueWorker } from "../../../../../src/client.ts";
 import { decodeData } from "../../../../../src/features/queue/data.ts";
 import type { JobResponse } from "../../../../../src/features/queue/machine/queries.ts";
 import type { TakeResponse } from "../../../../../src/features/queue/machine/take.ts";
-import { consumerOf } from "../../../../../src/features/queue/records.ts";
+import { type AssignedJob, consumerOf } from "../../../../../src/features/queue/records.ts";
 import { hasCode } from "../../../../../src/platform/errors.ts";
 import type { Worker } from "../../../workload.ts";
 import { type FeatureContext, type FeatureWorkload, isExpected } from "../feature.ts";
@@ -12,8 +15,8 @@ import type { MachineReader, ObservedMachineEvent } from "../log-observer.ts";
 import type { ArgsOf } from "../queue-commands/random-commands.ts";
 import type { LoggedTransition } from "../queue-model/transition-log.ts";
 import { MAX_ATTEMPTS, type SentMessage, WorkflowChecker } from "./checker.ts";
-import { pad, Run } from "./run.ts";
-import { createWorkflow, MESSAGE_NAMES } from "./workflow.ts";
+import { BUGS, type Code, pad, Run } from "./run.ts";
+import { createProgram, MESSAGE_NAMES } from "./workflow.ts";
 
 const QUEUE = "workflows";
 /** Few jobs are open or kept, so that snapshots stay small. */
@@ -28,6 +31,8 @@ const MAX_WORK_MS = 1_500;
 /** Some steps take longer than this. */
 const MAX_RUN_MS = 400;
 const MAX_SENDS = 3;
+/** The chance that the patches of a function are deployed before a run. They are never rolled back. */
+const PATCH_CHANCE = 0.3;
 /** After the recovery, one of the open jobs has to make progress within this time. */
 const MAX_STANDSTILL_MS = 10_000;
 const CHECK_INTERVAL_MS = 200;
@@ -57,13 +62,17 @@ export class WorkflowWorkload implements FeatureWorkload {
     const { prng } = worker;
     const [choice, open] = [prng.next(), this.#open];
     const recent = [...this.#jobs.values()].slice(-2 * MAX_OPEN_JOBS);
-    const failed = recent.filter(({ state }) => state === "failed");
+    const failed = recent.filter(({ state, isHeld }) => state === "failed" || isHeld);
     if (choice < 0.15) return this.#workForAWhile(worker);
     if (open.length === 0 || (choice < 0.45 && open.length < MAX_OPEN_JOBS)) return this.#push(worker);
     const job = prng.pick(prng.chance(0.85) ? open : recent);
-    if (choice < 0.85) return this.#send(worker, job, prng.pick(MESSAGE_NAMES));
-    if (choice < 0.87) await getQueue(worker).cancel(job.id);
-    else if (choice < 0.92) await this.#checkTimeline(worker, job);
+    if (choice < 0.76) return this.#send(worker, job, prng.pick(MESSAGE_NAMES));
+    if (choice < 0.81) await getQueue(worker).cancel(job.id);
+    else if (choice < 0.82) await getQueue(worker).drain();
+    else if (choice < 0.83) {
+      job.isUnwanted = true;
+      await getQueue(worker).remove(job.id);
+    } else if (choice < 0.87) await this.#checkTimeline(worker, job);
     else await getQueue(worker).retry((failed.length > 0 ? prng.pick(failed) : job).id);
   }
 
@@ -71,17 +80,13 @@ export class WorkflowWorkload implements FeatureWorkload {
     return this.#excusedMs;
   }
 
-  /** Runs all jobs to their ends. A job gets a message only if none of its waits ends soon. */
+  /** Runs all jobs to their ends. A job gets help only if it can't continue by itself. */
   async findUnreleased(worker: Worker): Promise<null> {
     await using _running = this.#startWorker(worker, MAX_OPEN_JOBS);
     const getProgress = (): number => [...this.#jobs.values()].reduce((sum, { progress }) => sum + progress, 0);
     for (let standstillMs = 0; this.#open.length > 0; ) {
       const [progress, startMs] = [getProgress(), this.#context.nowMs()];
-      for (const job of this.#open) {
-        const receive = job.waits.find(({ type }) => type === "receive");
-        const isEndless = job.waits.every(({ ms }) => ms > MAX_STANDSTILL_MS);
-        if (receive !== undefined && isEndless) await this.#send(worker, job, receive.name);
-      }
+      for (const job of this.#open) await this.#help(worker, job);
       await worker.sleep(CHECK_INTERVAL_MS);
       this.#excusedMs += this.#context.nowMs() - startMs;
       standstillMs = getProgress() > progress ? 0 : standstillMs + CHECK_INTERVAL_MS;
@@ -93,16 +98,36 @@ export class WorkflowWorkload implements FeatureWorkload {
     return null;
   }
 
+  async #help(worker: Worker, job: WorkflowChecker): Promise<void> {
+    const { id, waits, suspendedBy: run } = job;
+    const receive = waits.find(({ type }) => type === "receive");
+    if (job.isHeld) await getQueue(worker).retry(id);
+    // A function can end after its job was suspended. If its client ends too, only the job's waits would wake it.
+    else if (run !== undefined && run.state !== "running" && run.worker !== worker)
+      await getQueue(worker).changeDelay(id, { delayMs: 0 });
+    else if (receive !== undefined && waits.every(({ ms }) => ms > MAX_STANDSTILL_MS))
+      await this.#send(worker, job, receive.name);
+  }
+
   get #open(): WorkflowChecker[] {
     return [...this.#jobs.values()].filter(({ isOpen }) => isOpen);
   }
 
-  #startWorker(worker: Worker, concurrency = 1 + worker.prng.below(4), limit = {}): QueueWorker {
-    const run = (job: Job<null>): Promise<void> => {
+  #startWorker(
+    worker: Worker,
+    concurrency = 1 + worker.prng.below(4),
+    limit = {},
+    bug: Code["bug"] = null,
+  ): QueueWorker {
+    const run = (job: Job<null>): Promise<string> => {
       const checker = this.#jobs.get(job.id) as WorkflowChecker;
-      const one = new Run(worker, job, checker);
+      const hasPatches = checker.hasPatches || worker.prng.chance(PATCH_CHANCE);
+      // A new name at a new place would be a correct change, and its rollback would not.
+      const past = checker.journal.filter(({ type, isHeld }) => type !== "patched" && type !== "undo" && !isHeld);
+      const renamed = bug === "renames" && past.length > 0 ? worker.prng.pick(past) : undefined;
+      const one = new Run(worker, job, { hasPatches, bug, renamed }, checker);
       checker.addRun(one);
-      return one.start(checker.workflow);
+      return one.start(checker.program);
     };
     const onError = (error: unknown, job: unknown): void => {
       if (job === null) this.#context.report("no-unexpected-error", `a worker of ${worker.name} stops: ${error}`);
@@ -112,14 +137,15 @@ export class WorkflowWorkload implements FeatureWorkload {
 
   async #workForAWhile(worker: Worker): Promise<void> {
     const { prng, sleep } = worker;
-    const running = this.#startWorker(worker, undefined, prng.chance(0.2) ? { maxRunMs: MAX_RUN_MS } : {});
+    const limit = prng.chance(0.2) ? { maxRunMs: MAX_RUN_MS } : {};
+    const running = this.#startWorker(worker, undefined, limit, prng.chance(0.3) ? prng.pick(BUGS) : null);
     await sleep(prng.between(0, MAX_WORK_MS));
     await running.close(prng.chance(0.3) ? { timeoutMs: prng.between(0, MAX_RUN_MS) } : {});
   }
 
   async #push(worker: Worker): Promise<void> {
     const id = `w${this.#jobs.size}`;
-    this.#jobs.set(id, new WorkflowChecker(this.#context, id, createWorkflow(worker.prng)));
+    this.#jobs.set(id, new WorkflowChecker(this.#context, id, createProgram(worker.prng)));
     await getQueue(worker).push(null, { id });
   }
 
@@ -151,25 +177,47 @@ export class WorkflowWorkload implements FeatureWorkload {
   }
 
   #follow(event: ObservedMachineEvent, emitted: readonly LoggedTransition[], machine: MachineReader): void {
+    const command = event.type === "command" ? event : null;
+    const failure = command?.name === "nack" ? (command.args as ArgsOf<"nack">) : null;
     for (const transition of emitted.filter(({ queue }) => queue === QUEUE)) {
       const { id, type } = transition;
-      this.#jobs.get(id)?.follow(transition);
-      if (type !== "retried") continue;
-      this.#jobs.get(id)?.retry((machine.query("job", { queue: QUEUE, id }) as JobResponse).job?.serial ?? 0);
+      const job = this.#jobs.get(id) ?? this.#addChild(id);
+      job.follow(transition, command === null ? "stalled" : failure);
+      if (type === "failed") job.checkFailed((machine.query("job", { queue: QUEUE, id }) as JobResponse).job?.reason);
+      if (type === "retried") job.retry(false);
+      if (type === "rescheduled" && command?.name === "retry") job.retry(true);
     }
     if (event.type !== "command" || event.result.type !== "done") return;
     if ((event.args as { queue?: string } | undefined)?.queue === QUEUE)
       this.#followCommand(event.name, event.args, event.result.value, machine);
   }
 
+  /** Reverses `idOfChild`. */
+  #addChild(id: string): WorkflowChecker {
+    const [, parent = "", key = "", token] = /^(.*)\/(.*)\/(.*)$/.exec(id) ?? [];
+    const child = (this.#jobs.get(parent) as WorkflowChecker).addChild(id, key, Number(token));
+    this.#jobs.set(id, child);
+    return child;
+  }
+
   #followCommand(command: string, args: unknown, response: unknown, machine: MachineReader): void {
     if (command === "take") {
       const { consumer, first } = args as ArgsOf<"take">;
-      for (const [i, { id, token }] of (response as TakeResponse).jobs.entries()) {
-        const job = this.#jobs.get(id) as WorkflowChecker;
-        job.token = token;
+      for (const [i, assigned] of (response as TakeResponse).jobs.entries()) {
+        const job = this.#jobs.get(assigned.id) as WorkflowChecker;
+        job.take(assigned);
         this.#consumers.set(consumerOf(consumer, first + i), job);
       }
+    } else if (command === "takeAgain" && response !== null) {
+      const { id, token } = args as ArgsOf<"takeAgain">;
+      this.#jobs.get(id)?.take((response as { job: AssignedJob }).job, token);
+      this.#context.count("lateEnds");
+    } else if (command === "cancel") {
+      const job = this.#jobs.get((args as ArgsOf<"cancel">).id) as WorkflowChecker;
+      job.mayFail ||= job.isOpen;
+    } else if (command === "nack" && response !== null) {
+      const failure = args as ArgsOf<"nack">;
+      this.#jobs.get(failure.id)?.nack(failure.token, failure);
     } else if (command === "recordSteps" && response !== null) {
       const { id, token, steps } = args as ArgsOf<"recordSteps">;
       this.#jobs.get(id)?.record(token, steps);
