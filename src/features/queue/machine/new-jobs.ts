@@ -37,7 +37,7 @@ export interface Descendant extends SentJob, Bounds {
   /** The position of its parent among the descendants; -1 for the root. */
   readonly parent: number;
   readonly isOptional: boolean;
-  /** Set by `waitForChildren`, and not by clients. */
+  /** Set by `waitForChildren` and `addChild`, and not by clients. */
   readonly isFirst?: boolean;
   /** Set by `addChild`, see `ParentLink`. */
   readonly step?: number;
