@@ -108,6 +108,27 @@ for (const name of ["parents", "children"]) {
   );
 }
 
+for (const name of ["parents", "children"]) {
+  test.virtual.slow(
+    `a full queue "parents" drains if each job calls eight children in "${name}" with large results`,
+    async () => {
+      await using cluster = await start();
+      for (const queue of ["parents", "children"]) collectWarnings(queue);
+      const parents = cluster.client.queue("parents", ONE_ATTEMPT);
+      const { length: count } = await fill(parents, "x".repeat(40_000), { name: "parent" });
+      let done = 0;
+      const run = async (job: Job<unknown>) => {
+        if (job.name !== "parent") return sleep(10).then(() => "x".repeat(10_000));
+        await Promise.all(Array.from({ length: 8 }, () => job.child("part", { queue: name, data: "x".repeat(2_000) })));
+        return void done++;
+      };
+      await using _parents = parents.work(run, { concurrency: 3 });
+      await using _children = cluster.client.queue("children").work(run, { concurrency: 3 });
+      while (done < count) await sleep(1_000);
+    },
+  );
+}
+
 const BACKLOGS = [
   { name: "parents", groups: 1, limits: {} },
   { name: "parents", groups: 50, limits: {} },

@@ -117,5 +117,7 @@ function storesResults(state: State, job: StoredJob | undefined): boolean {
   const { children, parent } = job;
   if (children !== undefined && children.resultBytes > SMALL_RESULT_BYTES * (children.count - children.pending))
     return true;
+  // The results of `job.child` are in the journal.
+  if (children !== undefined && hasSteps(job) && children.completed > 0) return true;
   return parent !== undefined && storesResults(state, findParent(state, parent));
 }

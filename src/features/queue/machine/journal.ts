@@ -20,6 +20,7 @@ import {
 } from "../records.ts";
 import { assign, findReported, heldJob, restartDeadline } from "./attempts.ts";
 import { ITEM_BYTES } from "./batch.ts";
+import { checkChildren } from "./capacity.ts";
 import { addChild, retryChild } from "./child-calls.ts";
 import { isUndone, newJournal } from "./journal-tables.ts";
 import { checkBytes } from "./lifecycle.ts";
@@ -60,6 +61,10 @@ export interface SendRequest extends OfJob, Pick<Message, "name" | "messageId"> 
   readonly value?: JobData | undefined;
 }
 
+/** Returns true if a request only starts children in other queues. Its worker then waits until they fit. */
+export const callsOtherQueues = ({ queue, steps }: StepsRequest): boolean =>
+  steps.length > 0 && steps.every(({ child }) => child !== undefined && child.queue !== queue);
+
 export const journalCommands = {
   /**
    * Stores steps of an active job, and adds the children among them. A finished step does not change, so the command is
@@ -73,6 +78,11 @@ export const journalCommands = {
     for (const step of steps) job = recordStep(queue, job, step, token, context);
     if (job.children === active.children) state.jobs.put(name, job);
     else amend(queue, job, context);
+    if (callsOtherQueues(request)) {
+      const children = steps.flatMap(({ child }) => child ?? []);
+      for (const child of children) openQueue(state, child.queue); // A repeated request has not opened it.
+      checkChildren(queue, job, children, context);
+    }
     const journal = job.journal as Journal;
     const dueMs = steps.map(({ index }) => state.journals.step(name, journal, index)?.dueMs);
     const isCancelled = active.taken.isCancelled === true;

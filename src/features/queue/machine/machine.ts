@@ -16,7 +16,7 @@ import { bullmqCommands, bullmqQueries } from "./bullmq/commands.ts";
 import { releaseWaitingParents } from "./bullmq/dependencies.ts";
 import type { SchedulerJobRequest } from "./bullmq/job-schedulers.ts";
 import { deduplicationCommands } from "./deduplication.ts";
-import { journalCommands, journalQueries, type StepsRequest } from "./journal.ts";
+import { callsOtherQueues, journalCommands, journalQueries, type StepsRequest } from "./journal.ts";
 import { logCommands, logQueries } from "./logs.ts";
 import { manageCommands, type OfGroup, wake } from "./manage.ts";
 import { metricsOf } from "./metrics.ts";
@@ -62,7 +62,8 @@ const createQueueKinds = (): CommandKinds<State> => ({
   pause: (state, { queue, group }: OfGroup) =>
     group === undefined && hasJobs(state, queue) ? "bookkeeping" : "accepted",
   updateProgress: (state, job: OfJob) => (state.isActive(job) ? "bookkeeping" : "accepted"),
-  recordSteps: (_, { steps }: StepsRequest) => (steps.some(({ child }) => child) ? "follow-up" : "accepted"),
+  recordSteps: (_, request: StepsRequest) =>
+    callsOtherQueues(request) ? "bookkeeping" : request.steps.some(({ child }) => child) ? "follow-up" : "accepted",
   // A queue that is full of waiting jobs can only drain if their messages get in.
   send: "follow-up",
   scheduleDue: "accepted",
