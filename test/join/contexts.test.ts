@@ -72,6 +72,11 @@ const OF_CLIENT: Readonly<Record<string, (client: Client, probe: () => undefined
     client.queue("workflows").work((job) => job.step("probe", probe));
     await asOtherTenant(() => client.queue("workflows").push(1));
   },
+  "Job.step(undo)": async (client, undo) => {
+    const queue = client.queue("undone", { maxAttempts: 1 });
+    queue.work((job) => job.step("probe", ignore, { undo }).then(fail), { onError: ignore });
+    await asOtherTenant(() => queue.push(1));
+  },
   "Queue.work(onCompleted)": (client, onCompleted) => client.queue("completing").work(ignore, { onCompleted }),
   "Queue.work(onError)": (client, onError) => client.queue("failing").work(fail, { onError }),
   "Queue.subscribe(onEvent)": (client, probe) => client.queue("mails").subscribe(probe),

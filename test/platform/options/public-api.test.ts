@@ -150,6 +150,8 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Leadership.proclaim(options)": async (o) => (await client.elect("proclaimed")).proclaim(1, o),
     "Job.updateData(options)": (o) => job.updateData(1, o),
     "Job.receive(options)": (o) => workflow.receive("a", o),
+    "Job.step(options)": (o) => workflow.step("a", run, o),
+    "Job.child(child)": (o) => workflow.child("a", o),
     "Job.extend(options)": (o) => job.extend(o),
     "Job.moveToDelayed(when)": (o) => job.moveToDelayed(o),
     "QueueWorker.close(options)": (o) => worker.close(o),
