@@ -10,10 +10,11 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import * as bounds from "../../../src/features/queue/bounds.ts";
 import { MAX_BULK_SIZE, MAX_REASON_LENGTH, MAX_TAKE_COUNT } from "../../../src/features/queue/machine/arguments.ts";
+import type { SentStep } from "../../../src/features/queue/machine/journal.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { State } from "../../../src/features/queue/machine/state.ts";
 import { DEFAULT_RETENTION } from "../../../src/features/queue/options.ts";
-import { consumerOf, DEPENDENCY_RULES, JOB_STATES } from "../../../src/features/queue/records.ts";
+import { consumerOf, DEPENDENCY_RULES, JOB_STATES, type OfTakenJob } from "../../../src/features/queue/records.ts";
 import { MAX_NAME_LENGTH } from "../../../src/features/shared/checks.ts";
 import type { CommandEffects } from "../../../src/machine/typed/command-effects.ts";
 import { Prng } from "../../simulator/engine/prng.ts";
@@ -33,6 +34,8 @@ const REJECTIONS = ["INVALID_ARGUMENT", "TOO_LARGE", "BUSY"];
 /** The size of their own arguments bounds these commands. All others must stop after a batch. */
 const ATOMIC = ["push", "waitForChildren", "ack"];
 const MAX_BATCH = { writes: 25_000, bytes: 2_500_000 };
+/** A job with a long journal pushes many small jobs out of the history at once, see `trimToFit`. Each takes three writes. */
+const MAX_EVICTIONS = 16_000;
 
 const LENGTHS: Readonly<Record<string, number>> = {
   ...Object.fromEntries(["queue", "id", "job", "name", "group", "messageId"].map((field) => [field, MAX_NAME_LENGTH])),
@@ -54,14 +57,21 @@ function enlarge(value: unknown, field = ""): unknown {
   return "maxItems" in copy ? { ...copy, ...bounds.LARGEST_QUEUE } : copy;
 }
 
+const countFinished = ({ history }: State): number =>
+  [...history.queues()]
+    .flatMap((queue) => [history.listOf(queue, "completed"), history.listOf(queue, "failed")])
+    .reduce((sum, list) => sum + (list?.size ?? 0), 0);
+
 /** Returns the machine with commands that check their own work. */
 function createMachine() {
   const checked = Object.entries(queues.commands).map(([name, run]) => [
     name,
     (state: State, args: never, context: CommandEffects) => {
+      const finished = countFinished(state);
       const result = run(state, args, context);
+      const evictions = Math.min(Math.max(0, finished - countFinished(state)), MAX_EVICTIONS);
       const bytes = context.emitted.reduce((sum, change) => sum + change.bytes.byteLength, 0);
-      const isBounded = state.writes <= MAX_BATCH.writes && bytes <= MAX_BATCH.bytes;
+      const isBounded = state.writes <= MAX_BATCH.writes + 3 * evictions && bytes <= MAX_BATCH.bytes;
       assert.ok(isBounded || ATOMIC.includes(name), `${name} writes ${state.writes} rows, and emits ${bytes} bytes`);
       return result;
     },
@@ -161,6 +171,72 @@ async function fillJournals(prng: Prng, send: Send): Promise<void> {
   await send("sweep", { queue, action: "retry", states: ["failed"] });
 }
 
+/**
+ * Gives a job the most children or the most steps with an undo, and ends its attempt in one of the ways of a workflow. A
+ * later attempt undoes the steps, and might fail to do so.
+ */
+async function runWorkflow(prng: Prng, send: Send): Promise<void> {
+  const [queue, childQueue, prefix] = [QUEUES[0], prng.pick(QUEUES), prng.below(1e9)];
+  const job = { ...pickOptions(prng), retention: DEFAULT_RETENTION };
+  await send("push", {
+    queue,
+    ...bounds.LARGEST_QUEUE,
+    jobs: [{ ...job, delayMs: 0, id: prng.pick(IDS), isFirst: true }],
+  });
+  const options = { maxAttempts: 1, visibilityTimeoutMs: 500 };
+  const [taken] = (await send("take", { queue, consumer: `workflow ${prefix}`, first: 0, count: 1, ...options })).jobs;
+  if (taken === undefined) return;
+  const { id, serial, token } = taken;
+  const attempt = { queue, id, serial, token, consumer: consumerOf(`workflow ${prefix}`, 0) };
+  const [count, childShare] = [prng.pick([bounds.MAX_STEPS_PER_COMMAND, bounds.MAX_STEPS]), prng.pick([0, 0.5, 1])];
+  const isChild = (index: number): boolean => index < count * childShare;
+  const toStep = (index: number): SentStep => {
+    const call = { index, name: `call ${index}`, occurrence: 0, after: 0 };
+    if (!isChild(index)) return { ...call, type: "step", hasUndo: true, isHeld: true, reason: "r" };
+    const child = { ...job, ...bounds.LARGEST_QUEUE, queue: childQueue, id: `called ${prefix} ${index}` };
+    return { ...call, type: "child", delayMs: 1e9, child: { ...child, parent: -1, isOptional: false } };
+  };
+  const record = async (of: OfTakenJob, create: (index: number) => SentStep): Promise<void> => {
+    for (let first = 0; first < count; first += bounds.MAX_STEPS_PER_COMMAND)
+      await send("recordSteps", { ...of, steps: range(bounds.MAX_STEPS_PER_COMMAND, (i) => create(first + i)) });
+  };
+  await record(attempt, toStep);
+  const failure = { ...attempt, delayMs: 0, reason: "r" };
+  const suspension = { waits: range(count, (index) => index).filter(isChild), messageCount: 0 };
+  const ends = [
+    () => send("ack", { queue, acks: [{ id, token, consumer: attempt.consumer }] }),
+    () => send("nack", { ...failure, isUnrecoverable: true }),
+    () => send("nack", { ...failure, isBlocking: true }),
+    () => send("giveBack", { queue, consumer: attempt.consumer, ...(childShare > 0 && { suspension }) }),
+  ];
+  await prng.pick(ends)();
+  const actions = [
+    () => send("cancel", { queue, id }),
+    () => send("remove", { queue, id, scope: prng.pick(["job", "unstarted", "tree"] as const) }),
+    () => send("retry", { queue, id, state: "failed" }),
+    () => send("sweep", { queue, action: "retry", states: ["failed"], isSelective: true }),
+    () => send("sweep", { queue, action: "unblock", states: ["delayed"] }),
+    () => send("sweep", { queue: childQueue, action: "drain", states: ["waiting", "delayed"] }),
+    () => send("takeAgain", { ...attempt, ...options, consumer: "late" }),
+    async () => {
+      await send("changePriority", { queue, id, priority: 0, isFirst: true });
+      const [again] = (await send("take", { queue, consumer: `again ${prefix}`, first: 0, count: 1, ...options })).jobs;
+      if (again?.serial !== serial) return;
+      const next = { ...attempt, token: again.token, consumer: consumerOf(`again ${prefix}`, 0) };
+      const outcome = { type: "undo", order: 1, hasFailed: prng.chance(0.5) || undefined } as const;
+      await record(next, (index) => ({
+        name: `call ${index}`,
+        occurrence: 0,
+        after: 0,
+        ...outcome,
+        index: count + index,
+      }));
+      await send("giveBack", { queue, consumer: next.consumer, isUndone: true });
+    },
+  ];
+  for (let i = 0; i < 3; i++) await prng.pick(actions)();
+}
+
 async function readPages(prng: Prng, send: Send): Promise<void> {
   const selection = { queue: QUEUES[0], state: prng.pick(JOB_STATES), cursor: null, limit: 1_000 };
   await send("jobs", selection);
@@ -182,7 +258,7 @@ async function fuzz(seed: number): Promise<void> {
     const large = prng.pick(
       step < 2
         ? [addFlow, addDependencies]
-        : [addFlow, addDependencies, runJobs, runJobs, runJobs, fillJournals, readPages],
+        : [addFlow, addDependencies, runJobs, runJobs, runJobs, fillJournals, runWorkflow, runWorkflow, readPages],
     );
     await (isLarge ? large(prng, send) : commands.sendOne(prng, send, machine.timeMs)).catch((error: unknown) => {
       if (!(error instanceof RejectedCall && REJECTIONS.includes(error.message))) throw error;

@@ -4,9 +4,10 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import type { SentStep } from "../../../src/features/queue/machine/journal.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
-import { type AssignedJob, JOB_STATES } from "../../../src/features/queue/records.ts";
+import { type AssignedJob, JOB_STATES, type OfTakenJob } from "../../../src/features/queue/records.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { DEFAULTS, LIMITS, TestQueues, WITHOUT_LIMITS } from "./test-queues.ts";
 
@@ -77,6 +78,69 @@ const take = step([consumer], (machine, taken, consumer) => {
   return job && taken.set(consumer, job) && job;
 });
 
+const CALL = { name: "x", occurrence: 0, after: 0 };
+const FAILURE = { order: 1, hasFailed: true } as const;
+/** Versions of the rows of a journal. Each is sent for any index, so also for a row that has had another type. */
+const row = fc.constantFrom<Omit<SentStep, "index">>(
+  { ...CALL, type: "step", hasUndo: true, isInDoubt: true, isRunning: true },
+  { ...CALL, type: "step", hasUndo: true, order: 1, value: new Uint8Array(300) },
+  { ...CALL, type: "step", isHeld: true, reason: "held" },
+  { ...CALL, type: "step", isFatal: true },
+  { ...CALL, type: "child", ...FAILURE, message: 0 },
+  { ...CALL, type: "undo", order: 2 },
+  { ...CALL, type: "undo", ...FAILURE },
+);
+
+/** Runs commands for the active job of a consumer, which first takes a job if it has none. Adds a job if none waits. */
+const inAttempt = <Args extends unknown[]>(
+  args: { [I in keyof Args]: fc.Arbitrary<Args[I]> },
+  run: (machine: TestQueues, attempt: OfTakenJob, stepCount: number, ...args: Args) => unknown,
+) =>
+  step([consumer, fc.tuple<Args>(...args)], (machine, taken, consumer, given) => {
+    if (machine.countJobs("q") === 0) machine.push("a");
+    const job = machine.take(consumer);
+    if (job === null) return null;
+    taken.set(consumer, job);
+    const page = { queue: "q", id: job.id, firstStep: 0, firstMessage: 0, withValues: false };
+    const stepCount = machine.query("journal", page)?.steps.length ?? 0;
+    return outcomeOf(() => run(machine, machine.taken(job), stepCount, ...given), machine, taken);
+  });
+
+const workflowStep = fc.oneof(
+  {
+    arbitrary: inAttempt([row, fc.nat(2)], (machine, attempt, count, row, back) =>
+      machine.command("recordSteps", { ...attempt, steps: [{ ...row, index: Math.max(0, count - back) }] }),
+    ),
+    weight: 3,
+  },
+  {
+    arbitrary: inAttempt([id, fc.nat(1), fc.boolean()], (machine, attempt, count, id, back, isSuspended) => {
+      const child = { ...DEFAULTS, ...LIMITS, id, data: id, delayMs: 0, queue: "q", parent: -1, isOptional: false };
+      const index = Math.max(0, count - back);
+      const steps = [{ ...CALL, type: "child", occurrence: index, index, delayMs: 600, child }] as const;
+      const recorded = machine.command("recordSteps", { ...attempt, steps });
+      const suspension = { waits: [index], messageCount: recorded?.messageCount ?? 0 };
+      const suspend = () => machine.command("giveBack", { queue: "q", consumer: attempt.consumer, suspension });
+      return isSuspended && outcomeOf(suspend, machine, new Map());
+    }),
+    weight: 3,
+  },
+  {
+    arbitrary: inAttempt(
+      [fc.constantFrom("isBlocking", "isUnrecoverable", "isCountedByStep")],
+      (machine, attempt, _, flag) =>
+        machine.command("nack", { ...attempt, delayMs: 0, reason: "why", stack: "at f\n".repeat(99), [flag]: true }),
+    ),
+    weight: 3,
+  },
+  inAttempt([], (machine, { consumer }) => machine.command("giveBack", { queue: "q", consumer, isUndone: true })),
+  endAttempt((machine, job) => {
+    const options = { consumer: "late", visibilityTimeoutMs: 500, maxAttempts: 2 };
+    return machine.command("takeAgain", { ...machine.taken(job), ...options });
+  }),
+  step([], (machine) => machine.command("sweep", { queue: "q", action: "unblock", states: ["delayed"] })),
+);
+
 const steps = fc.oneof(
   step([id, options, descendants], (machine, _, id, own, descendants) => machine.pushWith(id, { ...own, descendants })),
   step([id, options, deduplication, fc.constantFrom(0, 200)], (machine, _, id, own, deduplication, delayMs) =>
@@ -120,6 +184,7 @@ const steps = fc.oneof(
     }),
     weight: 2,
   },
+  { arbitrary: workflowStep, weight: 10 },
   step([id, group, fc.option(group, { nil: undefined })], (machine, _, id, name, messageId) =>
     machine.command("send", { queue: "q", id, name, messageId, value: "1" }),
   ),
@@ -149,7 +214,7 @@ function outcomeOf(step: Step, machine: TestQueues, taken: Map<string, AssignedJ
 const viewOf = (machine: TestQueues) => [
   JOB_STATES.map((state) => machine.query("jobs", { queue: "q", state, cursor: null, limit: 100 })),
   machine.query("groups", { queue: "q", after: "", limit: 100 }),
-  machine.query("status", { queue: "q" }),
+  machine.query("summary", { queue: "q" }),
   machine.query("tally", { queue: "q", priorities: [0, 1, 2] }),
   [..."abcdefgh"].map((id) => [
     machine.query("logs", { queue: "q", id, start: 0, end: -1 }),
@@ -172,8 +237,11 @@ test("a machine that restarts after each command equals one that does not, and b
       }
       machine.command("setLimits", { queue: "q", limits: WITHOUT_LIMITS });
       for (const group of ["x", "y"]) machine.command("setGroupLimits", { queue: "q", group, limits: {} });
-      machine.advance(2_000);
-      machine.runAll();
+      // A blocked job has a back-off, and a job that fails has to wait for its children.
+      for (let round = 0; round < 5; round++) {
+        machine.advance(600_000);
+        machine.runAll();
+      }
       machine.advance(15 * 24 * 3_600_000);
       assert.equal([machine.query("list", { queue: "", after: "", limit: 9 }).items, machine.timers], [[], 0]);
       assert.ok(
