@@ -96,6 +96,9 @@ export const QUEUE_SCRIPTS: Scripts = {
     suspendJobs(log);
     await log.snapshot();
     retrySteps(log);
+    blockJobs(log);
+    callChildren(log);
+    await undoSteps(log);
     for (const ms of [1_100, DAY_MS, 30 * DAY_MS]) log.tick(ms);
   },
 
@@ -313,13 +316,99 @@ function retrySteps(log: ScriptedLog): void {
   push({ id: "job" });
   for (const step of steps) {
     for (const job of take()) {
-      call("recordSteps", { ...job, steps: [step], resetsAttempts: "order" in step });
+      call("recordSteps", { ...job, steps: [step] });
       call("nack", { ...job, delayMs: 0, isUnrecoverable: step === steps.at(-1) });
       call("recordSteps", { ...job, steps: [step] });
     }
   }
   call("retry", { queue, id: "job", state: "failed" });
   for (const job of take()) call("nack", { ...job, delayMs: 0, isUnrecoverable: true, attempts: 3 });
+}
+
+/** A bug blocks a job with steps, with a growing back-off, and fails a job without steps. */
+function blockJobs(log: ScriptedLog): void {
+  const { queue, call, push, take, ack } = openQueue(log, "blocked");
+  const block = (job: OfTakenJob) =>
+    call("nack", { ...job, delayMs: 0, reason: "a bug", isBlocking: true, isUnrecoverable: true });
+  push({ id: "held" }, { id: "other" }, { id: "without steps" });
+  for (const job of take(3)) {
+    if (job.id !== "without steps") call("recordSteps", { ...job, steps: [{ ...STEP, index: 0, isHeld: true }] });
+    block(job);
+  }
+  for (const ms of [1_100, 1_100, 1_100]) {
+    log.tick(ms);
+    take(2).forEach(block);
+  }
+  call("sweep", { queue, action: "drain", states: ["delayed"] });
+  call("sweep", { queue, action: "unblock", states: ["delayed"] });
+  take(2).forEach(block);
+  call("retry", { queue, id: "held", state: "failed" });
+  call("sweep", { queue, action: "retry", states: ["failed"], isSelective: true });
+  for (const job of take(2)) {
+    call("nack", { ...job, delayMs: 100, isCountedByStep: true });
+    // The function continues after its attempt has ended. The client repeats its call, and another client is too late.
+    const { first: _first, count: _count, ...options } = TAKE;
+    const [again] = ["late", "late", "too late"].map((consumer) => call("takeAgain", { ...job, ...options, consumer }));
+    ack({ ...job, consumer: "late", token: again?.job.token ?? 0 });
+  }
+}
+
+/** A parent calls two children. One fails, and runs again after a `retry`. The other outlives the parent's attempt. */
+function callChildren(log: ScriptedLog): void {
+  for (const end of ["ack", "nack", "cancel"]) {
+    const { queue, call, push, take, ack } = openQueue(log, `parents ${end}`);
+    const children = openQueue(log, `children ${end}`);
+    const steps = ["a", "b"].map((name, index) => {
+      const child = { ...CHILD, queue: children.queue, id: name };
+      return { ...STEP, type: "child", name, index, delayMs: Number.MAX_SAFE_INTEGER, child } as const;
+    });
+    const fail = (job: OfTakenJob) => call("nack", { ...job, delayMs: 0, reason: "failed", isUnrecoverable: true });
+    push({ id: "parent" });
+    for (const job of take()) {
+      for (let i = 0; i < 2; i++) call("recordSteps", { ...job, steps });
+      call("giveBack", { queue, consumer: job.consumer, suspension: { waits: [0, 1], messageCount: 0 } });
+    }
+    call("sweep", { queue: children.queue, action: "drain", states: ["waiting"] });
+    children.take().forEach(fail);
+    for (const job of take()) {
+      const failed = { ...STEP, type: "child", index: 0, order: 1, hasFailed: true, message: 0 } as const;
+      call("recordSteps", { ...job, steps: [failed] });
+      if (end === "cancel") call("cancel", { queue, id: job.id });
+      (end === "ack" ? ack : fail)(job);
+    }
+    log.tick(1);
+    call("retry", { queue, id: "parent", state: "failed" });
+    for (const job of take()) {
+      call("recordSteps", { ...job, steps });
+      for (const child of children.take(2)) children.ack({ ...child, result: new Uint8Array(300) });
+      ack(job);
+    }
+  }
+}
+
+/** Jobs with an undo fail, are cancelled, and are removed. Their first undos fail, and succeed after a `retry`. */
+async function undoSteps(log: ScriptedLog): Promise<void> {
+  const { queue, call, push, take } = openQueue(log, "undone");
+  const step = { ...STEP, index: 0, hasUndo: true } as const;
+  push(...["fails", "cancelled", "removed"].map((id) => ({ id, attempts: 1 })));
+  for (const job of take(3)) {
+    call("recordSteps", { ...job, steps: [{ ...step, isInDoubt: true, isRunning: true }] });
+    if (job.id === "cancelled") call("cancel", { queue, id: job.id });
+    call("extend", job);
+    call("recordSteps", { ...job, steps: [{ ...step, order: 1 }] });
+    call("nack", { ...job, delayMs: 0, reason: "failed", stack: "at f\n".repeat(99) });
+  }
+  await log.snapshot();
+  call("send", { queue, id: "fails", name: "too late" });
+  call("cancel", { queue, id: "fails" });
+  call("remove", { queue, id: "removed", scope: "job" });
+  for (const outcome of [{ hasFailed: true }, {}] as const) {
+    for (const job of take(3)) {
+      call("recordSteps", { ...job, steps: [{ ...STEP, ...outcome, type: "undo", index: 1, order: 2 }] });
+      call("giveBack", { queue, consumer: job.consumer, isUndone: true });
+    }
+    call("sweep", { queue, action: "retry", states: ["failed"], isSelective: true });
+  }
 }
 
 /** Changes which job may start next. */
