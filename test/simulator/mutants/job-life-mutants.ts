@@ -121,8 +121,8 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/removal.ts",
-        find: "  change({ queue, job }) {",
-        replace: "  enters: () => false,\n  change({ queue, job }) {",
+        find: "  change({ queue, job, link }) {",
+        replace: "  enters: () => false,\n  change({ queue, job, link }) {",
       },
     ],
   },

@@ -125,7 +125,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/machine/attempts.ts", find: " && job.hasSuccessor !== true", replace: "" }],
+    edits: [{ file: "features/queue/machine/attempts.ts", find: " && !isOutdated", replace: "" }],
   },
   {
     name: "throttle-ends-with-job",

@@ -5,8 +5,11 @@ import type { Edit, Mutant } from "./mutant.ts";
 
 const MACHINE = "features/queue/machine/journal.ts";
 const TABLES = "features/queue/machine/journal-tables.ts";
+const LIFECYCLE = "features/queue/machine/lifecycle.ts";
 const PLACEMENT = "features/queue/machine/placement.ts";
-const STEPS = "features/queue/worker/steps/steps.ts";
+const REPLAY = "features/queue/worker/steps/replay.ts";
+const ATTEMPT = "features/queue/worker/steps/attempt.ts";
+const UNDO = "features/queue/worker/steps/undo.ts";
 const COPY = "features/queue/worker/steps/journal-copy.ts";
 
 const define = (name: string, rule: string, invariant: Invariant, edit: Edit, feature = "queue-workflows"): Mutant => ({
@@ -16,69 +19,54 @@ const define = (name: string, rule: string, invariant: Invariant, edit: Edit, fe
 
 export const WORKFLOW_MUTANTS: readonly Mutant[] = [
   define("stored-step-runs-again", "A run gets the stored outcome of a step, and does not run it.", "steps-once", {
-    file: STEPS,
-    find: "if (stored?.order !== undefined) this",
-    replace: 'if (stored?.order !== undefined && stored.type !== "step") this',
+    file: REPLAY,
+    find: "if (stored.order !== undefined) this",
+    replace: 'if (stored.order !== undefined && stored.type !== "step") this',
   }),
   define("outcome-before-storing", "A function gets the outcome of a step only once it is stored.", "steps-once", {
-    file: STEPS,
+    file: REPLAY,
     find: "this.#writeCount++;",
     replace: 'this.#writeCount++; if (state === "finished") this.#handOver(Object.assign(call, { step }));',
   }),
   define("running-step-never-stored", "The result of a step replaces the row that shows it as running.", "steps-once", {
     file: MACHINE,
-    find: "if (before?.order === undefined)",
-    replace: "if (before?.order === undefined && before?.token === undefined)",
+    find: "if (before?.order !== undefined && ",
+    replace: "if (before?.token !== undefined || before?.order !== undefined && ",
   }),
   define("retry-reopens-handled-failure", "`retry` keeps a failure that the function has compensated.", "steps-once", {
     file: TABLES,
-    find: "hasFailed && order > handled",
-    replace: "hasFailed",
+    find: "order > handled && ",
+    replace: "",
   }),
   define("replay-in-order-of-calls", "Each run gets the outcomes in the order of the journal.", "replays-equal", {
-    file: STEPS,
-    find: "this.#finished.splice(index + 1, 0, call);",
-    replace: "this.#finished.push(call);",
+    file: REPLAY,
+    find: "this.#finished.get(this.#finished.minKey() as number)",
+    replace: '[...this.#open].find(({ state }) => state === "finished")',
   }),
   define("journal-loses-order", "The journal has the order in which the steps have finished.", "replays-equal", {
     file: MACHINE,
     find: "    ...step,\n",
     replace: "    ...step,\n    order: step.order && sent.index + 1,\n",
   }),
-  define("message-received-twice", "No later run takes a message that a receive has taken.", "messages-exact", {
-    file: COPY,
-    find: "this.#count(step);",
-    replace: "this.#count({ ...step, message: undefined });",
-  }),
-  define("losing-receive-takes-message", "A receive that has lost a race takes no message.", "messages-exact", {
-    file: "features/queue/worker/steps/step-promise.ts",
-    find: 'return "lost";',
-    replace: 'return "awaited";',
-  }),
-  define("receive-overtakes-winner", "A receive takes no message while a step is being stored.", "messages-exact", {
-    file: STEPS,
-    find: "if (this.#writeCount === 0) void",
-    replace: "void",
-  }),
   define("timeout-beats-earlier-message", "A message that has come before the timeout wins.", "messages-exact", {
     file: COPY,
-    find: "sentMs <= dueMs)",
-    replace: "sentMs <= dueMs && dueMs > this.#elapsedMs)",
+    find: "sentMs <= wait.dueMs)",
+    replace: "sentMs <= wait.dueMs && wait.dueMs > this.#elapsedMs)",
   }),
   define("repeated-message-doubled", "A job gets one message for each id.", "messages-exact", {
     file: TABLES,
-    find: "this.#messageIds.add(toEntry(after));",
-    replace: "{}",
+    find: "if (messageId !== undefined) this",
+    replace: "if (false) this",
   }),
   define("message-to-active-job-lost", "A job keeps a message that comes while it runs.", "messages-exact", {
     file: MACHINE,
-    find: "const queue = openQueue(state, request.queue);",
-    replace: 'if (job.taken !== undefined) return "sent"; const queue = openQueue(state, request.queue);',
+    find: "const before = job.journal ??",
+    replace: 'if (job.taken !== undefined) return "sent"; const before = job.journal ??',
   }),
   define("message-wakes-no-job", "A message wakes the job that waits for it.", "waits-on-time", {
-    file: MACHINE,
-    find: "if (!state.journals.awaitedMessages(",
-    replace: "if (true || !state.journals.awaitedMessages(",
+    file: "features/queue/machine/messages.ts",
+    find: "isAwaited && ",
+    replace: "false && ",
   }),
   define(
     "suspension-misses-message",
@@ -86,8 +74,8 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     "waits-on-time",
     {
       file: PLACEMENT,
-      find: "let index = messageCount;",
-      replace: "let index = journal.messages.count;",
+      find: "journal, messageCount)",
+      replace: "journal, journal.messages.count)",
     },
   ),
   define("job-sleeps-until-last-wait", "A suspended job wakes when its first wait is due.", "waits-on-time", {
@@ -96,13 +84,13 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     replace: "Math.max(...waits",
   }),
   define("suspension-omits-wait", "A worker suspends a job in all of its waits.", "waits-on-time", {
-    file: STEPS,
+    file: REPLAY,
     find: "this.#suspend(waits);",
     replace: "this.#suspend(waits.slice(-1));",
   }),
   define("sleep-ends-with-any-wake-up", "A wait ends only when it is due.", "waits-on-time", {
-    file: STEPS,
-    find: '["waiting", stored.dueMs]',
+    file: REPLAY,
+    find: '["waiting", dueMs]',
     replace: '["waiting", 0]',
   }),
   define("sleep-starts-at-zero", "A wait starts at the cluster's time of its first command.", "waits-on-time", {
@@ -110,20 +98,95 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     find: "toDueMs(context.elapsedMs, delayMs)",
     replace: "toDueMs(0, delayMs)",
   }),
-  define("changing-name-resets-attempts", "Only a run that has caught up gets new attempts.", "starts-bounded", {
-    file: STEPS,
-    find: " && this.#copy.hasCaughtUp",
-    replace: "",
-  }),
-  define("any-record-resets-attempts", "The machine resets the attempts only on request.", "starts-bounded", {
-    file: MACHINE,
-    find: "request.resetsAttempts ?",
-    replace: "true ?",
-  }),
   define("step-gives-no-attempts", "Attempts count from the most recent finished step.", "jobs-exact", {
     file: MACHINE,
-    find: "request.resetsAttempts ?",
+    find: "(isFresh ? job",
+    replace: "(true ? job",
+  }),
+  define("receive-ignores-index", "A receive returns the message at its `index`.", "messages-exact", {
+    file: "features/queue/worker/steps/calls.ts",
+    find: "index || undefined",
+    replace: "undefined",
+  }),
+  define("step-ignores-own-attempts", "A step's `attempts` replaces those of the job.", "starts-bounded", {
+    file: ATTEMPT,
+    find: "attempts === undefined ?",
+    replace: "true ?",
+  }),
+  define("undo-skipped", "A job that fails undoes each begun step.", "undos-exact", {
+    file: COPY,
+    find: "if (step.hasUndo) this",
+    replace: "if (step.hasUndo && step.order) this",
+  }),
+  define("undo-oldest-first", "The newest step is undone first.", "undos-exact", {
+    file: UNDO,
+    find: "steps.toReversed()",
+    replace: "steps",
+  }),
+  define("completed-job-undoes", "A job that completes undoes nothing.", "undos-exact", {
+    file: LIFECYCLE,
+    find: 'outcome.state === "failed" && hasWorkToUndo(job)',
+    replace: 'job.journal?.undoCount || (outcome.state === "failed" && hasWorkToUndo(job))',
+  }),
+  define("unknown-outcome-as-failed", "An interrupted step might have had an effect.", "undos-exact", {
+    file: UNDO,
+    find: "step.isInDoubt ?",
     replace: "false ?",
+  }),
+  define("cancel-aborts-undoable-step", "A cancelled job lets its steps finish.", "undos-exact", {
+    file: "features/queue/worker/steps/journal-client.ts",
+    find: "return this.#hasUndo &&",
+    replace: "return false &&",
+  }),
+  define("retry-repeats-all-undos", "`retry` repeats only the failed undos.", "steps-once", {
+    file: TABLES,
+    find: "return hasFailed === true && (",
+    replace: 'return type === "undo" || hasFailed === true && (',
+  }),
+  define("child-added-twice", "A call adds its child once.", "children-once", {
+    file: MACHINE,
+    find: "sent.child !== undefined && childIndex === undefined",
+    replace: "sent.child !== undefined",
+  }),
+  define("child-failure-ignored", "`job.child` throws the failure of its child.", "children-once", {
+    file: REPLAY,
+    find: 'childEvent === "failed" &&',
+    replace: "false &&",
+  }),
+  define("new-step-starts-in-past", "Nothing starts before the replay has ended.", "past-unchanged", {
+    file: REPLAY,
+    find: "if (missing === undefined) return true;",
+    replace: "if (missing === undefined || added.length > 0) return true;",
+  }),
+  define("patched-true-in-past", "`patched` is false where the job has passed.", "bugs-block", {
+    file: REPLAY,
+    find: "&& this.#copy.isInPast)",
+    replace: "&& false)",
+  }),
+  define("patched-false-at-new-place", "`patched` is true at a new place.", "past-unchanged", {
+    file: REPLAY,
+    find: "&& this.#copy.isInPast)",
+    replace: "&& this.#host.hasSteps)",
+  }),
+  define("other-await-unnoticed", "Between steps, a function awaits only its job.", "bugs-block", {
+    file: "features/queue/worker/steps/steps.ts",
+    find: "if (this.#moment.isOver) throw",
+    replace: "if (false) throw",
+  }),
+  define("blocked-job-undoes", "A bug blocks a job, and does not fail it.", "bugs-block", {
+    file: "features/queue/machine/attempts.ts",
+    find: "(isBlocked ? block : failAttempt)",
+    replace: "failAttempt",
+  }),
+  define("held-step-repeats", "Only `retry` repeats a step whose result is not stored.", "bugs-block", {
+    file: REPLAY,
+    find: "if (step.isHeld) this",
+    replace: "if (false) this",
+  }),
+  define("drain-removes-workflow", "`drain` keeps the jobs that have steps.", "jobs-exact", {
+    file: "features/queue/machine/removal.ts",
+    find: "!isInWorkflow(state, visit.job) && ",
+    replace: "",
   }),
   define(
     "journal-outlives-job",
