@@ -69,6 +69,15 @@ test("an undo gets the result and the key of its step, and has a key of its own"
     assert.is((await queue.getJob("a"))?.failureCause, "cancelled");
   }));
 
+test("an undo that takes its argument for the result of its step fails, and names the right form", () =>
+  withWorkflow(async ({ queue, start }) => {
+    collectWarningsStartingWith('Job "a"');
+    const undo = (charge: object) => Reflect.get(charge, "id");
+    await start((job) => job.step("charge", () => ({ id: 7 }), { undo }).then(refuse));
+    assert.match(await failureOf(queue), 'Not undone: "charge"');
+    assert.match((await queue.getJobSteps("a"))?.at(-1)?.error ?? "", "read `result.id`");
+  }));
+
 test("`cancel` lets a running step finish, also beyond the visibility timeout, and starts no further step", () =>
   withWorkflow(async ({ queue, ran, warnings, start }) => {
     await start(async (job) => {

@@ -57,10 +57,15 @@ export const endsBeforeReplay = (method: string): Error =>
 export const hasLostUndo = (step: StepName): Error =>
   invalidArgument(`${describeCall(step)} has started with an \`undo\`. Restore it, even if its function does nothing.`);
 
+export const readsResultFromContext = (key: string): Error =>
+  invalidArgument(
+    `The argument of \`undo\` is not the result of its step. If its \`state\` is "completed", read \`result.${key}\` from it.`,
+  );
+
 export const isHeld = (step: StepName, reason: string | undefined): Error =>
   invalidArgument(
-    `${describeCall(step)} has run, but has no stored result. Correct the code, and call \`queue.retry\` to run it ` +
-      `again. ${reason}`,
+    `${describeCall(step)} has run, but has no stored result. Correct the code, and call \`queue.retry\`. That runs it ` +
+      `again, and repeats its effects unless it uses its \`idempotencyKey\`. ${reason}`,
   );
 
 export const journalIsFull = (step: StepName, limit: string): Error =>

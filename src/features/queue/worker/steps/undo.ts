@@ -1,12 +1,13 @@
 /** Undoes the steps of a failing job. `machine/undo.ts` decides when a job gets such a run. */
 
+import { isObject, isPlainObject } from "../../../../platform/codec/plain-value.ts";
 import { describeThrown } from "../../../../platform/stack.ts";
 import type { Step, StepName } from "../../journal.ts";
-import type { StepContext, StepOutcome } from "../job.ts";
-import { UnrecoverableError } from "../unrecoverable.ts";
+import type { StepContext, StepOutcome, UndoContext } from "../job.ts";
+import { markUnrecoverable, UnrecoverableError } from "../unrecoverable.ts";
 import { type StepOwner, toIdempotencyKey } from "./attempt.ts";
 import type { RunRequest } from "./calls.ts";
-import { describeCall, hasLostUndo } from "./errors.ts";
+import { describeCall, hasLostUndo, readsResultFromContext } from "./errors.ts";
 import { decodeOutcome, type FailedEnding } from "./outcomes.ts";
 
 /**
@@ -25,7 +26,7 @@ export async function undoSteps(
   for (const [step, { undo, inContext }] of steps.toReversed()) {
     if (undo === undefined) return { error: hasLostUndo(step), isBlocking: true };
     const run = async (context: StepContext): Promise<void> => {
-      await undo({ ...toStepOutcome(step), ...context, stepIdempotencyKey: toIdempotencyKey(job, step) });
+      await undo(guardResult({ ...toStepOutcome(step), ...context, stepIdempotencyKey: toIdempotencyKey(job, step) }));
     };
     await runStep({ type: "undo", name: step.name, occurrence: step.occurrence }, { run, inContext }).catch((cause) => {
       const text = `The undo of ${describeCall(step)} has failed: ${describeThrown(cause)}`;
@@ -33,6 +34,20 @@ export async function undoSteps(
     });
   }
   return failure;
+}
+
+/** Makes an undo fail if it takes its argument for the result of its step. It would otherwise find nothing to undo. */
+function guardResult(context: UndoContext<unknown>): UndoContext<unknown> {
+  if (context.state !== "completed" || !isObject(context.result) || !isPlainObject(context.result)) return context;
+  for (const key of Object.keys(context.result)) {
+    if (key in context || key === "error") continue;
+    Object.defineProperty(context, key, {
+      get() {
+        throw markUnrecoverable(readsResultFromContext(key));
+      },
+    });
+  }
+  return context;
 }
 
 /** A stored outcome that can't be read is unknown too. */
