@@ -7,7 +7,7 @@ import { type Resolvers, withResolvers } from "../../../../platform/runtime/asyn
 import type { Timer } from "../../../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../../../platform/runtime/process/tracing.ts";
 import { delayOf, type When } from "../../../../platform/when.ts";
-import { MAX_STEPS_PER_COMMAND } from "../../bounds.ts";
+import { MAX_BYTES, MAX_ITEMS, MAX_STEPS_PER_COMMAND } from "../../bounds.ts";
 import { decodeData } from "../../data.ts";
 import type { QueueAccess } from "../../feed.ts";
 import { keyOfStep, type Message, readJournal, type Step, type StoredStep } from "../../journal.ts";
@@ -201,7 +201,7 @@ export class JournalClient implements JournalAccess {
 
   /** Sends the oldest writes in one command. New steps get their positions only if it succeeds. Never rejects. */
   async #sendBatch(): Promise<void> {
-    const batch = this.#writes.slice(0, countBatch(this.#writes));
+    const batch = this.#writes.slice(0, this.#countBatch());
     if (batch.length === 0) return;
     const added: string[] = [];
     const sent = batch.map(({ step }) => {
@@ -223,20 +223,26 @@ export class JournalClient implements JournalAccess {
     this.#writes.splice(0, batch.length);
     this.#owner.update();
   }
-}
 
-/**
- * Returns the number of writes for the next command. A large write is sent alone, and children are sent apart from other
- * steps. The cluster might reject these, and the results of other steps must not be lost with them.
- */
-function countBatch(writes: readonly Write[]): number {
-  let bytes = 0;
-  const count = writes.findIndex(({ step }, i) => {
-    bytes += sumOfBytes(step?.name, step?.value, step?.child?.data, step?.child?.name, step?.child?.id);
-    const isOtherKind = (step?.child === undefined) !== (writes[0]?.step?.child === undefined);
-    return (bytes > MAX_BATCH_BYTES && i > 0) || isOtherKind || i === MAX_STEPS_PER_COMMAND;
-  });
-  return count < 0 ? writes.length : count;
+  /**
+   * Returns the number of writes for the next command. A large write is sent alone, and children are sent apart from other
+   * steps. The cluster might reject these, and the results of other steps must not be lost with them. A child is also sent
+   * alone if its queue has bounds, which a batch might never fit, and if it is retried, which can be much work.
+   */
+  #countBatch(): number {
+    const kindOf = ({ step }: Write): string => {
+      if (step?.child === undefined) return "step";
+      const isBounded = step.child.maxItems < MAX_ITEMS || step.child.maxBytes < MAX_BYTES;
+      return isBounded || this.#indexes.has(keyOfStep(step)) ? keyOfStep(step) : "child";
+    };
+    let bytes = 0;
+    const count = this.#writes.findIndex((write, i, [first = write]) => {
+      const { name, value, child } = write.step ?? {};
+      bytes += sumOfBytes(name, value, child?.data, child?.name, child?.id);
+      return (bytes > MAX_BATCH_BYTES && i > 0) || kindOf(write) !== kindOf(first) || i === MAX_STEPS_PER_COMMAND;
+    });
+    return count < 0 ? this.#writes.length : count;
+  }
 }
 
 const turns = new WeakMap<QueueAccess, Promise<void>>();
