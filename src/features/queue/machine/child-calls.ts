@@ -22,15 +22,22 @@ export function addChild(queue: QueueState, job: OpenJob, child: Descendant, ste
   return { ...job, children: { ...children, runsAhead: true } };
 }
 
+/** Returns true if the child of a step has returned a result that could not be stored, and is no longer kept. */
+export function hasLostResult({ state, name }: QueueState, { children }: OpenJob, index: number): boolean {
+  const { key } = children as Children;
+  const { outcome, ...link } = state.children.get(name, key, index);
+  return outcome?.resultError !== undefined && findChild(state, link, key, index) === undefined;
+}
+
 /**
  * Lets the child of a step run again, after its parent was retried. The child keeps its journal, and so repeats none of
  * its steps. If the child can't be retried, its earlier report stays. Returns the next version of the parent.
  */
 export function retryChild({ state, name }: QueueState, job: OpenJob, step: StoredStep, context: Context): OpenJob {
   const [before, index] = [job.children as Children, step.childIndex as number];
-  const { outcome, ...link } = state.children.get(name, before.key, index);
+  const link = state.children.get(name, before.key, index);
   const child = findChild(state, link, before.key, index);
-  if (child === undefined || outcome === undefined) return job;
+  if (child === undefined) return job;
   if (isFinished(child) && child.state === "failed")
     operationCommands.retry(state, { queue: link.queue, id: link.id, state: "failed" }, context);
   else if (isFinished(child) && child.resultError !== undefined)

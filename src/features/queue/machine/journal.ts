@@ -21,7 +21,7 @@ import {
 import { assign, findReported, heldJob, restartDeadline } from "./attempts.ts";
 import { ITEM_BYTES } from "./batch.ts";
 import { checkChildren } from "./capacity.ts";
-import { addChild, retryChild } from "./child-calls.ts";
+import { addChild, hasLostResult, retryChild } from "./child-calls.ts";
 import { isUndone, newJournal } from "./journal-tables.ts";
 import { checkBytes } from "./lifecycle.ts";
 import { deliver } from "./messages.ts";
@@ -176,12 +176,14 @@ function recordStep(queue: QueueState, active: OpenJob, sent: SentStep, token: n
     return { ...job, journal: journals.putStep(queue.name, job.journal as Journal, sent.index, fatal) };
   }
   if (before?.order !== undefined && !before.isWithheld) return job;
+  const isRetried = before?.childIndex !== undefined && (before.dueMs === undefined || before.isWithheld === true);
   let childIndex = before?.childIndex;
+  if (sent.child !== undefined && isRetried && hasLostResult(queue, job, childIndex as number)) childIndex = undefined;
   if (sent.child !== undefined && childIndex === undefined) {
     childIndex = job.children?.count ?? 0;
     job = addChild(queue, job, sent.child, sent.index, context);
-  } else if (sent.child !== undefined && before !== undefined && (before.dueMs === undefined || before.isWithheld))
-    job = retryChild(queue, job, before, context);
+  }
+  if (sent.child !== undefined && isRetried) job = retryChild(queue, job, { ...before, childIndex }, context);
   const step = { ...toStoredStep(sent, before, token, context), childIndex };
   const stored = journals.putStep(queue.name, job.journal as Journal, sent.index, step);
   const undos = Number(sent.hasUndo === true && !before?.hasUndo) - Number(isUndone(sent));

@@ -40,7 +40,7 @@ export function withChildEnd(
   const fits =
     result === undefined || parent.journal.messages.payloadBytes + payloadBytesOf(result) <= MAX_JOURNAL_BYTES;
   const report = fits ? { childEvent, value: result, reason } : { childEvent, reason: JOURNAL_IS_FULL };
-  const children = state.children.setOutcome(queue, parent.children, index, { state: childEvent });
+  const children = state.children.setOutcome(queue, parent.children, index, { state: childEvent, resultError });
   return { ...parent, children, journal: addReport(state, queue, parent.journal, step, report, context) };
 }
 
