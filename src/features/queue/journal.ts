@@ -20,7 +20,7 @@ export const keyOfStep = ({ type, name, occurrence }: StepName): string => `${ty
 
 /** The fields of a step that its worker decides. */
 export interface Step extends StepName {
-  /** The highest `order` among the failures that the function had received when it called this step, or 0. */
+  /** The highest `order` that the function had received when it called this step, or 0. A `patched` does not count. */
   readonly after: number;
   /** Set when the step has finished. The function receives the outcomes in this order, which starts at 1. */
   readonly order?: number | undefined;
@@ -41,7 +41,9 @@ export interface Step extends StepName {
   readonly isInDoubt?: true | undefined;
   /** Set if the step has run, but a bug has kept it from finishing. It runs again only after a `retry`. */
   readonly isHeld?: true | undefined;
-  /** Set if the function has thrown this step's error, after it had made further calls. See `Replay.#lookUp`. */
+  /** Set if the step is held because its function has misused the job. A function with another hash needs no `retry`. */
+  readonly functionHash?: string | undefined;
+  /** Set if the function has thrown this step's error, after further calls that were no direct reaction. See `Replay.#lookUp`. */
   readonly isFatal?: true | undefined;
 }
 

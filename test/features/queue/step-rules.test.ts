@@ -158,6 +158,16 @@ test("a TypeError between steps blocks the job, with a back-off and an error for
     assert.is(await failureOf(queue), 'Job "a" has failed: fetch failed');
   }));
 
+test("an invalid argument of the job's other calls, and a TypeError that is a cause, block the job too", () =>
+  withWorkflow(async ({ step, start, deploy, blocked }) => {
+    await start((job) => step(job, "charge").then(() => job.progress(new URL("http://a"))));
+    assert.match(await blocked(), "Invalid progress");
+    await deploy((job) =>
+      step(job, "charge").then(() => Promise.reject(new Error("wrapped", { cause: new TypeError() }))),
+    );
+    await eventually("the second block", async () => (await blocked()).startsWith("wrapped"));
+  }));
+
 test("a TypeError uses up the attempts of a job without steps", () =>
   withWorkflow(async ({ queue, start }) => {
     await start((job) => job.log("text").then(() => Promise.reject(new TypeError("bug"))));
@@ -167,8 +177,6 @@ test("a TypeError uses up the attempts of a job without steps", () =>
 const UNSTORABLE: readonly (readonly [RegExp, Run])[] = [
   [/result of step "bad" .* return its key/, () => "x".repeat(2 ** 20)],
   [/Invalid result of step "bad"/, () => new URL("http://a")],
-  [/job.sleep\("in"\) was called inside job.step\("bad"\)/, (job) => job.sleep("in", 1).catch(() => {})],
-  [/Call `await job.child/, (job) => job.waitForChildren([{ data: 1 }])],
 ];
 
 for (const [message, run] of UNSTORABLE) {
@@ -183,6 +191,53 @@ for (const [message, run] of UNSTORABLE) {
     }));
 }
 
+test("a step that calls another step is not repeated, and runs again when its function has changed", () =>
+  withWorkflow(async ({ queue, ran, step, start, deploy, blocked }) => {
+    const nested: Run = (job) => job.step("outer", () => Promise.allSettled([ran.push("outer"), step(job, "inner")]));
+    await start(nested);
+    assert.match(await blocked(), 'job.step("inner") was called inside job.step("outer")');
+    await deploy(nested);
+    await sleep(60_000);
+    await deploy((job) => step(job, "outer").then(() => step(job, "inner")));
+    assert.equal([await queue.result("a"), ran], ["inner", ["outer", "outer", "inner"]]);
+  }));
+
+test("a timer that ends a function during its sleep blocks the job, and undoes nothing", () =>
+  withWorkflow(async ({ ran, start, blocked }) => {
+    const run: Run = (job) =>
+      job.step("charge", () => {}, { undo: () => ran.push("undo") }).then(() => job.sleep("long", DAY));
+    await start((job) => Promise.race([run(job), sleep(1_000).then(() => Promise.reject(new Error("timeout")))]));
+    assert.match(await blocked(), 'has ended the function during job.sleep("long")');
+    await sleep(60_000);
+    assert.equal(ran, []);
+  }));
+
+test("a branch that might have lost a race causes a warning if it has further steps when the function returns", () =>
+  withWorkflow(async ({ queue, warnings, step, start }) => {
+    await start((job) => {
+      void step(job, "slow", 100).then(() => step(job, "skipped"));
+      return step(job, "fast");
+    });
+    await queue.result("a");
+    assert.match(warnings.join(), 'job.step("skipped") was called after the function had returned');
+  }));
+
+test("a change that reorders calls with the same name blocks the job", () =>
+  withWorkflow(async ({ queue, step, start, deploy, blocked, waitsIn }) => {
+    const toRun =
+      (looksUp: boolean): Run =>
+      async (job) => {
+        const bill = (name: string) => job.step("bill", () => name);
+        await Promise.all([looksUp ? step(job, "look up").then(() => bill("ann")) : bill("ann"), bill("bob")]);
+        await job.receive("go");
+      };
+    await start(toRun(true));
+    await waitsIn("go");
+    await deploy(toRun(false));
+    await queue.send("a", "go", true);
+    assert.match(await blocked(), 'job.step("bill") at another place');
+  }));
+
 /** Each name is a step, except that "go" and "start" are receives, and "a+b" runs steps at the same time. */
 const DEPLOYMENTS: readonly (readonly [before: string, after: string, blockedAt: string | null])[] = [
   ["a b go", "a b go new", null],
@@ -191,6 +246,7 @@ const DEPLOYMENTS: readonly (readonly [before: string, after: string, blockedAt:
   ["a b go", "new a b go", "a"],
   ["a b go", "a new go", "b"],
   ["a b go", "a go", "b"],
+  ["a b go", "a b b go", "go"],
   ["a b go", "a b start", "go"],
   ["a b go", "", "b"],
   ["a+b go", "new+b go", "a"],

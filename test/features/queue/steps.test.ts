@@ -347,6 +347,18 @@ test("`retry` repeats a failed step if later steps have run before the function 
     assert.equal([await failureOf(queue), ran], ["completed", ["ship", "first", "second", "ship"]]);
   }));
 
+test("`retry` does not repeat a step for which the function has compensated only after other steps", () =>
+  withWorkflow(async ({ queue, ran, step, start }) => {
+    await start(async (job) => {
+      const ship = job.step("ship", () => ran.push("ship") && Promise.reject(new UnrecoverableError("sold out")));
+      await step(job, "pack", 100);
+      await ship.catch((error) => step(job, "refund").then(() => Promise.reject(error)));
+    });
+    await failureOf(queue);
+    await queue.retry("a");
+    assert.equal([await failureOf(queue), ran], ['Job "a" has failed: sold out', ["ship", "pack", "refund"]]);
+  }));
+
 test("`retry` does not repeat a failed step after its compensation", () =>
   withWorkflow(async ({ queue, ran, step, start }) => {
     await start(async (job) => {

@@ -138,6 +138,29 @@ test("an undo that fails does not stop the others, causes a warning, and is all 
     assert.equal(ran, ["flight", "hotel", "try", "try", "try", "undo flight completed", "try"]);
   }));
 
+test("an undo that hangs ends at the timeout of its step, and the older undos run", () =>
+  withWorkflow(async ({ queue, ran, start }) => {
+    collectWarningsStartingWith('Job "a"');
+    const options = { undo: () => new Promise(() => {}), timeoutMs: 1_000 };
+    await start((job) => book(job, ran, "charge").then(() => book(job, ran, "hotel", refuse, options)));
+    assert.match(await failureOf(queue), 'Not undone: "hotel".');
+    assert.equal(ran, ["charge", "undo charge completed"]);
+  }));
+
+test("a job is undone although its function now ends before a branch has called its last step", () =>
+  withWorkflow(async ({ queue, ran, step, start }) => {
+    let runs = 0;
+    await start(async (job) => {
+      const branches = [job.step("car", refuse), step(job, "search", 100).then(() => book(job, ran, "flight"))];
+      try {
+        await Promise.all(branches);
+      } finally {
+        if (++runs === 1) await sleep(1_000);
+      }
+    });
+    assert.equal([await failureOf(queue), ran.at(-1)], ['Job "a" has failed: sold out', "undo flight completed"]);
+  }));
+
 test("a job that is being undone gets no message, and is not cancelled again", () =>
   withWorkflow(async ({ queue, ran, start, waitsIn }) => {
     await start((job) =>
@@ -248,15 +271,24 @@ test("`retry` continues the failed and the cancelled children at their steps, an
     assert.equal([await queue.retryAll(), await queue.result("a"), ran], [1, ["x", "y"], ["x", "y"]]);
   }));
 
-test("a child whose result can't be stored blocks its parent, and runs again at `retry`", () =>
-  withWorkflow(async ({ queue, ran, start, blocked }) => {
-    await start((job) =>
-      job.id === "a" ? job.child("c", { data: null }).catch(() => 0) : ran.push("c") > 1 || new URL("http://a"),
-    );
-    assert.match(await blocked(), 'job.child("c") has run, but has no stored result');
-    await sleep(10_000);
-    assert.equal([await queue.retry("a"), await queue.result("a"), ran], [true, true, ["c", "c"]]);
+test("parallel children wait for a queue that holds fewer of them", () =>
+  withWorkflow(async ({ cluster, queue, start }) => {
+    const parcels = cluster.client.queue("parcels", { maxItems: 2 });
+    parcels.work(({ data }) => data);
+    await start((job) => Promise.all([1, 2, 3, 4].map((data) => job.child("c", { queue: parcels, data }))));
+    assert.equal(await queue.result("a"), [1, 2, 3, 4]);
   }));
+
+for (const removeOnComplete of [false, true]) {
+  test(`a child whose result can't be stored blocks its parent, and runs again at \`retry\`, with removeOnComplete: ${removeOnComplete}`, () =>
+    withWorkflow(async ({ queue, ran, start, blocked }) => {
+      const call = (job: Job<unknown>) => job.child("c", { data: null, removeOnComplete }).catch(() => 0);
+      await start((job) => (job.id === "a" ? call(job) : ran.push("c") > 1 || new URL("http://a")));
+      assert.match(await blocked(), 'job.child("c") has run, but has no stored result');
+      await sleep(10_000);
+      assert.equal([await queue.retry("a"), await queue.result("a"), ran], [true, true, ["c", "c"]]);
+    }));
+}
 
 test("a child that the cluster rejects blocks its parent, and loses no result of another step", () =>
   withWorkflow(async ({ queue, ran, step, start, blocked }) => {

@@ -195,7 +195,8 @@ const TRUE = v.optional(v.literal(true, "must be true"));
 const STEP = {
   ...{ index: STEP_INDEX, type: oneOf(STEP_TYPES), name: NAME, occurrence: COUNT, after: COUNT },
   ...{ order: v.optional(POSITIVE), value: v.optional(DATA), hasFailed: TRUE, message: v.optional(COUNT) },
-  ...{ messageOccurrence: v.optional(COUNT), hasUndo: TRUE, isInDoubt: TRUE, isHeld: TRUE, isFatal: TRUE },
+  ...{ messageOccurrence: v.optional(COUNT), hasUndo: TRUE, isInDoubt: TRUE, isFatal: TRUE },
+  ...{ isHeld: TRUE, functionHash: v.optional(text(32)) },
   ...{
     attempts: v.optional(POSITIVE),
     failures: v.optional(POSITIVE),

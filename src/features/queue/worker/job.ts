@@ -73,7 +73,7 @@ export interface StepOptions<R> {
   /**
    * Reverses the step if the job fails or is cancelled after the step has started. Check `state` first, because it also
    * runs for a step that has failed. The undos of a job run one at a time, the newest first. Each runs like a step, with
-   * the attempts of the job.
+   * the attempts of the job, and the `timeoutMs` of its step.
    */
   undo?(context: UndoContext<R>): unknown;
   /** How often the step may throw or time out, before the call throws its error. Default: `job.maxAttempts`. */

@@ -8,7 +8,7 @@ import type { Clock } from "../../../../platform/runtime/environment.ts";
 import { keyOfStep, type Step, type StepName } from "../../journal.ts";
 import type { Job } from "../job.ts";
 import { isUnrecoverable } from "../unrecoverable.ts";
-import type { RunRequest } from "./calls.ts";
+import type { Request, RunRequest } from "./calls.ts";
 import { describeCall } from "./errors.ts";
 import { encodeStepError, toStepReason } from "./outcomes.ts";
 
@@ -21,6 +21,10 @@ type Attempted = { readonly value: unknown } | Failed;
 
 export const toIdempotencyKey = ({ queue, id, createdAt }: StepOwner, step: StepName): string =>
   sha256(encodeText(JSON.stringify([queue, id, createdAt, keyOfStep(step)]))).slice(0, 32);
+
+/** Identifies the source text of a step's function. */
+export const hashOf = (request: Request): string =>
+  sha256(encodeText(String((request as RunRequest).run))).slice(0, 32);
 
 /** Resolves when the function has ended, or at its timeout. Never rejects. @param around calls the function */
 export function runAttempt(

@@ -12,7 +12,8 @@ import { RECEIVE_OPTIONS, type ReceiveOptions, STEP_OPTIONS, type StepContext, t
 const NEVER = Number.POSITIVE_INFINITY;
 
 /** The arguments of a step, or of an undo. */
-export interface RunRequest extends StepOptions<unknown> {
+export interface RunRequest extends Omit<StepOptions<unknown>, "timeoutMs"> {
+  readonly timeoutMs?: number | undefined;
   run(context: StepContext): unknown;
   /** Calls a function in the async context of the step's caller. */
   inContext(run: () => unknown): unknown;

@@ -51,6 +51,18 @@ export function replayDiffers(missing: StepName, added: StepName | undefined, en
   return invalidArgument(`${problem} ${IF_REPLAY_DIFFERS}`);
 }
 
+export const isMisplaced = (step: StepName): Error =>
+  invalidArgument(
+    `The function calls ${describeCall(step)} at another place than an earlier run, and might get the result of another ` +
+      `call with that name. ${IF_REPLAY_DIFFERS}`,
+  );
+
+export const endsDuringWait = (wait: StepName): Error =>
+  invalidArgument(
+    `Something other than its job, such as a timer, has ended the function during ${describeCall(wait)}. Move that ` +
+      "into `job.step`. To limit the time, use `job.sleep`, or `timeoutMs` of a step or a receive.",
+  );
+
 export const endsBeforeReplay = (method: string): Error =>
   invalidArgument(`The function calls job.${method} where an earlier run has called a step. ${IF_REPLAY_DIFFERS}`);
 

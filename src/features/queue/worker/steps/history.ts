@@ -5,6 +5,7 @@
 
 import type { Step } from "../../journal.ts";
 import { describeCall } from "./errors.ts";
+import type { Ending } from "./outcomes.ts";
 
 /** A call, with the number of outcomes that the function had received when it made the call. */
 export interface MadeCall {
@@ -12,29 +13,34 @@ export interface MadeCall {
   readonly round: number;
 }
 
+const isWait = ({ step }: MadeCall): boolean => step.type !== "step" && step.type !== "patched";
+
 export class RunHistory {
   /** The number of outcomes that the function has received before its end. */
   round = 0;
-  /** The highest `order` of a failure among them, now and when the function made its most recent call. */
-  #failureOrder = 0;
-  #handledOrder = 0;
-  /** True if a call has ended beside other calls. The function might then leave calls open because they lost a race. */
-  #mayRace = false;
+  /** The `Step.after` of the most recent call. */
+  #after = 0;
+  /**
+   * The kind of calls that have ended beside other calls. Their promises might have won races. A wait nearly always has,
+   * whereas steps are mostly part of a `Promise.all`.
+   */
+  #overlap: "none" | "steps" | "waits" = "none";
   #latest: MadeCall | null = null;
-  /** The failed steps by their errors, and those to which the function has not reacted. */
+  /** The failed steps to which the function has not reacted with a call, by their errors. */
   readonly #failures = new Map<unknown, Step>();
+  /** The outcomes to which the function has not reacted at all. */
   readonly #unnoticed = new Set<MadeCall>();
 
-  /** True if the function has ended, and a call that it has not awaited has then got its outcome. */
-  get isPastEnd(): boolean {
-    return this.#latest?.round === this.round;
+  /** True if the calls that a function leaves open are probably the losers of a race. */
+  get hasRacedWaits(): boolean {
+    return this.#overlap === "waits";
   }
 
-  /** Records a call. Returns its `Step.after`. */
-  addCall(): number {
+  addCall({ after }: Step): void {
     this.addReaction();
-    this.#handledOrder = this.#failureOrder;
-    return this.#failureOrder;
+    this.#after = after;
+    if (this.#latest?.step.hasFailed)
+      for (const [error, { order }] of this.#failures) if (order === after) this.#failures.delete(error);
   }
 
   /** Records that the function has made any call of its job, or has ended. */
@@ -42,28 +48,29 @@ export class RunHistory {
     if (this.#latest !== null) this.#unnoticed.delete(this.#latest);
   }
 
-  addOutcome(call: MadeCall, hasOpenCalls: boolean, hasEnded: boolean): void {
+  addOutcome(call: MadeCall, ending: Ending, hasOpenCalls: boolean): void {
+    this.round++;
     this.#latest = call;
-    this.#mayRace ||= hasOpenCalls && !hasEnded;
-    if (!hasEnded) this.round++;
-  }
-
-  addFailure(call: MadeCall, error: unknown): void {
-    this.#failureOrder = Math.max(this.#failureOrder, call.step.order as number);
-    this.#failures.set(error, call.step);
     this.#unnoticed.add(call);
+    if ("error" in ending) this.#failures.set(ending.error, call.step);
+    if (hasOpenCalls && !this.hasRacedWaits) this.#overlap = isWait(call) ? "waits" : "steps";
   }
 
-  /** Returns the step that has thrown an error, if the function has made further calls since. Returns it only once. */
-  takeHandledStep(error: unknown): Step | undefined {
+  /** Returns the step of an error, if the function has made later calls that were no direct reaction. Returns it once. */
+  takeFatalStep(error: unknown): Step | undefined {
     const step = this.#failures.get(error);
     this.#failures.delete(error);
-    return step !== undefined && (step.order as number) <= this.#handledOrder ? step : undefined;
+    return step !== undefined && (step.order as number) <= this.#after ? step : undefined;
+  }
+
+  /** Returns true if the function must be awaiting an open call, because no outcome can have won a race against it. */
+  mustAwait({ round }: MadeCall): boolean {
+    return round === this.round && ![...this.#unnoticed].some(isWait);
   }
 
   /** Returns true if the function has returned without awaiting an open call. Other open calls might have lost a race. */
   isForgotten({ round }: MadeCall): boolean {
-    return round === this.round && !this.#mayRace;
+    return round === this.round && this.#overlap === "none";
   }
 
   /** Yields the kind and the text of each warning for a job that completes with these open calls. */

@@ -32,8 +32,6 @@ export class JournalCopy {
   readonly #stored = new Map<string, StoredStep>();
   /** The part of them that this run has not called yet. It leaves out the steps that corrected code may always omit. */
   readonly #unreplayed = new Map<string, StoredStep>();
-  /** The keys of the held steps that this run may omit, and has not called yet. */
-  readonly #uncalledHeld = new Set<string>();
   /** The `order` of the newest outcome of earlier runs, and of the newest one that this run has received. */
   #newestOrder = 0;
   #receivedOrder = 0;
@@ -48,13 +46,18 @@ export class JournalCopy {
     return this.messages.length < this.#messageCount;
   }
 
+  /** The `Step.after` of a call that the function makes now. */
+  get receivedOrder(): number {
+    return this.#receivedOrder;
+  }
+
   get hasUnreplayedSteps(): boolean {
     return this.#unreplayed.size > 0;
   }
 
   /** True while the function is at a place that an earlier run has passed. */
   get isInPast(): boolean {
-    if (this.#receivedOrder < this.#newestOrder || this.#uncalledHeld.size > 0) return true;
+    if (this.#receivedOrder < this.#newestOrder) return true;
     for (const { order } of this.#unreplayed.values()) if (order === undefined) return true;
     return false;
   }
@@ -77,8 +80,7 @@ export class JournalCopy {
       this.stepCount++;
       this.#count(step);
       if (step.hasUndo) this.undoable.push(step);
-      if (step.isHeld && !step.hasUndo) this.#uncalledHeld.add(keyOfStep(step));
-      if (step.type === "patched" || step.type === "undo" || (step.isHeld && !step.hasUndo)) continue;
+      if (step.type === "patched" || step.type === "undo" || (step.functionHash && !step.hasUndo)) continue;
       this.#unreplayed.set(keyOfStep(step), step);
       this.#newestOrder = Math.max(this.#newestOrder, step.order ?? 0);
     }
@@ -88,25 +90,37 @@ export class JournalCopy {
   replay(step: StepName): StoredStep | undefined {
     const stored = this.#stored.get(keyOfStep(step));
     this.#unreplayed.delete(keyOfStep(step));
-    this.#uncalledHeld.delete(keyOfStep(step));
     if (stored === undefined && step.type !== "patched" && step.type !== "undo")
       this.#hasNewCallInPast ||= this.#receivedOrder < this.#newestOrder;
     return stored;
   }
 
-  markReceived({ order = 0 }: Step): void {
-    this.#receivedOrder = Math.max(this.#receivedOrder, order);
+  markReceived({ type, order = 0 }: Step): void {
+    if (type !== "patched") this.#receivedOrder = Math.max(this.#receivedOrder, order);
+  }
+
+  /** Returns true if a call might get the outcome of another call with its name, because it comes at another place now. */
+  isMisplaced(step: Step, stored: StoredStep): boolean {
+    if (step.after === stored.after || step.type === "patched" || step.type === "undo") return false;
+    return step.occurrence > 0 || this.#stored.has(keyOfStep({ ...step, occurrence: 1 }));
+  }
+
+  /** Returns a step that can't be undone, because the function has not called it. */
+  findMissingUndo(): StoredStep | undefined {
+    for (const step of this.#unreplayed.values()) if (step.hasUndo) return step;
+    return undefined;
   }
 
   /**
    * Returns a step of the journal without which the run must not continue, because the function has not called it. A
    * function may leave out an older finished step, but only if that can't make it repeat or mix up work.
    *
-   * @param startsWait true if the run is about to start a sleep or a receive, which might replace one that has begun
+   * @param added the calls that are about to start. A step with a new name may come before a wait that has begun
    */
-  findMissing(startsWait: boolean): StoredStep | undefined {
+  findMissing(added: readonly Step[] = []): StoredStep | undefined {
+    const needsWaits = added.some((step) => isOpenWait(step) || step.occurrence > 0);
     for (const step of this.#unreplayed.values()) {
-      if (isOpenWait(step) ? startsWait : !this.#mayBeLeftOut(step)) return step;
+      if (isOpenWait(step) ? needsWaits : !this.#mayBeLeftOut(step)) return step;
     }
     return undefined;
   }

@@ -21,13 +21,19 @@ export interface FailedEnding {
   readonly stepAttempt?: number | undefined;
 }
 
+const MAX_CAUSES = 5;
+
 /**
- * Returns true for a `TypeError` or `ReferenceError` of the function's own code. The stored error of a step is
- * unrecoverable, and so does not count. Compares names, because a test runner can have its own classes.
+ * Returns true for a `TypeError`, a `ReferenceError` or an invalid argument in the function's own code, also as a `cause`.
+ * The stored error of a step is unrecoverable, and so does not count. Compares names, because a test runner can have its
+ * own classes.
  */
-export function isProgrammingError(error: unknown): boolean {
+export function isProgrammingError(error: unknown, causesLeft = MAX_CAUSES): boolean {
   try {
-    return isError(error) && ["TypeError", "ReferenceError"].includes(error.name) && !isUnrecoverable(error);
+    if (!isError(error) || isUnrecoverable(error)) return false;
+    if (["TypeError", "ReferenceError"].includes(error.name) || hasCode(error, "INVALID_ARGUMENT", "TOO_LARGE"))
+      return true;
+    return causesLeft > 0 && isProgrammingError((error as Error).cause, causesLeft - 1);
   } catch {
     return false; // A getter has thrown.
   }

@@ -22,7 +22,7 @@ import { MAX_JOURNAL_BYTES, MAX_STEPS } from "../../bounds.ts";
 import { keyOfStep, type Step, type StepName } from "../../journal.ts";
 import type { JournalStart } from "../../records.ts";
 import { markUnrecoverable } from "../unrecoverable.ts";
-import { runAttempt, type StepOwner, toFailedStep } from "./attempt.ts";
+import { hashOf, runAttempt, type StepOwner, toFailedStep } from "./attempt.ts";
 import type { Request, RunRequest } from "./calls.ts";
 import * as errors from "./errors.ts";
 import { type MadeCall, RunHistory } from "./history.ts";
@@ -75,7 +75,6 @@ interface Call extends MadeCall {
 /** The call whose function is running. */
 const currentCall = newContextVariable<readonly [Replay, Call]>();
 
-const isWait = ({ step }: Call): boolean => step.type === "sleep" || step.type === "receive";
 const toBug = (error: unknown): FailedEnding => ({ error, isBlocking: true });
 const toFatalMark = ({ type, name, occurrence, after }: Step): Step => ({
   ...{ type, name, occurrence, after },
@@ -96,6 +95,8 @@ export class Replay {
   #givenBack: Promise<void> | null = null;
   /** True once the run has left the function where it is, and runs the undos. */
   #hasLeftFunction = false;
+  /** The most recent step whose outcome was handed over although the function had returned. */
+  #leftover: Call | null = null;
   #hasStoredSteps: boolean;
   #isCancelled = false;
   readonly #copy = new JournalCopy();
@@ -139,7 +140,7 @@ export class Replay {
 
   /** True while the function has not made the calls that the journal needs. */
   get isBehind(): boolean {
-    return this.#host.hasSteps && (this.#copy.stepCount === 0 || this.#copy.findMissing(false) !== undefined);
+    return this.#host.hasSteps && (this.#copy.stepCount === 0 || this.#findMissing() !== undefined);
   }
 
   /** Returns the step whose function is making the current call. */
@@ -152,8 +153,11 @@ export class Replay {
     if (this.#hasLeftFunction) return new Promise(() => {});
     const { signal } = this.#host.job;
     if (this.#host.hasEnded() && this.#open.size === 0 && !signal.aborted) throw errors.calledAfterEnd(name);
-    if (this.#history.isPastEnd) throw errors.calledAfterReturn(name);
-    return this.#add(name, request);
+    if (this.#leftover === null) return this.#add(name, request);
+    const error = errors.calledAfterReturn(name);
+    if (this.#history.isForgotten(this.#leftover)) throw error;
+    this.#host.warn("job-went-on", `Job "${this.#host.job.id}" completes without a step. ${error.message}`);
+    return new Promise(() => {});
   }
 
   /** Ends the run because of misuse. A step that has committed it is held. */
@@ -204,8 +208,12 @@ export class Replay {
     this.#history.addReaction();
     this.#ending ??= classified;
     if (this.#state === "unused") this.#end(ending);
-    else if (this.#givenBack !== null) this.#endLate(classified);
-    else this.#requestAdvance();
+    else if (this.#givenBack === null) this.#requestAdvance();
+    else {
+      // A timer or a query must not end a job that was still waiting.
+      const wait = [...this.#pending].find((call) => this.#history.mustAwait(call));
+      this.#endLate(wait === undefined ? classified : toBug(errors.endsDuringWait(wait.step)));
+    }
   }
 
   #use(): void {
@@ -215,7 +223,8 @@ export class Replay {
   }
 
   #add(name: StepName, request: Request): Promise<unknown> {
-    const call = this.#toCall({ ...name, after: this.#history.addCall() }, request);
+    const call = this.#toCall({ ...name, after: this.#copy.receivedOrder }, request);
+    this.#history.addCall(call.step);
     const { outcome } = call;
     outcome.promise.catch(() => {}); // The function might await it only later.
     this.#open.add(call);
@@ -278,7 +287,7 @@ export class Replay {
       for (const call of this.#called.splice(0)) this.#admit(call);
       const next = this.#finished.get(this.#finished.minKey() as number);
       if (this.#halt !== null) this.#requestAdvance();
-      else if (next !== undefined && this.#ending === null) this.#handOver(next);
+      else if (next !== undefined && (this.#ending === null || this.#findMissing() !== undefined)) this.#handOver(next);
       else if (!this.#hasCaughtUp()) return;
       else if (this.#host.isUndoing && !this.#hasLeftFunction) void this.#undo();
       else if (this.#ending === null) this.#servePending();
@@ -310,7 +319,9 @@ export class Replay {
   #lookUp(call: Call): void {
     const stored = this.#copy.replay(call.step);
     if (stored === undefined) return;
-    const { attempts, failures, reason, hasUndo, isInDoubt, isHeld, messageOccurrence, dueMs } = stored;
+    if (this.#copy.isMisplaced(call.step, stored)) this.#haltWith(toBug(errors.isMisplaced(stored)));
+    const { attempts, failures, reason, hasUndo, isInDoubt, functionHash, messageOccurrence, dueMs } = stored;
+    const isHeld = functionHash === undefined || functionHash === hashOf(call.request) ? stored.isHeld : undefined;
     if (hasUndo) this.#undoable.set(keyOfStep(stored), call.request as RunRequest);
     call.step = { ...call.step, attempts, reason, hasUndo, isInDoubt, isHeld, messageOccurrence };
     if (stored.isWithheld && !this.#host.isUndoing) this.#withheld = stored;
@@ -345,18 +356,20 @@ export class Replay {
     this.#finished.delete(step.order as number);
     this.#open.delete(call);
     this.#copy.markReceived(step);
-    this.#history.addOutcome(call, this.#open.size > 0, this.#ending !== null);
     try {
       const ending = decodeOutcome(step, this.#copy.messages);
+      if (this.#leftover === null) this.#history.addOutcome(call, ending, this.#open.size > 0);
       this.#onResume();
       if ("value" in ending) outcome.resolve(ending.value);
-      else {
-        this.#history.addFailure(call, ending.error);
-        outcome.reject(ending.error);
-      }
+      else outcome.reject(ending.error);
     } catch (error) {
       this.#haltWith({ error: markUnrecoverable(error as Error), isBlocking: this.#host.isUndoing });
     }
+  }
+
+  /** Returns a step of the journal that the function still has to call. Undoing needs only the steps with an undo. */
+  #findMissing(added?: readonly Step[]): Step | undefined {
+    return this.#host.isUndoing ? this.#copy.findMissingUndo() : this.#copy.findMissing(added);
   }
 
   /** Returns true if the run may go on. Blocks the job if the function has left the path of the journal. */
@@ -368,14 +381,14 @@ export class Replay {
       this.#giveBack(journal.write({ step: toFatalMark(this.#withheld) }).then(() => journal.suspend([], 0)));
       return false;
     }
-    const added = this.#select("new");
-    const missing = this.#copy.findMissing(added.some(isWait) && !this.#host.isUndoing);
+    const added = this.#select("new").map(({ step }) => step);
+    const missing = this.#findMissing(added);
     if (missing === undefined) return true;
     const ending = this.#ending;
     // A function without a pending call awaits something else. Its next call or its end says what is wrong.
     if (ending === null && this.#pending.size === 0) return false;
     if (ending !== null && "error" in ending && ending.isBlocking) this.#haltWith(ending);
-    else this.#haltWith(toBug(errors.replayDiffers(missing, added.at(-1)?.step, ending)));
+    else this.#haltWith(toBug(errors.replayDiffers(missing, added.at(-1), ending)));
     return false;
   }
 
@@ -447,7 +460,7 @@ export class Replay {
     const attempted = mayRun && !this.#isOver ? await runAttempt(this.#host, step, request, around) : null;
     this.#running.delete(call);
     if (attempted === null || this.#isOver || this.#state === "ended") return this.#requestAdvance();
-    if (call.error !== undefined) return this.#blockAt(call, step, call.error);
+    if (call.error !== undefined) return this.#blockAt(call, { ...step, functionHash: hashOf(request) }, call.error);
     if ("value" in attempted) return this.#storeResult(call, step, attempted.value);
     const failed = toFailedStep(job, step, request, attempted);
     call.error = attempted.error;
@@ -550,7 +563,7 @@ export class Replay {
   }
 
   #endWithError(ending: FailedEnding): void {
-    const step = this.#history.takeHandledStep(ending.error);
+    const step = this.#history.takeFatalStep(ending.error);
     if (step !== undefined && !step.isFatal) {
       const call = this.#toCall(toFatalMark(step), null);
       void this.#write(call, "busy", { step: call.step });
@@ -567,9 +580,11 @@ export class Replay {
     for (const call of this.#select("new")) if (call.step.type === "step") this.#start(call);
     if (this.#isWorking || this.#endIfStepFailed()) return;
     // If such an outcome leads to a further call, the function has returned in the middle of its work.
-    const next = this.#finished.valuesArray().find((call) => history.isForgotten(call) && !call.step.hasFailed);
-    if (next !== undefined) this.#handOver(next);
-    else {
+    const next = history.hasRacedWaits ? undefined : this.#finished.valuesArray().find(({ step }) => !step.hasFailed);
+    if (next !== undefined) {
+      this.#leftover = next;
+      this.#handOver(next);
+    } else {
       for (const warning of history.findWarnings(this.#host.job.id, this.#open)) this.#host.warn(...warning);
       this.#end(ending);
     }

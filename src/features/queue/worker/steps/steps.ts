@@ -86,7 +86,7 @@ export class Steps {
       calls.release();
     };
     // `progress` sometimes needs no turn of the event loop. That must not change the order of steps.
-    const onEnd = this.#replay.isUsed ? () => this.#host.clock.defer(settle) : settle;
+    const onEnd = this.#occurrences.size > 0 ? () => this.#host.clock.defer(settle) : settle;
     calls.count++;
     call.then(onEnd, onEnd);
     return calls.settled.promise.then(() => call);
