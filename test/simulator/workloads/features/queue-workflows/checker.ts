@@ -300,13 +300,13 @@ export class WorkflowChecker implements RunListener {
 
   #checkCaughtUp(run: Run, key: string): void {
     if (run.token !== this.#token) return;
-    const missing = this.journal.findUnreplayed(run);
+    const missing = this.journal.findUnreplayed(run, key.startsWith("undo "));
     if (missing !== undefined)
       this.#report("past-unchanged", `starts ${key} before it has called ${keyOfStep(missing)}`);
     else if (key.endsWith(RENAMED)) this.#report("past-unchanged", `starts ${key}`);
   }
 
-  /** A step with its own `attempts` fails permanently after exactly so many stored failures. */
+  /** A step with its own `attempts` fails permanently after exactly that number of stored failures. */
   #checkAttempts(key: string, { call, token, failures, isRunning, isHeld, hasFailed }: StoredCall): void {
     if (call?.type !== "step" || failures === undefined || isRunning || isHeld) return;
     const tokens = (this.#stepFailures.get(key) ?? new Set<number>()).add(token);

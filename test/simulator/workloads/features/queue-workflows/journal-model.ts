@@ -49,12 +49,12 @@ export class JournalModel {
     }
   }
 
-  /** Returns a call that a run has to make before it may start anything. Code may leave out the other calls. */
-  findUnreplayed(run: Run): StoredCall | undefined {
+  /** Returns a call that a run has to make before it may start anything. An undo needs only the steps with an undo. */
+  findUnreplayed(run: Run, isUndo: boolean): StoredCall | undefined {
     const own = this.filter(({ type }) => type !== "patched" && type !== "undo");
     const newest = Math.max(...own.map(({ order = 0 }) => order));
-    const isNeeded = ({ type, order, hasUndo, isHeld }: StoredCall): boolean =>
-      hasUndo ?? (order === undefined ? !isHeld && type !== "sleep" && type !== "receive" : order === newest);
+    const isNeeded = ({ type, order, hasUndo }: StoredCall): boolean =>
+      hasUndo ?? (!isUndo && (order === undefined ? type !== "sleep" && type !== "receive" : order === newest));
     return own.find((call) => isNeeded(call) && !run.calls.has(keyOfStep(call)));
   }
 

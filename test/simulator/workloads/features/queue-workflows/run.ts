@@ -61,7 +61,7 @@ export const TIMED_OUT = "timed out";
 export const CHILD_FAILED = "the child has failed";
 
 /** The id differs in each run, so that the cluster would accept a second child for a call. */
-export const idOfChild = (parent: string, key: string, token: number): string => `${parent}/${key}/${token}`;
+const idOfChild = (parent: string, key: string, token: number): string => `${parent}/${key}/${token}`;
 
 const never = (): Promise<never> => new Promise(() => {});
 

@@ -8,7 +8,7 @@ export interface Work {
   readonly isUnrecoverable: boolean;
 }
 
-export interface Step extends Work {
+interface Step extends Work {
   readonly type: "step";
   readonly name: string;
   readonly undo: Work | null;
