@@ -43,7 +43,7 @@ export interface Step extends StepName {
   readonly isHeld?: true | undefined;
   /** Set if the step is held because its function has misused the job. A function with another hash needs no `retry`. */
   readonly functionHash?: string | undefined;
-  /** Set if the function has thrown this step's error, after further calls that were no direct reaction. See `Replay.#lookUp`. */
+  /** Set if the function has thrown this step's error only after the outcomes of later calls. See `Replay.#lookUp`. */
   readonly isFatal?: true | undefined;
 }
 

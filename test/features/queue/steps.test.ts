@@ -313,7 +313,7 @@ test("a race of steps that have finished before it has the same winner in all ru
     const winners: string[] = [];
     await start(async (job) => {
       const steps = [step(job, "slow", 2_000), step(job, "fast")];
-      await step(job, "meanwhile", 1_000);
+      await step(job, "between", 1_000);
       winners.push(await Promise.race(steps));
       await job.sleep("nap", 10_000);
     });

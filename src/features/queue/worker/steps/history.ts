@@ -56,7 +56,7 @@ export class RunHistory {
     if (hasOpenCalls && !this.hasRacedWaits) this.#overlap = isWait(call) ? "waits" : "steps";
   }
 
-  /** Returns the step of an error, if the function has made later calls that were no direct reaction. Returns it once. */
+  /** Returns the step of an error, if the function has made later calls, but none in reaction to it. Returns it once. */
   takeFatalStep(error: unknown): Step | undefined {
     const step = this.#failures.get(error);
     this.#failures.delete(error);
