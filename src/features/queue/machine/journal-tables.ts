@@ -100,9 +100,9 @@ export class JournalTables {
   }
 
   /**
-   * Returns the journal of a job that is retried, whose held and failed steps and children run again. A failure stays if the function
-   * has called further steps after it, because those might have undone the earlier work. Once the undoing has begun,
-   * only undos run again.
+   * Returns the journal of a job that is retried, whose held and failed steps and children run again. A failure stays if
+   * the function has called further steps after it, because those might have undone the earlier work. Once the undoing
+   * has begun, only undos run again.
    */
   reopen(queue: string, failed: Journal): Journal {
     let journal: Journal = { ...failed, waits: undefined, isBlocked: undefined, blockedRuns: undefined };

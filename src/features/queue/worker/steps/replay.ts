@@ -25,7 +25,6 @@ import { markUnrecoverable } from "../unrecoverable.ts";
 import { hashOf, runAttempt, type StepOwner, toFailedStep } from "./attempt.ts";
 import type { Request, RunRequest } from "./calls.ts";
 import * as errors from "./errors.ts";
-import { type MadeCall, RunHistory } from "./history.ts";
 import type { JournalAccess, StepWrite } from "./journal-client.ts";
 import { JournalCopy, type WaitEnd } from "./journal-copy.ts";
 import {
@@ -36,6 +35,7 @@ import {
   isProgrammingError,
   toStepReason,
 } from "./outcomes.ts";
+import { type MadeCall, Reactions } from "./reactions.ts";
 import { undoSteps } from "./undo.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
@@ -100,7 +100,7 @@ export class Replay {
   #hasStoredSteps: boolean;
   #isCancelled = false;
   readonly #copy = new JournalCopy();
-  readonly #history = new RunHistory();
+  readonly #reactions = new Reactions();
   /** The stored failure of a call that is treated as new. See `#lookUp`. */
   #withheld: Step | null = null;
   /** The replayed steps with an undo, by `keyOfStep`. */
@@ -155,7 +155,7 @@ export class Replay {
     if (this.#host.hasEnded() && this.#open.size === 0 && !signal.aborted) throw errors.calledAfterEnd(name);
     if (this.#leftover === null) return this.#add(name, request);
     const error = errors.calledAfterReturn(name);
-    if (this.#history.isForgotten(this.#leftover)) throw error;
+    if (this.#reactions.isForgotten(this.#leftover)) throw error;
     this.#host.warn("job-went-on", `Job "${this.#host.job.id}" completes without a step. ${error.message}`);
     return new Promise(() => {});
   }
@@ -176,7 +176,7 @@ export class Replay {
 
   /** Holds the run back while the function might await another call of the job. Returns a function that releases it. */
   hold(): () => void {
-    this.#history.addReaction();
+    this.#reactions.addReaction();
     this.#holdCount++;
     return () => {
       this.#holdCount--;
@@ -205,13 +205,13 @@ export class Replay {
   finish(ending: Ending): void {
     if (this.#hasLeftFunction) return;
     const classified = "error" in ending && isProgrammingError(ending.error) ? toBug(ending.error) : ending;
-    this.#history.addReaction();
+    this.#reactions.addReaction();
     this.#ending ??= classified;
     if (this.#state === "unused") this.#end(ending);
     else if (this.#givenBack === null) this.#requestAdvance();
     else {
       // A timer or a query must not end a job that was still waiting.
-      const wait = [...this.#pending].find((call) => this.#history.mustAwait(call));
+      const wait = [...this.#pending].find((call) => this.#reactions.mustAwait(call));
       this.#endLate(wait === undefined ? classified : toBug(errors.endsDuringWait(wait.step)));
     }
   }
@@ -224,7 +224,7 @@ export class Replay {
 
   #add(name: StepName, request: Request): Promise<unknown> {
     const call = this.#toCall({ ...name, after: this.#copy.receivedOrder }, request);
-    this.#history.addCall(call.step);
+    this.#reactions.addCall(call.step);
     const { outcome } = call;
     outcome.promise.catch(() => {}); // The function might await it only later.
     this.#open.add(call);
@@ -235,7 +235,7 @@ export class Replay {
   }
 
   #toCall(step: Step, request: Request): Call {
-    return { step, state: "new", request, dueMs: NEVER, outcome: withResolvers(), round: this.#history.round };
+    return { step, state: "new", request, dueMs: NEVER, outcome: withResolvers(), round: this.#reactions.round };
   }
 
   #select(state: Call["state"]): Call[] {
@@ -358,7 +358,7 @@ export class Replay {
     this.#copy.markReceived(step);
     try {
       const ending = decodeOutcome(step, this.#copy.messages);
-      if (this.#leftover === null) this.#history.addOutcome(call, ending, this.#open.size > 0);
+      if (this.#leftover === null) this.#reactions.addOutcome(call, ending, this.#open.size > 0);
       this.#onResume();
       if ("value" in ending) outcome.resolve(ending.value);
       else outcome.reject(ending.error);
@@ -563,7 +563,7 @@ export class Replay {
   }
 
   #endWithError(ending: FailedEnding): void {
-    const step = this.#history.takeFatalStep(ending.error);
+    const step = this.#reactions.takeFatalStep(ending.error);
     if (step !== undefined && !step.isFatal) {
       const call = this.#toCall(toFatalMark(step), null);
       void this.#write(call, "busy", { step: call.step });
@@ -573,19 +573,19 @@ export class Replay {
 
   /** A function that has returned waits for all its steps, and for none of its waits. */
   #endWithValue(ending: Ending): void {
-    const history = this.#history;
-    const child = [...this.#pending].find((call) => call.step.type === "child" && history.isForgotten(call));
+    const reactions = this.#reactions;
+    const child = [...this.#pending].find((call) => call.step.type === "child" && reactions.isForgotten(call));
     if (child !== undefined) this.refuse(markUnrecoverable(errors.notAwaited(child.step)));
     if (this.#halt !== null) return;
     for (const call of this.#select("new")) if (call.step.type === "step") this.#start(call);
     if (this.#isWorking || this.#endIfStepFailed()) return;
     // If such an outcome leads to a further call, the function has returned in the middle of its work.
-    const next = history.hasRacedWaits ? undefined : this.#finished.valuesArray().find(({ step }) => !step.hasFailed);
+    const next = reactions.hasRacedWaits ? undefined : this.#finished.valuesArray().find(({ step }) => !step.hasFailed);
     if (next !== undefined) {
       this.#leftover = next;
       this.#handOver(next);
     } else {
-      for (const warning of history.findWarnings(this.#host.job.id, this.#open)) this.#host.warn(...warning);
+      for (const warning of reactions.findWarnings(this.#host.job.id, this.#open)) this.#host.warn(...warning);
       this.#end(ending);
     }
   }

@@ -15,7 +15,7 @@ export interface MadeCall {
 
 const isWait = ({ step }: MadeCall): boolean => step.type !== "step" && step.type !== "patched";
 
-export class RunHistory {
+export class Reactions {
   /** The number of outcomes that the function has received before its end. */
   round = 0;
   /** The `Step.after` of the most recent call. */
