@@ -55,10 +55,13 @@ export class JournalCopy {
     return this.#unreplayed.size > 0;
   }
 
-  /** True while the function is at a place that an earlier run has passed. */
+  /**
+   * True while the function is at a place that an earlier run has passed, because that run has made a further call. A
+   * newer outcome is not enough: the earlier run might have ended before it could store a call of this place.
+   */
   get isInPast(): boolean {
-    if (this.#receivedOrder < this.#newestOrder) return true;
-    for (const { order } of this.#unreplayed.values()) if (order === undefined) return true;
+    for (const { after, order } of this.#unreplayed.values())
+      if (after >= this.#receivedOrder || order === undefined) return true;
     return false;
   }
 
