@@ -215,7 +215,7 @@ async function runWorkflow(prng: Prng, send: Send): Promise<void> {
     () => send("remove", { queue, id, scope: prng.pick(["job", "unstarted", "tree"] as const) }),
     () => send("retry", { queue, id, state: "failed" }),
     () => send("sweep", { queue, action: "retry", states: ["failed"], isSelective: true }),
-    () => send("sweep", { queue, action: "unblock", states: ["delayed"] }),
+    () => send("sweep", { queue, action: "promote", isBlocked: true, states: ["delayed"] }),
     () => send("sweep", { queue: childQueue, action: "drain", states: ["waiting", "delayed"] }),
     () => send("takeAgain", { ...attempt, ...options, consumer: "late" }),
     async () => {

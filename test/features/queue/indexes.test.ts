@@ -138,7 +138,9 @@ const workflowStep = fc.oneof(
     const options = { consumer: "late", visibilityTimeoutMs: 500, maxAttempts: 2 };
     return machine.command("takeAgain", { ...machine.taken(job), ...options });
   }),
-  step([], (machine) => machine.command("sweep", { queue: "q", action: "unblock", states: ["delayed"] })),
+  step([], (machine) =>
+    machine.command("sweep", { queue: "q", action: "promote", isBlocked: true, states: ["delayed"] }),
+  ),
 );
 
 const steps = fc.oneof(

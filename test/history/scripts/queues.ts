@@ -340,7 +340,7 @@ function blockJobs(log: ScriptedLog): void {
     take(2).forEach(block);
   }
   call("sweep", { queue, action: "drain", states: ["delayed"] });
-  call("sweep", { queue, action: "unblock", states: ["delayed"] });
+  call("sweep", { queue, action: "promote", isBlocked: true, states: ["delayed"] });
   take(2).forEach(block);
   call("retry", { queue, id: "held", state: "failed" });
   call("sweep", { queue, action: "retry", states: ["failed"], isSelective: true });

@@ -186,7 +186,14 @@ const ENTRY = {
   awaitsChildren: FLAG,
   similar: v.optional(SIMILAR),
 };
-const FILTER = { ...GROUP, name: v.optional(text(MAX_JOB_ID_LENGTH)), isPrioritized: FLAG, until: AT, dueUntil: AT };
+const FILTER = {
+  ...GROUP,
+  name: v.optional(text(MAX_JOB_ID_LENGTH)),
+  isPrioritized: FLAG,
+  isBlocked: FLAG,
+  until: AT,
+  dueUntil: AT,
+};
 const SELECTION = { ...FILTER, state: oneOf(JOB_STATES), isReversed: FLAG, cursor: v.nullable(CURSOR) };
 const RESUME = v.optional(plain(fields({ resetsAttempts: FLAG, resetsStarts: FLAG, isFirst: FLAG })));
 
@@ -277,7 +284,7 @@ export const createQueueArgs = () => ({
   remove: args({ ...JOB, scope: oneOf(["job", "unstarted", "tree", "pending-children"]) }),
   sweep: args({
     ...FILTER,
-    action: oneOf(["drain", "clean", "retry", "promote", "unblock"]),
+    action: oneOf(["drain", "clean", "retry", "promote"]),
     states: list(oneOf(JOB_STATES.filter((state) => state !== "active")), JOB_STATES.length),
     limit: v.optional(POSITIVE),
     resume: RESUME,
@@ -314,7 +321,7 @@ export const createQueueArgs = () => ({
   children: args({ ...JOB, serial: v.optional(COUNT), first: COUNT, limit: v.optional(COUNT), withResults: BOOLEAN }),
   schedules: args({ queue: NAME }),
   job: JOB_REQUEST,
-  jobs: args({ ...SELECTION, limit: PAGE.limit, isBrief: FLAG, isBlocked: FLAG }),
+  jobs: args({ ...SELECTION, limit: PAGE.limit, isBrief: FLAG }),
   throttle: args({ queue: NAME, durationMs: number(0, MAX_RATE_DURATION_MS) }),
   announce: args({ queue: NAME, text: text(MAX_ANNOUNCEMENT_LENGTH) }),
   detach: args({ ...JOB, parent: fields(JOB) }),

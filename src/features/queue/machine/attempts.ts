@@ -71,7 +71,7 @@ export interface ReturnRequest extends OfConsumer, Pick<Report, "progress" | "is
 
 const MAX_PROBED_BYTES = 256 * 1024;
 
-/** The back-off of a blocked job doubles between these bounds. A worker that starts ends it, see `unblock`. */
+/** The back-off of a blocked job doubles between these bounds. A worker that starts ends it, see `unblockJobs`. */
 const MIN_BLOCKED_MS = 1_000;
 const MAX_BLOCKED_MS = 24 * 3_600_000;
 

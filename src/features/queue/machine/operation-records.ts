@@ -49,10 +49,9 @@ export interface RetryOptions {
  * - `drain` removes the jobs as if atomically: no job of the queue starts in between. Otherwise an ordered job could
  *   run although the jobs before it were removed.
  * - `clean` removes the oldest jobs first, lets the workers continue, and returns the ids.
- * - `promote` ends delays.
- * - `unblock` ends the back-off of blocked jobs, because a new worker might have corrected code.
+ * - `promote` ends delays. The back-off of a blocked job then starts again from its minimum.
  */
-type SweepAction = RetryOptions & { readonly action: "drain" | "clean" | "retry" | "promote" | "unblock" };
+type SweepAction = RetryOptions & { readonly action: "drain" | "clean" | "retry" | "promote" };
 export type Action =
   | SweepAction
   | { readonly action: "cancel" | "cancel-children" }

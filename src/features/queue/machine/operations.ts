@@ -32,7 +32,7 @@ const SWEPT_STATES = ["waiting-children", "delayed", "waiting", "failed", "compl
  * A timer continues these actions too, so that they end even if their client dies. The others need their client,
  * because it has to get the ids, or the reason why a job can't be retried.
  */
-const UNATTENDED: readonly Action["action"][] = ["drain", "cancel", "cancel-children", "remove", "promote", "unblock"];
+const UNATTENDED: readonly Action["action"][] = ["drain", "cancel", "cancel-children", "remove", "promote"];
 const MAX_OPERATIONS = 100;
 /** The time for which an operation waits for its client. */
 const CLIENT_WAIT_MS = 60_000;
@@ -202,12 +202,10 @@ function createVisitor(state: State, action: Action, context: Context): Visitor 
     case "retry":
       return createRetrier(state, action, context);
     case "promote":
-    case "unblock":
       return {
         enters: () => false,
         change({ queue, job }) {
           if (isFinished(job) || job.dueMs === undefined) return 0;
-          if (action.action === "unblock" && !job.journal?.isBlocked) return 0;
           const journal = job.journal?.isBlocked && { journal: { ...job.journal, blockedRuns: undefined } };
           transition(openQueue(state, queue), "rescheduled", enqueued({ ...job, ...journal }, 0, context), context);
           return 1;

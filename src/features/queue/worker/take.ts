@@ -65,7 +65,7 @@ export async function unblockJobs(client: QueueClientOptions, queue: string, sig
   const options = { ...OWN_REQUEST, signal };
   const unblock = async (): Promise<void> => {
     if ((await machine().summary({ queue }, options)).blocked === 0) return;
-    await machine().sweep({ queue, action: "unblock", states: ["delayed"] }, options);
+    await machine().sweep({ queue, action: "promote", isBlocked: true, states: ["delayed"] }, options);
   };
   // After a failure, the jobs still run at the end of their back-off.
   await retryUntilAvailable(environment, unblock, signal).catch(() => {});

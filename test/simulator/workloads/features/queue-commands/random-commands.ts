@@ -220,9 +220,14 @@ class Arguments {
       sweep: () => ({
         ...group(),
         ...this.#resumption(),
-        action: prng.pick(["drain", "clean", "retry", "promote", "unblock"]),
+        action: prng.pick(["drain", "clean", "retry", "promote"]),
         states: JOB_STATES.filter((state) => state !== "active").filter(() => prng.chance(0.4)),
-        ...this.#some({ isPrioritized: prng.chance(0.5), isSelective: true, limit: 1 + prng.below(4) }),
+        ...this.#some({
+          isPrioritized: prng.chance(0.5),
+          isSelective: true,
+          isBlocked: true,
+          limit: 1 + prng.below(4),
+        }),
       }),
       continueOperation: () => job,
       obliterate: () => ({ queue, force: prng.chance(0.7) }),
