@@ -242,7 +242,7 @@ export class FunctionWorker<T> implements QueueWorker {
    */
   async #endLate(attempt: LateAttempt, outcome: Outcome): Promise<void> {
     this.#unfinishedSlots++;
-    // If the client is closed, the job's next run gets as far.
+    // If the client is closed, the job stays suspended until one of its waits ends.
     const job = await this.#source.takeAgain(attempt).catch(() => null);
     job?.keep(this.#failures, this.#closing.signal);
     const result = job && (await this.#runner.run(job, outcome));

@@ -39,8 +39,8 @@ const UPDATES_PER_EXPIRY = 4;
 
 const IGNORED_SIGNAL = `was stopped, because its function went on for ${MAX_STOP_MS} ms after its signal was aborted`;
 
-/** Rebuilds the error that a job's function has thrown in a thread. */
-function decodeOutcome(sent: EncodedResult | SentThrown): Outcome {
+/** Returns the result of a function in a thread, or rebuilds the error that it has thrown. */
+function decodeEnding(sent: EncodedResult | SentThrown): Outcome {
   if (!("error" in sent)) return sent;
   const error = decodeError(sent.error);
   return { ...sent, error: sent.isUnrecoverable ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error };
@@ -87,7 +87,7 @@ class JobThread {
         const { journal } = this.#jobWith(fencingToken);
         return Reflect.apply(journal[method], journal, args);
       },
-      endLate: (attempt, outcome) => onLateEnd(attempt, decodeOutcome(outcome)),
+      endLate: (attempt, outcome) => onLateEnd(attempt, decodeEnding(outcome)),
       call: async (fencingToken, method, options, result) => {
         const job = this.#jobWith(fencingToken);
         const all = result === undefined ? options : { ...options, result: decodeData("result", result) };
@@ -150,7 +150,7 @@ class JobThread {
       const outcome = await this.#untilEnd(
         this.#bridge.ask("run", { ...sent, queue, serial: job.serial, ...job.journalStart }),
       );
-      return decodeOutcome(outcome);
+      return decodeEnding(outcome);
     } finally {
       [this.#job, this.#updateExpiry] = [null, () => {}];
       timer?.cancel();
