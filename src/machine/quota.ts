@@ -36,6 +36,17 @@ export interface Quota {
   findShortage(kind: WorkKind, claim: Claim): QuotaOwner | null;
 }
 
+/** A quota that rejects nothing. */
+export const UNLIMITED: Quota = {
+  bytes: Number.POSITIVE_INFINITY,
+  capacity: {
+    historyBytes: Number.POSITIVE_INFINITY,
+    historyPayloadBytes: Number.POSITIVE_INFINITY,
+    cacheBytes: Number.POSITIVE_INFINITY,
+  },
+  findShortage: () => null,
+};
+
 /** The bytes that a command adds in memory, and as payloads. Both can be negative. */
 export interface Growth {
   readonly bytes: number;

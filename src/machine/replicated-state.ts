@@ -23,7 +23,7 @@ import { FailureReports, type OnMachineFailure } from "./failure-reports.ts";
 import { Leases } from "./leases.ts";
 import type { ChangeListener, RawMachine, SoftStates, Topic } from "./machine.ts";
 import { customMachineMissing } from "./machines.ts";
-import { StateQuota } from "./quota.ts";
+import { type Quota, StateQuota } from "./quota.ts";
 import { REVOCATION_TIMER, RevocationList } from "./revocation-list.ts";
 import { readHead, readMachine, snapshotPieces, Tag, withoutHandles } from "./state-snapshot.ts";
 import type { MachineWarning } from "./warnings.ts";
@@ -153,6 +153,10 @@ export class ReplicatedState {
   /** The memory of the caches. */
   get cacheBytes(): number {
     return this.#machine.cacheBytes;
+  }
+
+  get quota(): Quota {
+    return this.#quota;
   }
 
   /** The limit of `stateBytes`. Infinity until a leader has set it. */
@@ -317,6 +321,7 @@ export class ReplicatedState {
       nowMs: elapsedMs + ageMs,
       revocations: this.#revocations,
       softStates: this.#runner.softStates,
+      quota: this.#quota,
       holes,
     };
     return this.#machine.query(query, time);

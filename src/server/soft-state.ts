@@ -35,7 +35,10 @@ export interface SoftStateHost {
   readonly limits: Limits;
   /** The time after which long work has to yield, so that it does not delay heartbeats. */
   readonly maxTurnMs: number;
-  readonly replicated: Pick<ReplicatedState, "appliedIndex" | "time" | "quotaBytes" | "revocations" | "getTables">;
+  readonly replicated: Pick<
+    ReplicatedState,
+    "appliedIndex" | "time" | "quota" | "quotaBytes" | "revocations" | "getTables"
+  >;
   /** The limit on requests that stay open until something happens. Watches share it. */
   readonly openRequests: PendingRequests;
   /** Returns the term that the node leads; null if it does not lead, or has stopped. */

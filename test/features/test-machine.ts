@@ -5,6 +5,7 @@ import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { WAITS_ACTOR } from "../../src/features/queue/waits/idle-workers.ts";
 import { countAvailableJobs } from "../../src/features/queue/waits/leader.ts";
 import { type ApplyContext, type Attachments, Machines, type Timers } from "../../src/machine/index.ts";
+import { UNLIMITED } from "../../src/machine/quota.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import type { PayloadHandle } from "../../src/platform/codec/payload.ts";
 import { decodeValue } from "../../src/platform/codec/value-codec.ts";
@@ -16,7 +17,6 @@ import {
   encodeCall,
   type MachineCall,
 } from "../../src/transport/protocol/machine-calls.ts";
-import { UNLIMITED } from "../machine/apply-context.ts";
 
 type Functions = Readonly<Record<string, (state: never, args: never, context: never) => unknown>>;
 type ArgsOf<F> = F extends (state: never, args: infer Args, context: never) => unknown ? Args : never;
@@ -65,7 +65,8 @@ export class TestMachine<C extends Functions, Q extends Functions> {
 
   query<K extends keyof Q & string>(name: K, args: ArgsOf<Q[K]>): ResultOf<Q[K]> {
     const call = encodeCall(this.#definition, { type: "query", name, args });
-    return resultIn(this.#machines.query(call, { elapsedMs: this.nowMs, nowMs: this.nowMs })) as ResultOf<Q[K]>;
+    const { nowMs, quota } = this;
+    return resultIn(this.#machines.query(call, { elapsedMs: nowMs, nowMs, quota })) as ResultOf<Q[K]>;
   }
 
   /** The value of each metric, by its name and the values of its labels. */

@@ -6,13 +6,13 @@
 import { MIN_PAYLOAD_BYTES, PayloadHandle } from "../../platform/codec/payload.ts";
 import { decodeValue, encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
 import { MAX_RESPONSE_BYTES } from "../../platform/limits.ts";
-import type { QuotaOwner } from "../../transport/protocol/outcome.ts";
 import { checkTimer } from "../deadlines.ts";
 import { deferredId } from "../deferred-sizes.ts";
 import type { ApplyContext, RevocationReader, TimerOptions } from "../machine.ts";
-import { type Capacity, type Claim, type Growth, OverQuota, type WorkKind } from "../quota.ts";
+import { type Growth, OverQuota } from "../quota.ts";
 import type { MachineWarning } from "../warnings.ts";
 import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
+import { MachineQuota } from "./machine-quota.ts";
 import type { Tables } from "./tables.ts";
 import type { TypedMachineState } from "./typed-machine-snapshot.ts";
 
@@ -26,7 +26,7 @@ export function decodeDeferredCall(data: Uint8Array): { readonly command: string
   return { command, args };
 }
 
-export class CommandEffects implements CommandContext {
+export class CommandEffects extends MachineQuota implements CommandContext {
   readonly version: number;
   readonly caller: string | null;
   readonly revocations: RevocationReader | undefined;
@@ -49,11 +49,11 @@ export class CommandEffects implements CommandContext {
   readonly #definition: AnyMachine;
   readonly #tables: Tables;
   readonly #context: ApplyContext;
-  #capacity: Capacity | undefined;
   /** The bytes that are left for changes, timers and attachments. */
   #bytesLeft = MAX_RESPONSE_BYTES;
 
   constructor({ definition, tables, serial, changes }: TypedMachineState, context: ApplyContext) {
+    super(definition.name, tables, context.quota);
     this.#tables = tables;
     this.#definition = definition;
     this.#context = context;
@@ -66,14 +66,6 @@ export class CommandEffects implements CommandContext {
     this.elapsedMs = context.elapsedMs;
     this.serial = serial;
     this.revision = changes.lastRevision;
-  }
-
-  get historyBytes(): number {
-    return this.#getCapacity().historyBytes;
-  }
-
-  get historyPayloadBytes(): number {
-    return this.#getCapacity().historyPayloadBytes;
   }
 
   toPayload<T>(value: T): T | PayloadHandle {
@@ -109,15 +101,11 @@ export class CommandEffects implements CommandContext {
     this.#timers.set(id, null);
   }
 
-  findShortage(kind: WorkKind, name: string, growth: Growth): QuotaOwner | null {
-    return this.#context.quota.findShortage(kind, this.#toClaim(growth, name));
-  }
-
   /** Checks that everything that the command has added fits into the quotas. @throws OverQuota */
   admit(command: string, args: unknown, growth: Growth): void {
     const declared = this.#definition.kinds?.[command] ?? "new";
     if (declared === "bookkeeping") return;
-    const claim = Object.assign(this.#toClaim(growth), { timers: this.#timers, attachments: this.#attachments });
+    const claim = Object.assign(this.toClaim(growth), { timers: this.#timers, attachments: this.#attachments });
     if (this.#context.quota.findShortage("new", claim) === null) return;
     const kind = typeof declared === "string" ? declared : declared(this.#tables as never, args as never);
     const shortage = kind === "bookkeeping" ? null : this.#context.quota.findShortage(kind, claim);
@@ -150,18 +138,6 @@ export class CommandEffects implements CommandContext {
       if (call === null) attachments.detach(deferredId(name, id));
       else attachments.attach(deferredId(name, id), call.data);
     }
-  }
-
-  #toClaim({ bytes, payloadBytes }: Growth, name?: string): Claim {
-    const { bytes: machineBytes, canHavePayloads } = this.#tables;
-    const share = (hasPayloads: boolean) => this.#tables.chargedShare(hasPayloads, name);
-    return { machine: this.#definition.name, machineBytes, canHavePayloads, bytes, payloadBytes, share };
-  }
-
-  /** The capacity does not change during a command, and computing it visits all machines. */
-  #getCapacity(): Capacity {
-    this.#capacity ??= this.#context.quota.capacity;
-    return this.#capacity;
   }
 
   /** Encodes a call of a command that is applied later. */

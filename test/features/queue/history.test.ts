@@ -5,7 +5,7 @@ import * as assert from "uvu/assert";
 import { MAX_PRIORITY } from "../../../src/features/queue/bounds.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
 import type { KeepJobs } from "../../../src/features/queue/records.ts";
-import { UNLIMITED } from "../../machine/apply-context.ts";
+import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { TestQueues } from "./test-queues.ts";
 

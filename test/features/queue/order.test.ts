@@ -1,8 +1,8 @@
 /** The order of jobs through operations that take several commands, and the order of flows. */
 
 import * as assert from "uvu/assert";
+import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { UNLIMITED } from "../../machine/apply-context.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
 import { EMPTY, TestQueues } from "./test-queues.ts";

@@ -7,6 +7,7 @@ import * as v from "valibot";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import type { ApplyContext, Timers } from "../../../src/machine/index.ts";
 import { Machines } from "../../../src/machine/machines.ts";
+import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { type AnyMachine, defineChanges, defineMachine, Rejection } from "../../../src/machine/typed/definition.ts";
 import { NO_NAME, Tables } from "../../../src/machine/typed/tables.ts";
 import { validateArgs } from "../../../src/machine/typed/validate-args.ts";
@@ -20,7 +21,6 @@ import {
 } from "../../../src/transport/protocol/machine-calls.ts";
 import { Numbers } from "../../support/numbers.ts";
 import { suite } from "../../support/suite.ts";
-import { UNLIMITED } from "../apply-context.ts";
 
 const test = suite("typed machine");
 

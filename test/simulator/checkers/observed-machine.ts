@@ -3,11 +3,10 @@
 import { crc32 } from "node:zlib";
 import type { ApplyContext, RawMachine } from "../../../src/machine/index.ts";
 import { HISTORY_PIECE } from "../../../src/machine/pieces.ts";
-import { OverQuota } from "../../../src/machine/quota.ts";
+import { OverQuota, UNLIMITED } from "../../../src/machine/quota.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import type { PayloadHandle } from "../../../src/platform/codec/payload.ts";
 import { checksumOf } from "../../../src/platform/codec/payload-checksum.ts";
-import { UNLIMITED } from "../../machine/apply-context.ts";
 
 /** Returns a state machine that forwards to `machine` everything except the given methods. */
 export function overrideMachine(machine: RawMachine, overrides: Partial<RawMachine>): RawMachine {

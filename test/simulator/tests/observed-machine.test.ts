@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { ApplyContext } from "../../../src/machine/index.ts";
-import { UNLIMITED } from "../../machine/apply-context.ts";
+import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { stubMachine } from "../../support/machines.ts";
 import { suite } from "../../support/suite.ts";
 import { observeState } from "../checkers/observed-machine.ts";

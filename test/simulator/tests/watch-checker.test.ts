@@ -11,8 +11,8 @@ import {
 } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import type { ApplyContext } from "../../../src/machine/index.ts";
+import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
-import { UNLIMITED } from "../../machine/apply-context.ts";
 import { suite } from "../../support/suite.ts";
 import { WatchChecker } from "../workloads/key-value/watch-checker.ts";
 
