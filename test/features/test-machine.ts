@@ -3,7 +3,7 @@
 import { Readable } from "node:stream";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { WAITS_ACTOR } from "../../src/features/queue/waits/idle-workers.ts";
-import { countAvailableJobs } from "../../src/features/queue/waits/leader.ts";
+import { predictTake } from "../../src/features/queue/waits/leader.ts";
 import { type ApplyContext, type Attachments, Machines, type Timers } from "../../src/machine/index.ts";
 import { UNLIMITED } from "../../src/machine/quota.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
@@ -82,7 +82,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
 
   /** The number of a queue's jobs for which a leader would notify idle workers. */
   countJobs(queue: string): number {
-    return countAvailableJobs(this.#machines, queue, this.nowMs);
+    return predictTake(this.#machines, this.quota, queue, this.nowMs).count;
   }
 
   /** The encoded response to a query, as a client receives it. */

@@ -9,7 +9,7 @@ import { isAborted, sleep } from "../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warnOfQueue } from "./context.ts";
 import type { NewJob, PushTarget } from "./machine/producers.ts";
-import { byteLengthOf } from "./records.ts";
+import { byteLengthOf, type Hold } from "./records.ts";
 
 /** Delays grow with the wait, because the log stores even a rejected command. */
 const MIN_DELAY_MS = 200;
@@ -38,6 +38,12 @@ export interface Origin {
 export const isLackOfCapacity = (error: unknown): error is ConclaveError =>
   hasCode(error, "QUOTA_EXCEEDED", "DISK_FULL") ||
   (hasCode(error, "BUSY") && ("items" in error.details || "isOutboxBlocked" in error.details));
+
+/** Returns why a queue is held back, with the remedy. Workers, the prompt and the live page all show this text. */
+export const describeHold = ({ queue, quota }: Hold): string =>
+  `New jobs are held back, because the work that the queue "${queue}" has begun needs the rest of the ${quota} quota. ` +
+  "They start when enough of that work has finished. If it can't finish, cancel some of it, or restart the nodes with " +
+  (quota === "disk" ? "more disk space or a higher `diskQuotaBytes`." : "more memory or a higher `quotaBytes`.");
 
 type Flow = readonly (PushTarget & Pick<NewJob, "id" | "data">)[];
 

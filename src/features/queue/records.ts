@@ -56,6 +56,8 @@ export interface SentOptions {
    * BullMQ, the job counts as data, and stays until the limit of a later job or of a worker removes it.
    */
   readonly retention?: DefaultRetention | undefined;
+  /** True if the job was added below a parent that already existed, or with `from` to the queue of that job. */
+  readonly isBegunWork?: boolean | undefined;
   /** The options that only the library which has added the job understands. The cluster does not read them. */
   readonly metadata?: string | undefined;
 }
@@ -100,6 +102,7 @@ export interface QueueLimits extends JobLimits {
  * - `earlier-job`: an earlier ordered job of its group, or an earlier job of its identity, has not finished.
  * - `resume`: its queue or its group is paused.
  * - `group-…` and `queue-…`: its group or its queue has reached that limit.
+ * - `capacity`: its queue is held back until begun work has finished, see `QueueStatus.heldBackBy`.
  * - `worker`: it only waits for its turn and for a free worker.
  */
 export type WaitingFor =
@@ -111,7 +114,15 @@ export type WaitingFor =
   | "earlier-job"
   | "resume"
   | `${"group" | "queue"}-${"concurrency" | "rate-limit"}`
+  | "capacity"
   | "worker";
+
+/** The reason why a queue begins no new jobs: the work that `queue` has begun needs the rest of a quota. */
+export interface Hold {
+  /** The held-back queue itself, or a queue whose children wait in it. */
+  readonly queue: string;
+  readonly quota: "memory" | "disk";
+}
 
 /**
  * The encoded data of a job, see `data.ts`. Short JSON stays a string, because each `Uint8Array` has over 200 bytes of
@@ -229,6 +240,11 @@ export interface ParentLink extends OfJob {
   /** The position of the job among the children of the parent. */
   readonly index: number;
   readonly onFailure: OnFailure;
+  /** See `flowOf`. */
+  readonly flow: number;
+  /** The number of the job's ancestors, and whether one of them is in the job's own queue. */
+  readonly depth: number;
+  readonly hasAncestorInQueue: boolean;
   /** For the rule `call`: the index of the step in the parent's journal. */
   readonly step?: number;
 }
@@ -263,7 +279,8 @@ export function kindOfChild({
 /** The summary of a job's children. The children themselves are in `machine/children.ts`. */
 export interface Children extends ChildCounts {
   /**
-   * Identifies this set of children. Unlike the parent's `serial`, the key stays the same when the parent is retried.
+   * Identifies this set of children. A job that gets its children later uses its `serial`, so that `flowOf` keeps its
+   * age. Unlike the serial, the key stays the same when the parent is retried.
    */
   readonly key: number;
   /** The number of children that were ever added, and how many of them are dependencies. */
@@ -454,9 +471,6 @@ export const stateOfAny = (job: StoredJob): JobState => (isFinished(job) ? job.s
 
 export const hasSteps = ({ journal }: JobRecord): boolean => journal !== undefined && journal.steps.count > 0;
 
-/** Returns true if a job has steps, or is the child of a job with steps, which can't finish without it. */
-export const hasBegun = (job: JobRecord): boolean => hasSteps(job) || job.parent?.onFailure === "call";
-
 /** Returns true if a job has children of `job.child` that have not finished. */
 export const hasOpenCalls = (job: JobRecord): boolean =>
   hasSteps(job) && job.children !== undefined && job.children.pending > 0 && job.children.dependencies === 0;
@@ -479,7 +493,9 @@ export function undoStateOf(job: StoredJob): UndoState | undefined {
   return !isFinished(job) ? "undoing" : undoCount ? "incomplete" : "undone";
 }
 
-export const isInFlow = ({ parent, children }: JobRecord): boolean => (parent ?? children) !== undefined;
+/** Returns a number that all jobs of a flow share. It is larger for later flows, and for later jobs without a flow. */
+export const flowOf = ({ parent, children, serial }: Pick<JobRecord, "parent" | "children" | "serial">): number =>
+  parent?.flow ?? children?.key ?? serial;
 
 /** Returns the retention that the program has asked for if a job ends in this state; undefined for the default. */
 export const keepOf = ({ options }: JobRecord, state: JobResult["state"]): KeepJobs | undefined =>

@@ -301,6 +301,15 @@ export class Tables {
     return growths;
   }
 
+  /** Returns the size that counts toward a name's share of a quota. @param hasPayloads true for the disk quota */
+  sizeOfName(name: string, hasPayloads: boolean): number {
+    let bytes = 0;
+    for (const table of this.#tables)
+      if (table.options.isExempt !== true)
+        bytes += table.bytesOf(name) + (hasPayloads ? table.payloadBytesOf(name) : 0);
+    return bytes;
+  }
+
   /** Names the share of the quota that the running command is charged to, whichever rows the command writes. */
   chargeTo(name: string): void {
     this.#chargedName = name;
@@ -314,14 +323,10 @@ export class Tables {
    */
   chargedShare(hasPayloads = false, chargedName: string | null = this.#chargedName): Share | null {
     const growths = this.#growthByName(hasPayloads);
-    const shareOf = (name: string): Share => {
-      let bytes = -(growths.get(name) ?? 0);
-      for (const table of this.#tables) {
-        if (table.options.isExempt !== true)
-          bytes += table.bytesOf(name) + (hasPayloads ? table.payloadBytesOf(name) : 0);
-      }
-      return { name, bytes };
-    };
+    const shareOf = (name: string): Share => ({
+      name,
+      bytes: this.sizeOfName(name, hasPayloads) - (growths.get(name) ?? 0),
+    });
     if (chargedName !== null) return shareOf(chargedName);
     let largest: Share | null = null;
     for (const [name, growth] of growths) {

@@ -121,7 +121,9 @@ export class Pusher {
   }
 
   #send(jobs: readonly NewJob[], options: PushBulkOptions): Promise<readonly Pushed[]> {
-    const request = { ...this.#target, jobs: toEntries(jobs), ...(options.from && { isFollowUp: true }) };
+    const isBegunWork = (options.from as Origin | undefined)?.queue === this.#target.queue;
+    const entries = toEntries(isBegunWork ? jobs.map((job) => ({ ...job, isBegunWork })) : jobs);
+    const request = { ...this.#target, jobs: entries, ...(options.from && { isFollowUp: true }) };
     return translateRejections(this.#client.machine().push(request, callOptionsOf(options)));
   }
 

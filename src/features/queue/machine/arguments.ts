@@ -184,6 +184,7 @@ const ENTRY = {
   queue: v.optional(NAME),
   parent: v.optional(fields({ ...JOB, onFailure: oneOf(DEPENDENCY_RULES) })),
   awaitsChildren: FLAG,
+  isBegunWork: FLAG,
   similar: v.optional(SIMILAR),
 };
 const FILTER = {
@@ -262,7 +263,7 @@ export const createQueueArgs = () => ({
     cause: v.optional(oneOf(["timeout"])),
   }),
   updateData: args({ ...JOB, data: DATA, token: v.optional(COUNT) }),
-  waitForChildren: args({ ...REPORT, descendants: DESCENDANTS, child: v.optional(fields(JOB)), mayWait: FLAG }),
+  waitForChildren: args({ ...REPORT, descendants: DESCENDANTS, child: v.optional(fields(JOB)) }),
   recordSteps: args({ ...TAKEN_JOB, steps: list(fields(STEP), MAX_STEPS_PER_COMMAND) }),
   takeAgain: args({ ...TAKEN_JOB, ...ATTEMPT }),
   send: args({ ...JOB, name: NAME, value: v.optional(DATA), messageId: v.optional(NAME) }),

@@ -35,9 +35,9 @@ import {
   type Suspension,
   stateOf,
 } from "../records.ts";
-import { canStoreProgress, checkChildren, dropErrorIfFull, ResultClaims, withFittingError } from "./capacity.ts";
+import { canStoreProgress, dropErrorIfFull, ResultClaims, withFittingError } from "./capacity.ts";
 import { newChildren } from "./children.ts";
-import { keepsPosition, startsChildrenFirst } from "./flows.ts";
+import { keepsPosition, queuesAbove } from "./flows.ts";
 import { checkBytes, deepenFlow, finish, finishCancelled } from "./lifecycle.ts";
 import { type Descendant, FlowAdder } from "./new-jobs.ts";
 import { operationCommands } from "./operations.ts";
@@ -147,11 +147,11 @@ export const consumerCommands = {
       if (hasOpenCalls(active)) operationCommands.cancelChildren(state, { ...ack, queue: name }, context);
       else if (active.children?.pending || active.children?.aborts) return false;
       const job = withRetention(queue, active.children ? (queue.job(id) as OpenJob) : active, "completed", ack);
-      claims.add(queue, job, ack, context);
+      claims.add(queue, job, ack);
       finish(queue, job, { state: "completed", token, result, resultError, at, workerKeep }, context);
       return true;
     });
-    claims.check(openQueue(state, name), context);
+    claims.check(state, context);
     return responses;
   },
 
@@ -384,8 +384,6 @@ export interface WaitRequest extends Report {
   readonly descendants?: readonly Descendant[] | undefined;
   /** If given, the job waits only if this child is unfinished. */
   readonly child?: OfJob | undefined;
-  /** True if the consumer repeats the command until the children fit. */
-  readonly mayWait?: boolean | undefined;
 }
 
 /**
@@ -408,17 +406,14 @@ export function waitForChildren(
   }
   if (job.children?.aborts) return "aborted";
   if (hasSteps(job)) throw invalid("A job with steps can't wait for children in this way. Use `job.child`.");
-  const isFirst = descendants.length > 0 && startsChildrenFirst(queue, context);
-  const placed = descendants.map((one) => ({ ...one, isFirst: isFirst && one.queue === queue.name }));
-  const children = placed.length > 0 ? addDescendants(queue, job, placed, context) : job.children;
-  if (request.mayWait) checkChildren(queue, job, placed, context);
+  const children = descendants.length > 0 ? addDescendants(queue, job, descendants, context) : job.children;
   if (!children?.pending || (child !== undefined && !isPending(queue, children, child))) {
     if (descendants.length > 0) throw invalid("`child` can't be combined with new children.");
     return "no-children";
   }
   const waiting = { ...children, runsAhead: undefined, delayMs: 0 };
   const next = { ...withUncountedStart(job), taken: undefined, children: waiting };
-  const placement = keepsPosition(next) && !isFirst ? {} : { position: newPosition(isFirst, context) };
+  const placement = keepsPosition(next) ? {} : { position: newPosition(false, context) };
   returnJob(queue, job, { ...next, ...placement }, context);
   return "waiting";
 }
@@ -440,8 +435,10 @@ export function addDescendants(
       "A running job can't add `ordered` children, which could wait for it forever. Pass `ordered: false`.",
     );
   }
-  const adder = new FlowAdder(descendants, context.traceparent ?? job.traceparent, context);
-  const children = adder.addChildren(queue, job.id, job.children ?? newChildren(context.fencingToken(), 0), -1);
+  const inherited = { traceparent: context.traceparent ?? job.traceparent, isBegunWork: true };
+  const adder = new FlowAdder(descendants, inherited, context);
+  const parent = { ...job, children: job.children ?? newChildren(job.serial, 0) };
+  const children = adder.addChildren(queue, parent, -1, queuesAbove(queue.state, job));
   deepenFlow(queue.state, job, children.levels, context);
   return children;
 }

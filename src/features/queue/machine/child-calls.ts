@@ -7,7 +7,7 @@
 import type { StoredStep } from "../journal.ts";
 import { type Children, isFinished, type Journal, type OpenJob } from "../records.ts";
 import { addDescendants } from "./attempts.ts";
-import { findChild, startsChildrenFirst } from "./flows.ts";
+import { findChild } from "./flows.ts";
 import { addReport } from "./messages.ts";
 import type { Descendant } from "./new-jobs.ts";
 import { operationCommands } from "./operations.ts";
@@ -17,8 +17,7 @@ import type { Context, QueueState } from "./state.ts";
 
 /** Returns a job with a further child. @param step the index of the child's step */
 export function addChild(queue: QueueState, job: OpenJob, child: Descendant, step: number, context: Context): OpenJob {
-  const isFirst = child.queue === queue.name && startsChildrenFirst(queue, context);
-  const children = addDescendants(queue, job, [{ ...child, parent: -1, step, isFirst }], context);
+  const children = addDescendants(queue, job, [{ ...child, parent: -1, step }], context);
   return { ...job, children: { ...children, runsAhead: true } };
 }
 

@@ -1,9 +1,8 @@
-/** Follows the links between the parents and children of a flow, and decides which flows may store results. */
+/** Follows the links between the parents and children of a flow. */
 
 import {
   type Children,
   type FinishedJob,
-  groupOf,
   hasSteps,
   isDependency,
   isFinished,
@@ -14,12 +13,7 @@ import {
   type Stored,
   type StoredJob,
 } from "../records.ts";
-import { positionOf } from "./job-list.ts";
-import type { Context, QueueState, State } from "./state.ts";
-
-/** Results up to this size do not make a flow count as begun. */
-const SMALL_RESULT_BYTES = 64;
-const MAX_VISITS = 1_000;
+import type { State } from "./state.ts";
 
 /** A job that still needs the outcomes of its children: it is unfinished, or it has failed and can be retried. */
 export type Parent = (OpenJob | (FinishedJob & { readonly data: Stored<JobData> })) & { readonly children: Children };
@@ -64,60 +58,10 @@ export function* ancestorsOf(state: State, job: StoredJob) {
   }
 }
 
-/**
- * Returns true while the stored results of children exceed the capacity of a history. Flows that have begun then go
- * first.
- */
-export const hasManyResults = (state: State, context: Context): boolean =>
-  state.childResultBytes > context.historyBytes ||
-  (state.childPayloadBytes > 0 && state.childPayloadBytes > context.historyPayloadBytes);
+export const queuesAbove = (state: State, job: StoredJob | undefined): string[] =>
+  job?.parent === undefined ? [] : Array.from(ancestorsOf(state, job), ([queue]) => queue);
 
-/**
- * Returns true if the result of a child has to leave capacity for other flows, because it would be the first result of
- * its flow. Otherwise a fast queue could fill a quota with the results of flows that a slow queue can't finish. A child
- * that has gone first never yields, because the other flows wait behind it.
- */
-export const yieldsToOtherFlows = (state: State, job: OpenJob, context: Context): boolean =>
-  job.parent !== undefined && positionOf(job) > 0 && hasManyResults(state, context) && !storesResults(state, job);
-
-/** Identifies the flow of a job by `Children.key` of its root. */
-export const flowKeyOf = (state: State, job: StoredJob): number | undefined =>
-  ([...ancestorsOf(state, job)].at(-1)?.[1] ?? job).children?.key;
-
-/** Returns the oldest of the jobs in flows that their groups can start now. */
-export function nextOfOldestFlow({ flows, lists }: QueueState): OpenJob | undefined {
-  const position = flows.minKey();
-  return position === undefined ? undefined : lists.waiting.firstOf(flows.get(position) as string);
-}
-
-/**
- * Returns a waiting job whose flow stores results. An active job must not wait for that flow, because it keeps a slot
- * that the flow needs. Looks at the jobs from the active job's group on, and at the oldest flow.
- *
- * @param begun has the flows to ignore, by `flowKeyOf`
- */
-export function findHeldUp(queue: QueueState, active: OpenJob, begun?: ReadonlyMap<unknown, unknown>) {
-  const { state, lists } = queue;
-  const isHeldUp = (job?: OpenJob) => job && storesResults(state, job) && !begun?.has(flowKeyOf(state, job));
-  let job = lists.waiting.firstOf(groupOf(active)) ?? lists.waiting.first;
-  for (let visits = 0; job && !isHeldUp(job) && visits < MAX_VISITS; visits++) job = lists.waiting.after(job);
-  return [job, nextOfOldestFlow(queue)].find(isHeldUp);
-}
-
-/**
- * Returns true if a queue is too full for new work. The children that a running job adds to its own queue then start
- * first. Otherwise the children of all parents would use up the capacity that is needed to finish any of them.
- */
-export const startsChildrenFirst = ({ name }: QueueState, context: Context): boolean =>
-  context.findShortage("new", name, { bytes: 1, payloadBytes: 0 }) !== null;
-
-/** Returns true if a job or one of its ancestors stores results that are not small. */
-function storesResults(state: State, job: StoredJob | undefined): boolean {
-  if (job === undefined) return false;
-  const { children, parent } = job;
-  if (children !== undefined && children.resultBytes > SMALL_RESULT_BYTES * (children.count - children.pending))
-    return true;
-  // The results of `job.child` are in the journal.
-  if (children !== undefined && hasSteps(job) && children.completed > 0) return true;
-  return parent !== undefined && storesResults(state, findParent(state, parent));
+/** Returns the fields of a link that give a child its place in a flow. @param above the queues of its ancestors */
+export function placeInFlow(flow: number, above: readonly string[], child: Pick<OfJob, "queue">) {
+  return { flow, depth: above.length, hasAncestorInQueue: above.includes(child.queue) };
 }

@@ -6,6 +6,7 @@
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { NO_NAME, type Row, sizeOfRow, type Table, type Tables } from "../../../machine/typed/tables.ts";
 import { payloadBytesOf } from "../../../platform/codec/payload.ts";
+import { addToCount } from "../../../platform/runtime/collections/counts.ts";
 import type { Batch } from "./batch.ts";
 
 type Context = CommandContext<never>;
@@ -73,9 +74,7 @@ export class Garbage {
 
   /** Increments or decrements the count of unfinished walks among the children with this key. */
   countWalk(key: number, sign: 1 | -1): void {
-    const count = (this.#walks.get(key) ?? 0) + sign;
-    if (count === 0) this.#walks.delete(key);
-    else this.#walks.set(key, count);
+    addToCount(this.#walks, key, sign);
   }
 
   /** Returns the number of rows that it has visited. */

@@ -4,11 +4,14 @@
 
 import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree.ts";
 import { MAX_PRIORITY } from "../bounds.ts";
-import { groupOf, type OpenJob, type StoredOptions } from "../records.ts";
+import { flowOf, groupOf, type OpenJob, type StoredOptions } from "../records.ts";
 
 /** The fields by which lists sort jobs. */
 export interface SortKey
-  extends Pick<OpenJob, "serial" | "position" | "dueMs" | "isBehind" | "deduplicationId" | "taken"> {
+  extends Pick<
+    OpenJob,
+    "serial" | "position" | "dueMs" | "isBehind" | "deduplicationId" | "taken" | "parent" | "children"
+  > {
   readonly options: Pick<StoredOptions, "group" | "priority" | "schedule">;
 }
 
@@ -54,12 +57,19 @@ export const sortKeyOf = ({ group, rank, position }: Cursor): SortKey => ({
 export const startOf = (group: string, rank = 0): SortKey =>
   sortKeyOf({ group, rank, position: -Number.MAX_SAFE_INTEGER });
 
+const depthOf = ({ parent, children }: SortKey): number => (parent?.depth ?? 0) + Number(children !== undefined);
+/** Within a flow, the deepest children and their parents go first, because the other jobs might add more children. */
+const compareFlows = (a: SortKey, b: SortKey): number =>
+  flowOf(a) - flowOf(b) || depthOf(b) - depthOf(a) || positionOf(a) - positionOf(b);
+
 export const ORDERS = {
   /** By group, then by priority, then oldest first. The first job of each group is the job that it starts next. */
   waiting: (a, b) => compareGroups(a, b) || rankOf(a) - rankOf(b) || positionOf(a) - positionOf(b),
   delayed: (a, b) => (a.dueMs ?? 0) - (b.dueMs ?? 0) || positionOf(a) - positionOf(b),
   /** The key of a cursor has the token as its serial. */
   started: (a, b) => (a.taken?.token ?? a.serial) - (b.taken?.token ?? b.serial),
+  oldestFlow: compareFlows,
+  oldestFlowInGroup: (a, b) => compareGroups(a, b) || compareFlows(a, b),
   newestFirst: (a, b) => positionOf(b) - positionOf(a),
   /** By group, and then in the order in which the jobs were added. */
   added: (a, b) => compareGroups(a, b) || a.serial - b.serial,
@@ -83,6 +93,10 @@ export class JobList<Job extends SortKey> {
 
   get last(): Job | undefined {
     return this.#tree.maxKey() as Job | undefined;
+  }
+
+  has(job: Job): boolean {
+    return this.#tree.has(job);
   }
 
   /** Adds a job if `sign` is 1, and otherwise removes it. */

@@ -33,14 +33,14 @@ const EPOCH_MS = 2 ** 30;
 /** Returns the options as JSON with a fixed order of fields, so that jobs with equal options have equal strings. */
 export function toOptionsText(settings: JobSettings, createdAt: number): string {
   const { name, group, ordered, attempts, backoff, maxRunMs, removeOnComplete, removeOnFail } = settings;
-  const { schedule, mayOverlap, metadata, retention } = settings;
+  const { schedule, mayOverlap, metadata, retention, isBegunWork } = settings;
   const priority = ordered === true ? undefined : settings.priority;
   const epochMs = createdAt - (createdAt % EPOCH_MS);
   // biome-ignore format: one line for each kind of option
   return JSON.stringify({
     name, group, ordered, priority,
     attempts, backoff, maxRunMs, removeOnComplete, removeOnFail, retention,
-    schedule, mayOverlap, metadata, epochMs,
+    schedule, mayOverlap, metadata, isBegunWork, epochMs,
   });
 }
 

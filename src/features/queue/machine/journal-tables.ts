@@ -7,6 +7,7 @@ import { shallowSizeOf } from "../../../machine/size.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { type Row, sizeOfRow, type Table } from "../../../machine/typed/tables.ts";
 import { payloadBytesOf } from "../../../platform/codec/payload.ts";
+import { addToCount } from "../../../platform/runtime/collections/counts.ts";
 import { keyOfStep, type Message, type Step, type StoredStep, subjectOfMessage, subjectOfWait } from "../journal.ts";
 import { type Journal, type JournalPart, withoutUndefined } from "../records.ts";
 import { type Garbage, rowIdOf } from "./garbage.ts";
@@ -136,9 +137,7 @@ export class JournalTables {
   #index({ id, name, messageId, childEvent }: Row & Message, sign: 1 | -1): void {
     if (childEvent !== undefined) return;
     const key = Number.parseInt(id, 10);
-    const count = (this.#messageCounts.get(`${key} ${name}`) ?? 0) + sign;
-    if (count > 0) this.#messageCounts.set(`${key} ${name}`, count);
-    else this.#messageCounts.delete(`${key} ${name}`);
+    addToCount(this.#messageCounts, `${key} ${name}`, sign);
     if (messageId !== undefined) this.#messageIds[sign === 1 ? "add" : "delete"](`${key} ${messageId}`);
   }
 }

@@ -20,7 +20,6 @@ import {
 } from "../records.ts";
 import { assign, findReported, heldJob, restartDeadline } from "./attempts.ts";
 import { ITEM_BYTES } from "./batch.ts";
-import { checkChildren } from "./capacity.ts";
 import { addChild, hasLostResult, retryChild } from "./child-calls.ts";
 import { isUndone, newJournal } from "./journal-tables.ts";
 import { checkBytes } from "./lifecycle.ts";
@@ -30,7 +29,7 @@ import { enqueued, toDueMs, withAttempts } from "./placement.ts";
 import { MAX_PAGE_BYTES } from "./queries.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { amend, transition } from "./transition.ts";
+import { transition } from "./transition.ts";
 
 /** A step as its worker sends it. */
 export interface SentStep extends Step {
@@ -61,10 +60,6 @@ export interface SendRequest extends OfJob, Pick<Message, "name" | "messageId"> 
   readonly value?: JobData | undefined;
 }
 
-/** Returns true if a request only starts children in other queues. Its worker then waits until they fit. */
-export const callsOtherQueues = ({ queue, steps }: StepsRequest): boolean =>
-  steps.length > 0 && steps.every(({ child }) => child !== undefined && child.queue !== queue);
-
 export const journalCommands = {
   /**
    * Stores steps of an active job, and adds the children among them. A finished step does not change, so the command is
@@ -76,13 +71,7 @@ export const journalCommands = {
     if (active === undefined) return null;
     let job: OpenJob = { ...active, journal: active.journal ?? newJournal(context.fencingToken()) };
     for (const step of steps) job = recordStep(queue, job, step, token, context);
-    if (job.children === active.children) state.jobs.put(name, job);
-    else amend(queue, job, context);
-    if (callsOtherQueues(request)) {
-      const children = steps.flatMap(({ child }) => child ?? []);
-      for (const child of children) openQueue(state, child.queue); // A repeated request has not opened it.
-      checkChildren(queue, job, children, context);
-    }
+    state.jobs.put(name, job);
     const journal = job.journal as Journal;
     const dueMs = steps.map(({ index }) => state.journals.step(name, journal, index)?.dueMs);
     const isCancelled = active.taken.isCancelled === true;

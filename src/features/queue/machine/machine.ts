@@ -16,7 +16,7 @@ import { bullmqCommands, bullmqQueries } from "./bullmq/commands.ts";
 import { releaseWaitingParents } from "./bullmq/dependencies.ts";
 import type { SchedulerJobRequest } from "./bullmq/job-schedulers.ts";
 import { deduplicationCommands } from "./deduplication.ts";
-import { callsOtherQueues, journalCommands, journalQueries, type StepsRequest } from "./journal.ts";
+import { journalCommands, journalQueries, type StepsRequest } from "./journal.ts";
 import { logCommands, logQueries } from "./logs.ts";
 import { manageCommands, type OfGroup, wake } from "./manage.ts";
 import { metricsOf } from "./metrics.ts";
@@ -32,8 +32,7 @@ import { take } from "./take.ts";
 
 /**
  * These commands move or remove jobs, so they have to work in a full queue. They add at most a small, fixed amount for
- * each job. `take.ts` and `capacity.ts` check the capacity before a further job starts, and before a worker's report or
- * children are stored.
+ * each job. `admission.ts` checks the capacity before a job starts, and `capacity.ts` before a report is stored.
  */
 // biome-ignore format: one line for each kind of command
 const BOOKKEEPING = [
@@ -54,16 +53,14 @@ const createQueueKinds = (): CommandKinds<State> => ({
   ...Object.fromEntries(BOOKKEEPING.map((command) => [command, "bookkeeping"])),
   push: (state, { isFollowUp, jobs }: PushRequest) =>
     isFollowUp || jobs.some(({ parent }) => parent && state.findJob(parent)) ? "follow-up" : "new",
-  waitForChildren: (_, { descendants, mayWait }: WaitRequest) =>
-    descendants?.length && !mayWait ? "follow-up" : "bookkeeping",
+  waitForChildren: (_, { descendants }: WaitRequest) => (descendants?.length ? "follow-up" : "bookkeeping"),
   addSchedulerJob: (_, { template }: SchedulerJobRequest) => (template === undefined ? "accepted" : "new"),
   updateData: (state, job: OfJob) => (state.isActive(job) ? "accepted" : "new"),
   // `obliterate` needs a pause. A queue that has only finished jobs gets one row for that.
   pause: (state, { queue, group }: OfGroup) =>
     group === undefined && hasJobs(state, queue) ? "bookkeeping" : "accepted",
   updateProgress: (state, job: OfJob) => (state.isActive(job) ? "bookkeeping" : "accepted"),
-  recordSteps: (_, request: StepsRequest) =>
-    callsOtherQueues(request) ? "bookkeeping" : request.steps.some(({ child }) => child) ? "follow-up" : "accepted",
+  recordSteps: (_, { steps }: StepsRequest) => (steps.some(({ child }) => child) ? "follow-up" : "accepted"),
   // A queue that is full of waiting jobs can only drain if their messages get in.
   send: "follow-up",
   scheduleDue: "accepted",

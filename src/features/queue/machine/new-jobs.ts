@@ -13,6 +13,7 @@ import {
   type SentOptions,
 } from "../records.ts";
 import { newChildren } from "./children.ts";
+import { placeInFlow } from "./flows.ts";
 import { type AddedJob, addJob, checkBytes } from "./lifecycle.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState } from "./state.ts";
@@ -37,8 +38,6 @@ export interface Descendant extends SentJob, Bounds {
   /** The position of its parent among the descendants; -1 for the root. */
   readonly parent: number;
   readonly isOptional: boolean;
-  /** Set by `waitForChildren` and `addChild`, and not by clients. */
-  readonly isFirst?: boolean;
   /** Set by `addChild`, see `ParentLink`. */
   readonly step?: number;
 }
@@ -101,18 +100,21 @@ function toSharedDelay({ lists }: QueueState, { delayMs, at }: DatedJob, { elaps
   return same?.dueMs === undefined ? delayMs : Math.max(1, same.dueMs - elapsedMs);
 }
 
+type Inherited = Pick<SentJob, "traceparent" | "isBegunWork">;
+type AddedParent = Pick<AddedJob, "id" | "parent"> & { readonly children: Children };
+
 /**
  * Adds the jobs of a flow, each child before its parent. In an ordered group, the opposite order would deadlock: the
  * child would wait for its parent, and the parent for its child.
  */
 export class FlowAdder {
   readonly #byParent = new Map<number, (readonly [Descendant, position: number])[]>();
-  readonly #traceparent: string | undefined;
+  readonly #inherited: Inherited;
   readonly #context: Context;
 
-  constructor(descendants: readonly Descendant[], traceparent: string | undefined, context: Context) {
+  constructor(descendants: readonly Descendant[], inherited: Inherited, context: Context) {
     if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new Rejection("TOO_LARGE", undefined, TOO_DEEP);
-    this.#traceparent = traceparent;
+    this.#inherited = inherited;
     this.#context = context;
     for (const [position, child] of descendants.entries()) {
       if (child.parent >= position) throw invalid("Each job of a flow must come after its parent.");
@@ -122,10 +124,10 @@ export class FlowAdder {
   }
 
   /** Adds a job with its descendants. @param position its position among the descendants; -1 for the root */
-  add(queue: QueueState, job: AddedJob, position: number, parent?: ParentLink): void {
+  add(queue: QueueState, job: AddedJob, position: number, above: readonly string[] = []): void {
     const context = this.#context;
     const children = this.#byParent.has(position)
-      ? this.addChildren(queue, job.id, newChildren(context.fencingToken(), job.delayMs), position)
+      ? this.addChildren(queue, { ...job, children: newChildren(context.fencingToken(), job.delayMs) }, position, above)
       : undefined;
     if (queue.job(job.id) !== undefined) {
       throw invalid(
@@ -133,22 +135,24 @@ export class FlowAdder {
       );
     }
     // Looks the options up again, because a descendant might have just stored equal options that this job should share.
-    addJob(queue, { ...job, options: queue.optionsOf(job.options, job.options.epochMs), parent, children }, context);
+    addJob(queue, { ...job, options: queue.optionsOf(job.options, job.options.epochMs), children }, context);
     queue.state.batch.checkOutput();
   }
 
-  /** Adds the descendants of a job. Returns its new `children`, which the caller has to store. */
-  addChildren({ state, name }: QueueState, parentId: string, before: Children, position: number): Children {
+  /** Adds the descendants of a job. Returns its `children`, for the caller to store. @param above see `queuesAbove` */
+  addChildren({ state, name }: QueueState, job: AddedParent, position: number, above: readonly string[]): Children {
     const context = this.#context;
-    let children = before;
+    let { children } = job;
+    const [flow, queues] = [job.parent?.flow ?? children.key, [name, ...above]];
     for (const [child, at] of this.#byParent.get(position) ?? []) {
       const of = openQueue(state, child.queue);
       const { step } = child;
-      const onFailure = step !== undefined ? "call" : child.isOptional ? "optional" : "fail";
-      const parent: ParentLink = { queue: name, id: parentId, key: children.key, index: children.count, onFailure };
+      const onFailure: ParentLink["onFailure"] = step !== undefined ? "call" : child.isOptional ? "optional" : "fail";
+      const place = placeInFlow(flow, queues, child);
+      const parent = { queue: name, id: job.id, key: children.key, index: children.count, onFailure, ...place };
       if (step !== undefined) Object.assign(parent, { step });
-      const added = toAddedJob(of, child.id, { ...child, traceparent: this.#traceparent }, context);
-      withinBounds(of, child, () => this.add(of, added, at, parent));
+      const added = toAddedJob(of, child.id, { ...child, ...this.#inherited }, context);
+      withinBounds(of, child, () => this.add(of, { ...added, parent }, at, queues));
       const link = { queue: of.name, id: child.id, name: child.name, onFailure } as const;
       children = state.children.add(name, children, link, of.job(child.id)?.children?.levels ?? 0);
     }

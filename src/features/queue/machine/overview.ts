@@ -2,6 +2,7 @@
 
 import type { QueryContext } from "../../../machine/typed/definition.ts";
 import { firstNames } from "../../shared/named-page.ts";
+import { findRestriction } from "./admission.ts";
 import { namesInUse, type QueueSummary, summaryOf } from "./queries.ts";
 import type { State } from "./state.ts";
 import { type Ends, OTHER_QUEUES, SCALES, type StatisticsRow, seriesOf } from "./statistics.ts";
@@ -31,7 +32,7 @@ export interface QueuesOverview {
 }
 
 /** The number of different results of `rankOf`. */
-const RANKS = 6;
+const RANKS = 7;
 const RECENT_MS = SCALES.recent.bucketMs * SCALES.recent.buckets;
 
 export const sumOf = (series: readonly Ends[]): Ends =>
@@ -55,7 +56,7 @@ export function overview(state: State, { limit }: { readonly limit: number }, co
   const ranks = Array.from({ length: RANKS }, (): string[] => []);
   let [failedCount, blockedCount] = [0, 0];
   for (const name of names) {
-    ranks[rankOf(state, name, recent.get(labelOf(name)), nowMs)]?.push(name);
+    ranks[rankOf(state, name, recent.get(labelOf(name)), context)]?.push(name);
     failedCount += state.history.listOf(name, "failed")?.size ?? 0;
     blockedCount += state.queues.get(name)?.blocked ?? 0;
   }
@@ -84,16 +85,17 @@ export function overview(state: State, { limit }: { readonly limit: number }, co
  *
  * @param ends the queue's recent ends, if it has statistics
  */
-function rankOf(state: State, name: string, ends: Ends | undefined, nowMs: number): number {
-  if (state.queues.get(name)?.blocked) return 0;
+function rankOf(state: State, name: string, ends: Ends | undefined, { nowMs, quota }: QueryContext): number {
+  const queue = state.queues.get(name);
+  if (queue?.blocked) return 0;
+  if (queue && findRestriction(queue, quota)?.hold) return 1;
   const [completed, failed, retried] = ends ?? [0, 0, 0];
   const job = lastFailureOf(state, name);
-  if (failed > 0 || (job !== null && nowMs - job.sinceMs < RECENT_MS)) return 1;
-  if (retried > 0) return 2;
-  const lists = state.queues.get(name)?.lists;
-  const [waiting, active] = [lists?.waiting.size ?? 0, lists?.active.size ?? 0];
-  if (waiting > 0 && completed === 0 && active === 0) return 3;
-  return waiting + active + completed > 0 || job !== null ? 4 : 5;
+  if (failed > 0 || (job !== null && nowMs - job.sinceMs < RECENT_MS)) return 2;
+  if (retried > 0) return 3;
+  const [waiting, active] = [queue?.lists.waiting.size ?? 0, queue?.lists.active.size ?? 0];
+  if (waiting > 0 && completed === 0 && active === 0) return 4;
+  return waiting + active + completed > 0 || job !== null ? 5 : 6;
 }
 
 function lastFailureOf({ history }: State, name: string) {

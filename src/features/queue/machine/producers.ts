@@ -8,7 +8,7 @@ import { type BullmqDeduplication, deduplicateAsBullmq } from "./bullmq/deduplic
 import { adopt, linkDependency, type NewParent } from "./bullmq/dependencies.ts";
 import { newChildren } from "./children.ts";
 import { deduplicate, type Pushed } from "./deduplication.ts";
-import { findParent, startsChildrenFirst } from "./flows.ts";
+import { findParent } from "./flows.ts";
 import { type AddedJob, addJob, checkBytes } from "./lifecycle.ts";
 import {
   type Bounds,
@@ -100,7 +100,7 @@ class Adder {
   readonly #context: Context;
   readonly #responses: Pushed[] = [];
   /** The added jobs that await children, by `joinNames` of their queue and id. */
-  readonly #parents = new Map<string, readonly [QueueState, id: string]>();
+  readonly #parents = new Map<string, readonly [QueueState, id: string, isBegunWork: boolean]>();
 
   constructor({ isFromBullmq = false }: PushRequest, context: Context) {
     this.#isFromBullmq = isFromBullmq;
@@ -109,12 +109,14 @@ class Adder {
 
   add(queue: QueueState, entry: Entry): void {
     const { batch } = queue.state;
-    const { descendants = [], similar = [] } = entry;
+    const { descendants = [], similar = [], parent } = entry;
     batch.visits += 1 + descendants.length + similar.length;
     if (batch.visits > MAX_ADDED_JOBS) {
       throw new Rejection("TOO_LARGE", undefined, `A command can add at most ${MAX_ADDED_JOBS} jobs.`);
     }
-    const options = toOptions(queue, entry, this.#context);
+    // A dependency is begun work, unless this command pushes its whole flow.
+    const isLate = parent !== undefined && (this.#parents.get(joinNames(parent.queue, parent.id))?.[2] ?? true);
+    const options = toOptions(queue, isLate ? { ...entry, isBegunWork: true } : entry, this.#context);
     for (const job of [entry, ...similar.map(([id, data, delayMs]) => ({ id, data, delayMs }))]) {
       const response = this.#addOne(queue, job, options);
       this.#responses.push(response);
@@ -153,17 +155,16 @@ class Adder {
 
   #addNew(queue: QueueState, job: AddedJob, { descendants, parent, awaitsChildren, delayMs }: Entry): void {
     const context = this.#context;
-    if (descendants !== undefined) new FlowAdder(descendants, job.traceparent, context).add(queue, job, -1);
+    const inherited = { traceparent: job.traceparent, isBegunWork: job.options.isBegunWork };
+    if (descendants !== undefined) new FlowAdder(descendants, inherited, context).add(queue, job, -1);
     else if (parent === undefined && !awaitsChildren) addJob(queue, job, context);
     else {
       const child = { queue: queue.name, id: job.id, name: job.options.name, levels: 0 };
       const link = parent && linkDependency(queue.state, parent, child, context);
       const children = awaitsChildren ? openChildren(delayMs, context) : undefined;
-      const isFirst =
-        job.isFirst ||
-        (parent?.queue === queue.name && queue.state.isActive(parent) && startsChildrenFirst(queue, context));
-      addJob(queue, { ...job, parent: link, children, isFirst }, context);
-      if (awaitsChildren) this.#parents.set(joinNames(queue.name, job.id), [queue, job.id]);
+      addJob(queue, { ...job, parent: link, children }, context);
+      if (awaitsChildren)
+        this.#parents.set(joinNames(queue.name, job.id), [queue, job.id, job.options.isBegunWork === true]);
     }
   }
 

@@ -1,6 +1,6 @@
 /** The queries of the queue machine. */
 
-import type { QueryContext } from "../../../machine/typed/definition.ts";
+import type { QueryContext, QuotaReader } from "../../../machine/typed/definition.ts";
 import { type PageRequest, pageOf } from "../../shared/named-page.ts";
 import {
   byteLengthOf,
@@ -10,6 +10,7 @@ import {
   dueAtOf,
   type FinishedJob,
   getAllowedAttempts,
+  type Hold,
   isCancelling,
   isFinished,
   type JobData,
@@ -26,9 +27,10 @@ import {
   undoStateOf,
 } from "../records.ts";
 import { idleWorkersOf } from "../waits/idle-workers.ts";
+import { findRestriction, waitingFor } from "./admission.ts";
 import { ITEM_BYTES } from "./batch.ts";
 import { holderOf } from "./deduplication.ts";
-import { groupRow, limitOfGroup, limitsOf, waitingFor } from "./groups.ts";
+import { groupRow, limitOfGroup, limitsOf } from "./groups.ts";
 import { type Cursor, cursorOf } from "./job-list.ts";
 import { hasEnded } from "./schedules.ts";
 import { type Selection, select } from "./selection.ts";
@@ -51,8 +53,12 @@ export interface QueueStatus extends PauseStatus {
    * knows them, so this is 0 if another node responds.
    */
   readonly idleWorkers: number;
-  /** The size of the ids and the data of all unfinished jobs. */
+  /** The queue's size for the memory quota, without the finished jobs that are kept only while capacity is spare. */
   readonly bytes: number;
+  /** The queue's size for the disk quota: `bytes` and the payloads. */
+  readonly diskBytes: number;
+  /** Set while the queue begins no new jobs, because begun work takes more capacity than is free. */
+  readonly heldBackBy: Hold | null;
 }
 
 /** The number of jobs in each state. `completed` and `failed` count only the jobs that are still kept. */
@@ -152,7 +158,7 @@ export const queueQueries = {
     const groups: GroupInfo[] = [];
     let id = after < prefix ? queue.groupIds.getPairOrNextHigher(prefix)?.[0] : queue.groupIds.nextHigherKey(after);
     for (; id?.startsWith(prefix) && groups.length < limit; id = queue.groupIds.nextHigherKey(id)) {
-      const { all, behind, inFlow, ...counts } = queue.countsOf(id);
+      const { all, behind, ...counts } = queue.countsOf(id);
       const row = groupRow(queue, id);
       const { concurrency = null, rateLimit = null } = limitsOf(queue, row);
       groups.push({
@@ -200,13 +206,13 @@ export const queueQueries = {
   deduplication: holderOf,
 
   /** The jobs in a state after a cursor. `next` is the cursor of the next page; null if there is none. */
-  jobs(state: State, request: JobsRequest) {
+  jobs(state: State, request: JobsRequest, { quota }: QueryContext) {
     const jobs: (JobView & { readonly cursor: Cursor })[] = [];
     let [bytes, visits] = [0, 0];
     for (const [job, isSelected] of select(state, request)) {
       const cursor = cursorOf(job);
       if (isSelected) {
-        const whole = viewOf(state, request.queue, job.id, job);
+        const whole = viewOf(state, request.queue, job.id, job, quota);
         const view = request.isBrief === true ? withoutLargeData(whole) : whole;
         jobs.push({ ...view, cursor });
         bytes += sizeOfView(view);
@@ -218,13 +224,13 @@ export const queueQueries = {
   },
 };
 
-function findJob(state: State, request: JobRequest, { revision }: QueryContext): JobResponse {
+function findJob(state: State, request: JobRequest, { revision, quota }: QueryContext): JobResponse {
   const { queue, id, serial, isBrief } = request;
   const open = state.jobs.get(queue, id);
   const isOpen = open !== undefined && (serial === undefined || serial === open.serial);
   const found = isOpen ? open : state.history.find(request);
   if (found === undefined) return { job: null, revision };
-  const view = viewOf(state, queue, id, found);
+  const view = viewOf(state, queue, id, found, quota);
   const ofFlow = request.isForFlow && { result: undefined, stack: undefined };
   const job = { ...view, ...(isBrief && { data: undefined, progress: undefined }), ...ofFlow };
   return { job, revision };
@@ -233,7 +239,7 @@ function findJob(state: State, request: JobRequest, { revision }: QueryContext):
 /**
  * Converts a stored job for clients. @param id the public id. `job.id` of a finished job can be the result of `earlierIdOf`
  */
-function viewOf(state: State, queue: string, id: string, job: OpenJob | FinishedJob) {
+function viewOf(state: State, queue: string, id: string, job: OpenJob | FinishedJob, quota: QuotaReader) {
   const { serial, data, options, progress, attempts = 0, processedAt, parent, children } = job;
   const { reason, stack, cause } = job.reason === undefined ? (job.journal?.failure ?? job) : job;
   const { name, group, priority = 0 } = options;
@@ -244,7 +250,7 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
   return {
     ...{ id, serial, data, name, group, priority, progress, result, resultError, reason, stack },
     state: stateOfAny(job),
-    waitingFor: open === undefined ? null : waitingFor(state.queues.get(queue) as QueueState, open),
+    waitingFor: open === undefined ? null : waitingFor(state.queues.get(queue) as QueueState, open, quota),
     process: taken?.process,
     cause,
     isCancelling: open !== undefined && isCancelling(open),
@@ -282,11 +288,13 @@ export function* namesOf({ queues, history }: State): Generator<string> {
 export const namesInUse = (state: State, context: QueryContext): Set<string> =>
   new Set([...namesOf(state), ...(idleWorkersOf(context)?.queues() ?? [])]);
 
-function statusOf({ queues }: State, name: string, context: QueryContext): QueueStatus {
-  const queue = queues.get(name);
+function statusOf(state: State, name: string, context: QueryContext): QueueStatus {
+  const queue = state.queues.get(name);
   return {
     idleWorkers: idleWorkersOf(context)?.countClients(name) ?? 0,
-    bytes: queue?.dataBytes ?? 0,
+    bytes: state.sizeOfName(name, false),
+    diskBytes: state.sizeOfName(name, true),
+    heldBackBy: (queue && findRestriction(queue, context.quota)?.hold) ?? null,
     ...toPauseStatus(queue?.row.pause ?? null),
   };
 }

@@ -3,14 +3,12 @@
 import { sizeOf, sizeOfText } from "../../../machine/size.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { type Row, type Table, Tables } from "../../../machine/typed/tables.ts";
-import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree.ts";
+import { addToCount } from "../../../platform/runtime/collections/counts.ts";
+import { emptyTree } from "../../../platform/runtime/collections/tree.ts";
 import { LastRuns, type MissedRuns } from "../../schedule/last-runs.ts";
 import {
   byteLengthOf,
   groupOf,
-  hasBegun,
-  hasSteps,
-  isInFlow,
   type JobData,
   type JobLimits,
   type OfJob,
@@ -25,6 +23,7 @@ import {
 } from "../records.ts";
 import type { QueueChange, Transition } from "../transitions.ts";
 import { Batch, type BatchSizes } from "./batch.ts";
+import { BegunJobs, BegunWork } from "./begun-work.ts";
 import { ChildTables } from "./children.ts";
 import { Garbage } from "./garbage.ts";
 import { JobHistory } from "./history.ts";
@@ -38,7 +37,7 @@ import {
   sizeOfJob,
   toOptionsText,
 } from "./job-rows.ts";
-import { JournalTables, sizeOfJournal } from "./journal-tables.ts";
+import { JournalTables } from "./journal-tables.ts";
 import type { Starts } from "./limits.ts";
 import type { Operation } from "./operation-records.ts";
 import { Statistics } from "./statistics.ts";
@@ -93,8 +92,6 @@ export interface GroupRow extends Row {
   readonly ready: number;
   /** The group with the lowest turn starts the next job. Null while `ready` is 0. */
   readonly turn: number | null;
-  /** The position of the job that the group starts next, if that job may start now and is part of a flow. */
-  readonly flowPosition: number | null;
   /**
    * The cluster's `elapsedMs` at which the pause or entries of `starts` expire, so that the row must be updated. Infinity if
    * no update is needed.
@@ -138,18 +135,10 @@ interface DeduplicationRow extends Row {
   readonly releasesJob?: true;
 }
 
-/** The numbers of a group's jobs in each state. `behind` and `inFlow` count some of the waiting jobs. */
-export type GroupCounts = Record<OpenState | "behind" | "inFlow" | "all", number>;
+/** The numbers of a group's jobs in each state. `behind` counts some of the waiting jobs. */
+export type GroupCounts = Record<OpenState | "behind" | "all", number>;
 
-const newCounts = (): GroupCounts => ({
-  all: 0,
-  waiting: 0,
-  behind: 0,
-  inFlow: 0,
-  delayed: 0,
-  "waiting-children": 0,
-  active: 0,
-});
+const newCounts = (): GroupCounts => ({ all: 0, waiting: 0, behind: 0, delayed: 0, "waiting-children": 0, active: 0 });
 const NO_JOBS: Readonly<GroupCounts> = newCounts();
 
 /**
@@ -170,9 +159,7 @@ const holdsJobs = ({ action, sweep }: Operation): boolean =>
 /** The tables of all queues. A table addresses a row by a name and an id, and here the name is the row's queue. */
 export class State extends Tables {
   readonly batch = new Batch(this);
-  /** The size of the results that all unfinished parents store of their children: in memory, and as payloads. */
-  childResultBytes = 0;
-  childPayloadBytes = 0;
+  readonly begun = new BegunWork();
   /** The queues that have a `QueueRow`. */
   readonly queues = new Map<string, QueueState>();
   /** The queues that the running command has opened, see `settle.ts`. */
@@ -273,11 +260,10 @@ export class QueueState {
   readonly ordered = new JobList<OpenJob>(ORDERS.added);
   /** The jobs that have an identity, in any state. */
   readonly identified = new JobList<OpenJob>(ORDERS.identity);
-  /** The waiting jobs that have begun, see `hasBegun`, and that wait for no earlier job. */
-  readonly begun = new JobList<OpenJob>(ORDERS.waiting);
-  /** The size of the journals of the jobs that have steps, and that wait for no other job: in memory, and as payloads. */
-  journalBytes = 0;
-  journalPayloadBytes = 0;
+  readonly #isReady = (group: string): boolean => Boolean(this.state.groups.get(this.name, group)?.ready);
+  /** The waiting jobs that continue the begun work of this queue, and those that only continue that of other queues. */
+  readonly ownWork = new BegunJobs(this.#isReady);
+  readonly foreignWork = new BegunJobs(this.#isReady);
   /** The number of jobs that are blocked. */
   blocked = 0;
   /** The transitions of the running command. This is not an index: `settle.ts` emits and clears it. */
@@ -299,13 +285,9 @@ export class QueueState {
   readonly stalled = new Map<string, string>();
   /** The size of the ids and data of all jobs. */
   dataBytes = 0;
-  /** The size of the waiting and active jobs that have a parent: in memory, and as payloads. */
-  childBytes = 0;
-  childPayloadBytes = 0;
-  /** Four indexes of the groups: by id, by `turn`, by `flowPosition`, and by `wakeMs`. */
+  /** Three indexes of the groups: by id, by `turn`, and by `wakeMs`. */
   readonly groupIds = emptyTree<string, undefined>();
   readonly turns = emptyTree<number, string>();
-  readonly flows = emptyTree<number, string>();
   readonly sleeping = emptyTree<GroupRow, undefined>((a, b) => a.wakeMs - b.wakeMs || compareStrings(a.id, b.id));
   /** The sum of `GroupRow.ready`. */
   ready = 0;
@@ -370,6 +352,7 @@ export class QueueState {
   indexJob(before: OpenJob | undefined, after: OpenJob | undefined): number {
     if (before !== undefined) this.#listJob(before, -1);
     if (after !== undefined) this.#listJob(after, 1);
+    this.state.begun.index(this, before, after);
     if (before?.options === after?.options && before?.data === after?.data) return 0;
     return (
       (after === undefined ? 0 : this.#countJob(after, 1)) + (before === undefined ? 0 : this.#countJob(before, -1))
@@ -381,8 +364,10 @@ export class QueueState {
     if (before === undefined && after !== undefined) this.groupIds.set(after.id, undefined);
     if (before !== undefined && after === undefined) this.groupIds.delete(before.id);
     const { id } = (after ?? before) as GroupRow;
-    moveInTree(this.turns, id, before?.turn ?? null, after?.turn ?? null);
-    moveInTree(this.flows, id, before?.flowPosition ?? null, after?.flowPosition ?? null);
+    const [from, to] = [before?.turn ?? null, after?.turn ?? null];
+    if (from !== to && from !== null) this.turns.delete(from);
+    if (from !== to && to !== null) this.turns.set(to, id);
+    if ((from === null) !== (to === null)) for (const jobs of [this.ownWork, this.foreignWork]) jobs.updateGroup(id);
     if (before !== undefined && Number.isFinite(before.wakeMs)) this.sleeping.delete(before);
     if (after !== undefined && Number.isFinite(after.wakeMs)) this.sleeping.set(after, undefined);
   }
@@ -403,34 +388,18 @@ export class QueueState {
     this.lists[state].update(job, sign);
     if (job.options.ordered === true) this.ordered.update(job, sign);
     if (hasIdentity(job)) this.identified.update(job, sign);
-    if (job.children !== undefined) {
-      const { resultBytes, payloadBytes } = job.children;
-      this.state.childResultBytes += sign * (resultBytes - payloadBytes);
-      this.state.childPayloadBytes += sign * payloadBytes;
-    }
-    if (job.parent !== undefined && (state === "waiting" || state === "active")) {
-      this.childBytes += sign * sizeOfJob(job);
-      this.childPayloadBytes += sign * payloadBytesOfJob(job);
-    }
-    if (state === "waiting" && !job.isBehind && hasBegun(job)) this.begun.update(job, sign);
-    if (job.journal !== undefined && hasSteps(job) && !job.isBehind && state !== "waiting-children") {
-      this.journalBytes += sign * sizeOfJournal(job.journal);
-      this.journalPayloadBytes += sign * job.journal.steps.payloadBytes;
-    }
     if (job.journal?.isBlocked) this.blocked += sign;
     if (job.taken !== undefined) updateMap(this.consumers, job.taken.consumer, job.id, sign);
     if (job.stalledConsumer !== undefined) updateMap(this.stalled, job.stalledConsumer, job.id, sign);
     const { priority } = job.options;
     if (state === "waiting" && priority) {
-      const count = (this.priorities.get(priority) ?? 0) + sign;
-      updateMap(this.priorities, priority, count, count > 0 ? 1 : -1);
+      addToCount(this.priorities, priority, sign);
       this.prioritized += sign;
     }
     const counts = this.counts.get(group) ?? newCounts();
     counts.all += sign;
     counts[state] += sign;
     if (state === "waiting" && job.isBehind) counts.behind += sign;
-    if (state === "waiting" && isInFlow(job)) counts.inFlow += sign;
     if (counts.all === Number(sign === 1)) updateMap(this.counts, group, counts, sign);
   }
 
@@ -438,12 +407,6 @@ export class QueueState {
     this.dataBytes += sign * (id.length + byteLengthOf(data));
     return this.#options.count(options, sign);
   }
-}
-
-function moveInTree(tree: Tree<number, string>, id: string, from: number | null, to: number | null): void {
-  if (from === to) return;
-  if (from !== null) tree.delete(from);
-  if (to !== null) tree.set(to, id);
 }
 
 function updateMap<Key, Value>(map: Map<Key, Value>, key: Key, value: Value, sign: 1 | -1): void {

@@ -1,22 +1,11 @@
 /** The command with which clients take jobs. */
 
-import { OverQuota } from "../../../machine/quota.ts";
-import { Rejection } from "../../../machine/typed/definition.ts";
-import {
-  type AssignedJob,
-  consumerOf,
-  groupOf,
-  hasBegun,
-  type OfConsumer,
-  type OpenJob,
-  sumOfBytes,
-} from "../records.ts";
+import { type AssignedJob, consumerOf, type Hold, type OfConsumer, type OpenJob, sumOfBytes } from "../records.ts";
 import { workerReportsOf } from "../waits/idle-workers.ts";
+import { admit } from "./admission.ts";
 import { assign, cancelStalledAttempt, heldJob, restartDeadline, type Start } from "./attempts.ts";
 import { type JobRecordView, recordOf } from "./bullmq/commands.ts";
 import { countThrottledStart, getThrottledMs, type Throttled } from "./bullmq/throttle.ts";
-import { availableJobs, endGivenTurn, groupRow, nextJob } from "./groups.ts";
-import { startOf } from "./job-list.ts";
 import { finishCancelled } from "./lifecycle.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
@@ -26,14 +15,6 @@ import type { Context, QueueState, State } from "./state.ts";
  * bounds the events, which have only ids and names.
  */
 const MAX_RESPONSE_BYTES = 256 * 1024;
-
-/** About the memory that a job needs in addition while it is active, including its timer. */
-const ACTIVE_JOB_BYTES = 1_000;
-
-/** The most groups that `admit` skips because a limit or a pause holds them back. */
-const MAX_GROUP_VISITS = 1_000;
-const JOURNALS_GO_FIRST =
-  "The jobs with steps that have begun need the rest of the quota to finish. Raise the quota to let more jobs begin.";
 
 export interface TakeRequest extends OfConsumer, Omit<Start, "label">, Throttled {
   /** The `label` for each of the jobs. */
@@ -60,11 +41,13 @@ export interface TakeResponse {
   readonly throttledMs: number;
   /** True if a further request would get jobs. */
   readonly hasMore: boolean;
+  /** Set if jobs wait while the queue is held back. */
+  readonly hold: Hold | null;
   /** A cancellation of these jobs has a later revision. */
   readonly revision: number;
 }
 
-/** Takes the next jobs, in the order that `groups.ts` decides. */
+/** Takes the next jobs, in the order that `groups.ts` and `admission.ts` decide. */
 export function take(state: State, request: TakeRequest, context: Context): TakeResponse {
   const { queue: name, consumer, first } = request;
   const queue = openQueue(state, name);
@@ -73,9 +56,10 @@ export function take(state: State, request: TakeRequest, context: Context): Take
   // Starts the counters of a new queue at 0, because an alert can see only the growth of a counter that exists.
   if (jobs.length === 0) state.statistics.count(name, [], 0, context.elapsedMs, state.queues);
   const throttledMs = getThrottledMs(queue, request, context);
-  const canStart = throttledMs === 0 && availableJobs(queue, context) > 0;
+  const { count, hold } = admit(queue, context, context.elapsedMs, jobs.length);
+  const canStart = throttledMs === 0 && count > 0;
   const hasMore = canStart || queue.consumers.has(consumerOf(consumer, first + jobs.length));
-  return { jobs, throttledMs, hasMore, revision: context.revision };
+  return { jobs, throttledMs, hasMore, hold, revision: context.revision };
 }
 
 /** Assigns jobs to a consumer, as many as fit into one response. */
@@ -91,15 +75,13 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): Jo
     // Ending a cancelled job can end all its ancestors, which is much work.
     if (endIfCancelled(queue, consumer, context) && queue.state.batch.isFull) break;
     const held = heldJob(queue, consumer); // The response with this job was lost.
-    const next = held ?? (getThrottledMs(queue, request, context) === 0 ? nextJob(queue, context) : undefined);
-    const job = held ?? (next && admit(queue, next, jobs.length, context));
+    if (held === undefined && getThrottledMs(queue, request, context) > 0) break;
+    const job = held ?? admit(queue, context, context.elapsedMs, jobs.length).job;
     if (job === undefined) break;
-    if (held === undefined && !hasCapacityToStart(queue, jobs.length, context)) break;
     const start = request.labels === undefined ? request : { ...request, label: request.labels[jobs.length] };
     // A job that has stalled before is sent alone. It might crash the worker, and other jobs would lose an attempt too.
     bytes += job.hasStalled ? Number.POSITIVE_INFINITY : bytesOf(job, start);
     if (jobs.length > 0 && bytes > MAX_RESPONSE_BYTES) break;
-    if (held === undefined) endGivenTurn(queue, job, context);
     const active = held === undefined ? assign(queue, job, consumer, start, context) : job;
     // A parent that a dependency has aborted is taken only to fail, so the throttle does not count it.
     if (held === undefined && job.children?.abortedBy === undefined) countThrottledStart(queue, request, context);
@@ -109,42 +91,6 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): Jo
     if (bytes > MAX_RESPONSE_BYTES) break;
   }
   return jobs;
-}
-
-/**
- * Returns true if the memory quota has capacity for one more active job. Each queue can always have one active job,
- * because only finishing jobs frees memory.
- *
- * @param count the number of jobs that the running command has taken so far
- * @throws OverQuota instead of letting the command take no job
- */
-function hasCapacityToStart({ name, consumers }: QueueState, count: number, context: Context): boolean {
-  if (consumers.size === 0) return true;
-  const shortage = context.findShortage("accepted", name, { bytes: (count + 1) * ACTIVE_JOB_BYTES, payloadBytes: 0 });
-  if (shortage !== null && count === 0) throw new OverQuota(shortage);
-  return shortage === null;
-}
-
-/**
- * Returns the job that starts in place of the next job. While the queue's journals lack the capacity to double, only
- * jobs that have steps start, and their children. Otherwise a backlog would fill the quota with sleeping jobs, and none
- * of them could store its next step. Small journals hold no job back, so that a full queue of other jobs still drains.
- *
- * @param count the number of jobs that the running command has taken so far
- * @throws Rejection `QUOTA_EXCEEDED` instead of letting the command take no job
- */
-function admit(queue: QueueState, next: OpenJob, count: number, context: Context): OpenJob | undefined {
-  const { name, begun, journalBytes: bytes, journalPayloadBytes: payloadBytes } = queue;
-  if (bytes === 0 || hasBegun(next)) return next;
-  const isSmall = bytes <= context.historyBytes && payloadBytes <= context.historyPayloadBytes;
-  if (isSmall || context.findShortage("accepted", name, { bytes, payloadBytes }) === null) return next;
-  let job = begun.firstOf(groupOf(next)) ?? begun.first;
-  for (let visits = 0; job !== undefined && visits < MAX_GROUP_VISITS; visits++) {
-    if (groupRow(queue, groupOf(job)).ready > 0) return job;
-    job = begun.after(startOf(groupOf(job), Number.POSITIVE_INFINITY));
-  }
-  if (count === 0) throw new Rejection("QUOTA_EXCEEDED", undefined, JOURNALS_GO_FIRST);
-  return undefined;
 }
 
 /** Returns the encoded size of a job's strings and bytes in a response. The other fields are small. */

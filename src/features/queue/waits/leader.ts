@@ -11,11 +11,13 @@
  */
 
 import type { RawMachine } from "../../../machine/index.ts";
+import type { Quota } from "../../../machine/quota.ts";
+import { MachineQuota } from "../../../machine/typed/machine-quota.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import type { SoftState, SoftStateHost, StartSoftState } from "../../../server/soft-state.ts";
 import type { ActorContext, Behaviour, Peer, Responder } from "../../../transport/mailbox/index.ts";
-import { availableJobs } from "../machine/groups.ts";
+import { admit } from "../machine/admission.ts";
 import { queues } from "../machine/machine.ts";
 import type { State } from "../machine/state.ts";
 import { type IdleWorkers, WAITS_ACTOR, type WorkerReports } from "./idle-workers.ts";
@@ -72,6 +74,9 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
   readonly #queues = new Map<string, Queue>();
   /** The queues that `run` has to check. */
   readonly #due = new Set<Queue>();
+  /** The queues whose backlog has been held back. Any entry can free capacity, so `run` checks them after each. */
+  readonly #heldBack = new Set<string>();
+  #checkedIndex = 0;
   /** Two indexes of all waits, including the notified ones. */
   readonly #byConsumer = new Map<string, Wait>();
   readonly #byClient = new Map<Client, Set<Wait>>();
@@ -107,7 +112,7 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
   #add({ queue: name, consumer, count }: WaitRequest, client: Client, responder: Responder<Share>): void {
     const { openRequests } = this.#host;
     this.#host.checkLeadership();
-    const available = this.#countJobs(name);
+    const { count: available, hold } = this.#admit(name);
     try {
       openRequests.check(client);
     } catch (error) {
@@ -133,7 +138,7 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
     this.#byConsumer.set(consumer, wait);
     addTo(this.#byClient, wait);
     addTo(queue.waiting, wait);
-    if (available > 0) this.#due.add(queue);
+    if (available > 0 || hold !== null) this.#due.add(queue);
   }
 
   /** Ends the wait or the notification of a worker that no longer wants a job. */
@@ -147,6 +152,7 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
   }
 
   handleStepDown(error: ConclaveError): void {
+    this.#heldBack.clear();
     for (const wait of this.#byConsumer.values()) this.#remove(wait)?.fail(error);
   }
 
@@ -174,6 +180,7 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
 
   /** Sends the notifications that are due. */
   run(): void {
+    if (this.#heldBack.size > 0 && this.#checkedIndex < this.#host.replicated.appliedIndex) this.#checkHeldBack();
     if (this.#due.size + this.#notified.size === 0) return;
     this.#replaceLateWorkers();
     for (const queue of this.#due) {
@@ -183,6 +190,15 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
     }
     this.#due.clear();
     if (this.#notified.size === 0) this.#alarm.cancel();
+  }
+
+  #checkHeldBack(): void {
+    this.#checkedIndex = this.#host.replicated.appliedIndex;
+    for (const name of this.#heldBack) {
+      const { count, hold } = this.#admit(name);
+      if (count > 0) this.handleChange(name);
+      else if (hold === null) this.#heldBack.delete(name);
+    }
   }
 
   #replaceLateWorkers(): void {
@@ -204,7 +220,10 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
 
   /** Notifies one worker for each job that no worker is expected to take. A burst is split into equal shares. */
   #notify(queue: Queue): void {
-    const available = this.#countJobs(queue.name);
+    const { count, hold } = this.#admit(queue.name);
+    // One worker asks in vain when the queue is first held back, so that its process warns.
+    const available = Math.max(count, Number(hold !== null && !this.#heldBack.has(queue.name)));
+    if (hold !== null) this.#heldBack.add(queue.name);
     if (available === 0) return;
     const waits = takeTurns(queue, Math.max(available - queue.expectedJobs, queue.replacements));
     const deadlineMs = this.#host.clock.nowMs() + MAX_RESPONSE_MS;
@@ -219,9 +238,9 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
     }
   }
 
-  #countJobs(name: string): number {
+  #admit(name: string) {
     const { replicated } = this.#host;
-    return countAvailableJobs(replicated, name, replicated.time.elapsedMs);
+    return predictTake(replicated, replicated.quota, name, replicated.time.elapsedMs);
   }
 
   /** Forgets a wait and its notification. Returns its responder, or null if the worker was notified already. */
@@ -237,10 +256,10 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
   }
 }
 
-/** Returns the number of a queue's jobs that can start. */
-export function countAvailableJobs(machine: Pick<RawMachine, "getTables">, name: string, elapsedMs: number): number {
+/** Returns how many jobs of a queue a command could take now, and why the queue is held back. */
+export function predictTake(machine: Pick<RawMachine, "getTables">, quota: Quota, name: string, elapsedMs: number) {
   const queue = (machine.getTables?.(queues.name) as State | undefined)?.queues.get(name);
-  return queue === undefined ? 0 : availableJobs(queue, { elapsedMs });
+  return queue ? admit(queue, new MachineQuota(queues.name, queue.state, quota), elapsedMs) : { count: 0, hold: null };
 }
 
 /** Takes up to `count` waits out of `Queue.waiting`, one from each client in turn. */

@@ -2,15 +2,14 @@
 
 import { OWN_REQUEST } from "../../../client/call.ts";
 import type { CallOptions } from "../../../client/options.ts";
-import { ConclaveError, hasCode } from "../../../platform/errors.ts";
 import { translateRejections } from "../../shared/rejections.ts";
+import { describeHold } from "../capacity.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { TakeRequest, TakeResponse } from "../machine/take.ts";
 import { consumerOf, type OfConsumer } from "../records.ts";
 
 const LAST_ATTEMPT =
   "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
-const NO_MEMORY = "A worker gets no further job until an earlier job has ended.";
 
 type Terms = Omit<TakeRequest, "queue" | "consumer" | "first" | "count" | "process">;
 
@@ -22,6 +21,8 @@ type Terms = Omit<TakeRequest, "queue" | "consumer" | "first" | "count" | "proce
 export interface Supply {
   /** The most recent response, if it has left no job. */
   drained: Pick<TakeResponse, "throttledMs"> | null;
+  /** True from the warning that the queue is held back, until its backlog is gone. */
+  hasWarned?: boolean;
 }
 
 export class TakeRequests {
@@ -58,27 +59,20 @@ export class TakeRequests {
   /**
    * Sends one request for jobs, which is idempotent. Afterwards, call `receive` for each job that is used, and then
    * `returnUnanswered`.
-   *
-   * @throws ConclaveError `BUSY` if no job can start because of the quota; the errors of a command
    */
   async ask(wanted: number, terms: Terms, options: CallOptions = {}): Promise<TakeResponse> {
-    const before = this.#unanswered;
-    const count = Math.max(wanted, before);
+    const count = Math.max(wanted, this.#unanswered);
     const process = this.#client.environment.processName;
     const request = { ...terms, queue: this.#queue, consumer: this.id, first: this.#received, count, process };
     this.#unanswered = count;
-    try {
-      const response = await translateRejections(this.#client.machine().take(request, { ...OWN_REQUEST, ...options }));
-      this.#unanswered = response.jobs.length;
-      this.#supply.drained = response.hasMore ? null : { throttledMs: response.throttledMs };
-      return response;
-    } catch (error) {
-      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
-      this.#unanswered = before;
-      warnOfQueue(this.#client.environment, "worker-no-memory", this.#queue, `${NO_MEMORY} ${error.message}`);
-      // `BUSY` makes the caller try again.
-      throw new ConclaveError("BUSY", error.message, { cause: error });
-    }
+    const response = await translateRejections(this.#client.machine().take(request, { ...OWN_REQUEST, ...options }));
+    const { jobs, hasMore, hold, throttledMs } = response;
+    this.#unanswered = jobs.length;
+    this.#supply.drained = hasMore ? null : { throttledMs };
+    if (hold !== null && !this.#supply.hasWarned)
+      warnOfQueue(this.#client.environment, "queue-held-back", this.#queue, describeHold(hold));
+    if (hold !== null || !hasMore) this.#supply.hasWarned = hold !== null;
+    return response;
   }
 
   /** Confirms the start of jobs by extending them, see `needsConfirmation`. A job without a response counts as lost. */

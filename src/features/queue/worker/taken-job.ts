@@ -560,7 +560,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     const descendants = this.#pusher.toDescendants(children, this.#assigned);
     const stops = mayWaitFor(this, descendants) ? this.stops : null;
     if (stops !== null) checkBounds(descendants);
-    const send = () => this.#addChildren(descendants, stops !== null && !isAborted(this.closing));
+    const send = () => this.#addChildren(descendants);
     try {
       await sendWhenItFits(this.#client.environment, this.queue, send, () => stops);
     } catch (error) {
@@ -573,12 +573,12 @@ export class TakenJob<T> implements Job<T>, Origin {
    * Sends the children until the cluster responds, or the job is lost. The command is idempotent, because the attempt's
    * token is no longer valid once the children are added.
    */
-  async #addChildren(descendants: readonly Descendant[], mayWait: boolean): Promise<void> {
+  async #addChildren(descendants: readonly Descendant[]): Promise<void> {
     if (this.failIfStopped() !== null || this.isAbandoned || this.hasEnded) return this.#rejectLateCall();
     const { environment, machine } = this.#client;
     // A call that times out would lose its response, so this call outlasts the reservation.
     const options = { signal: this.ended, timeoutMs: this.#reservation.delivery.visibilityTimeoutMs };
-    const send = () => machine().waitForChildren({ ...this.#toReport(), descendants, mayWait }, options);
+    const send = () => machine().waitForChildren({ ...this.#toReport(), descendants }, options);
     this.#signal.suspend();
     try {
       const response = await translateRejections(retryUntilAvailable(environment, send, this.ended));

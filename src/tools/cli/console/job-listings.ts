@@ -1,6 +1,7 @@
 /** Commands that show jobs and their flows. */
 
 import type { FlowNode, JobInfo } from "../../../features/queue/caller/reader.ts";
+import { describeHold } from "../../../features/queue/capacity.ts";
 import type { QueueSummary } from "../../../features/queue/machine/queries.ts";
 import type { FailureCause, JobState, UndoState, WaitingFor } from "../../../features/queue/records.ts";
 import type { Button, Cell, Row, Table } from "../../../live-page/protocol.ts";
@@ -74,6 +75,7 @@ const WAITS_BECAUSE: Readonly<Record<WaitingFor, string>> = {
   children: "not all of its children have finished",
   "earlier-job": "an earlier job of its ordered group, schedule or deduplication id has not finished",
   resume: "the queue or its group is paused",
+  capacity: "the queue is held back until begun work has finished",
   "group-concurrency": "its group is at its concurrency limit",
   "group-rate-limit": "its group is at its rate limit",
   "queue-concurrency": "the queue is at its concurrency limit",
@@ -344,6 +346,7 @@ const job = listingCommand({
       ...field("cause", isBlocked ? null : found.failureCause, (cause) => `${cause}: ${CAUSES[cause]}`),
       row(["reason", reasonCell(found.failedReason, MAX_DATA_LENGTH)]),
       ...(isBlocked ? [row(["remedy", BLOCKED_REMEDY])] : []),
+      ...field("remedy", waitingFor === "capacity" ? summary.heldBackBy : null, describeHold),
       ...stacktrace.map((text) => row(["stack", { text, hasLines: true }])),
       ...field("log", logs.length === 0 ? null : logs, logCell),
       row(["priority", found.priority]),

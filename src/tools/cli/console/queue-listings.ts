@@ -1,5 +1,6 @@
 /** Commands that show queues, with their groups, limits and schedules. */
 
+import { describeHold } from "../../../features/queue/capacity.ts";
 import { queues } from "../../../features/queue/machine/machine.ts";
 import type { GroupInfo, PauseStatus, QueueSummary } from "../../../features/queue/machine/queries.ts";
 import type { JobState, QueueLimits } from "../../../features/queue/records.ts";
@@ -159,7 +160,7 @@ export function longestWaitText({ oldestWaitingAt }: QueueSummary, { clock }: Co
 
 function queuesTable(items: readonly QueueSummary[], context: ConsoleContext): Table {
   const rows = items.map((summary) => {
-    const { name, counts, blocked, groups, schedules, idleWorkers, bytes, isPaused } = summary;
+    const { name, counts, blocked, groups, schedules, idleWorkers, bytes, diskBytes, heldBackBy, isPaused } = summary;
     const cells = [
       { text: name, link: commandOf("jobs", [name]) },
       ...STATES.map((state) => countCell(counts[state], commandOf("jobs", [name, state]), state === "failed")),
@@ -168,6 +169,10 @@ function queuesTable(items: readonly QueueSummary[], context: ConsoleContext): T
       countCell(groups, commandOf("groups", [name])),
       countCell(schedules, commandOf("schedules", [name])),
       byteSize(bytes),
+      byteSize(diskBytes),
+      heldBackBy === null
+        ? NOTHING
+        : { text: `by the ${heldBackBy.quota} quota`, link: commandOf("jobs", [name]), isBad: true },
       idleWorkers,
       pauseCell(summary, "no", context),
     ];
@@ -180,18 +185,21 @@ function queuesTable(items: readonly QueueSummary[], context: ConsoleContext): T
     "longest wait",
     "groups",
     "schedules",
-    "size",
+    "memory",
+    "disk",
+    "held back",
     "idle workers",
     "paused",
   ];
-  const optional = ["waiting-children", "blocked", "longest wait", "groups", "schedules"];
+  const optional = ["waiting-children", "blocked", "longest wait", "groups", "schedules", "held back"];
   return withoutEmpty(optional, { title: "Queues", columns, rows });
 }
 
 /** Returns the table of one queue, with its limits. */
 export function queueTable(summary: QueueSummary, context: ConsoleContext): Table {
   const limits = limitsText(summary.limits);
-  const note = limits === "" ? undefined : `Limits: ${limits}.`;
+  const notes = [limits && `Limits: ${limits}.`, summary.heldBackBy && describeHold(summary.heldBackBy)];
+  const note = notes.filter(Boolean).join(" ") || undefined;
   return { ...queuesTable([summary], context), title: "Queue", note };
 }
 

@@ -1,5 +1,6 @@
 /** Reads the overview of the queues for the live page, and decides whether their jobs run well. */
 
+import { describeHold } from "../../../features/queue/capacity.ts";
 import { queues } from "../../../features/queue/machine/machine.ts";
 import {
   type Activity,
@@ -43,7 +44,8 @@ export async function readOverview(context: ConsoleContext): Promise<Overview> {
     activities.every((one) => endsIn(toChart(one)) >= endsIn(one.hour));
   const { period, toChart } = PERIODS.find(showsAll) ?? HOUR;
   return {
-    trouble: findBlockedJobs(found) ?? findFailures(found) ?? findMissingWorker(found, context),
+    trouble:
+      findBlockedJobs(found) ?? findHeldBackQueue(found) ?? findFailures(found) ?? findMissingWorker(found, context),
     queues: found.queues.map((queue) => ({
       ...describeQueue(queue, context),
       chart: queue.activity && toChart(queue.activity),
@@ -78,6 +80,17 @@ function findBlockedJobs({ blocked, queues: [first] }: QueuesOverview): Trouble 
       text: `Show the blocked jobs${isOneQueue ? "" : ` of ${nameText(first.name)}`}`,
       command: blockedJobsCommand(first.name),
     },
+  };
+}
+
+function findHeldBackQueue({ queues: listed }: QueuesOverview): Trouble | null {
+  const queue = listed.find(({ heldBackBy }) => heldBackBy !== null);
+  if (!queue?.heldBackBy) return null;
+  const owner = queue.heldBackBy.queue;
+  return {
+    title: `The queue ${nameText(queue.name)} is held back.`,
+    details: describeHold({ ...queue.heldBackBy, queue: nameText(owner) }).replaceAll("`", ""),
+    link: { text: `Show the jobs of ${nameText(owner)}`, command: commandOf("jobs", [owner]) },
   };
 }
 
@@ -129,6 +142,7 @@ function describeStatus(queue: QueueOverview, context: ConsoleContext): Cell {
     return { text: `paused${resumesAt === null ? "" : `, resumes ${agoText(resumesAt, context)}`}`, isBad: true };
   if (isUnattended(queue)) return { text: "no worker", isBad: true };
   if (blocked > 0) return { text: countText(blocked, "blocked job"), link: blockedJobsCommand(name), isBad: true };
+  if (queue.heldBackBy !== null) return { text: "held back", link: commandOf("jobs", [name]), isBad: true };
   if (counts.active > 0 || lacksWorker(queue)) return { text: "working" };
   return { text: idleWorkers > 0 ? countText(idleWorkers, "idle worker") : "idle" };
 }

@@ -12,6 +12,7 @@ import {
   type Children,
   type DependencyRule,
   type FinishedJob,
+  flowOf,
   hasOwnChildren,
   isDependency,
   isFinished,
@@ -21,7 +22,7 @@ import {
   stateOf,
 } from "../../records.ts";
 import { newChildren } from "../children.ts";
-import { ancestorsOf, findParent, findWaitingParent } from "../flows.ts";
+import { ancestorsOf, findParent, findWaitingParent, placeInFlow, queuesAbove } from "../flows.ts";
 import { deepenFlow, reportRemoval, reportToParent } from "../lifecycle.ts";
 import { openQueue } from "../settle.ts";
 import type { Context, QueueState, State } from "../state.ts";
@@ -45,11 +46,12 @@ export function linkDependency(
   context: Context,
 ): ParentLink {
   const parent = state.findJob({ queue, id }) as StoredJob;
-  const before = parent.children ?? newChildren(context.fencingToken(), 0);
+  const before = parent.children ?? newChildren(parent.serial, 0);
   const children = state.children.add(queue, before, { ...child, onFailure }, levels);
   storeChildren(openQueue(state, queue), parent, children, context);
   deepenFlow(state, parent, children.levels, context);
-  return { queue, id, key: before.key, index: before.count, onFailure };
+  const place = placeInFlow(flowOf(parent), [queue, ...queuesAbove(state, parent)], child);
+  return { queue, id, key: before.key, index: before.count, onFailure, ...place };
 }
 
 /**
