@@ -142,7 +142,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     recordSteps: { ...taken, steps: [{ index: 0, type: "child", name: "n", occurrence: 0, after: 0, child }] },
     takeAgain: { ...taken, visibilityTimeoutMs: 100, maxAttempts: 1, process: "p" },
     send: { ...job, name: "n", value: bytes, messageId: "m" },
-    journal: { ...job, firstStep: 0, firstMessage: 0, withValues: true },
+    journal: { ...job, firstStep: 0, firstPack: 0, firstMessage: 0, withValues: true },
     cancel: job,
     nack: { ...taken, delayMs: 0, reason: "why", isUnrecoverable: true, isBlocking: true, isCountedByStep: true },
     jobs: { queue: "q", state: "failed", cursor: null, limit: 1, name: "n", isBrief: true, isBlocked: true },

@@ -4,7 +4,11 @@
  * receive or a child.
  */
 
-import type { JobData, Journal, OfSerial, Stored } from "./records.ts";
+import { decodeAll } from "../../platform/codec/bytes.ts";
+import { payloadBytesOf } from "../../platform/codec/payload.ts";
+import { encodeValue, readState } from "../../platform/codec/value-codec.ts";
+import { damagedError } from "./data.ts";
+import type { JobData, Journal, OfSerial, Pack, Stored } from "./records.ts";
 
 export const STEP_TYPES = ["step", "sleep", "receive", "child", "patched", "undo"] as const;
 
@@ -87,15 +91,32 @@ export const subjectOfWait = (wait: Step): string =>
 export const subjectOfMessage = ({ name, occurrence, childEvent }: Message): string =>
   keyOfStep({ type: childEvent === undefined ? "receive" : "child", name, occurrence });
 
+/** A step in a pack. A result that is a payload is replaced by its position in the pack. */
+type PackedStep = readonly [index: number, step: StoredStep, position: number];
+
+/** @param steps by their indexes */
+export function encodePack(steps: ReadonlyMap<number, StoredStep>): readonly [Uint8Array, ...Pack] {
+  const results: Stored<JobData>[] = [];
+  const packed = Array.from(steps, ([index, step]): PackedStep => {
+    const { value = "", ...rest } = step;
+    return payloadBytesOf(value) > 0 ? [index, rest, results.push(value)] : [index, step, 0];
+  });
+  // Copies the bytes, because the payload would otherwise keep a whole shared buffer in memory.
+  return [encodeValue(packed, { keyNumbers: new Map(), isTrusted: true }).slice(), ...results];
+}
+
 export interface JournalRequest extends OfSerial {
   readonly firstStep: number;
+  readonly firstPack: number;
   readonly firstMessage: number;
   readonly withValues: boolean;
 }
 
-/** The response to a `JournalRequest`. It has messages only after the last step. */
+/** The response to a `JournalRequest`. It has packs only after the last step, and messages after the last pack. */
 export interface JournalPage extends Pick<Journal, "waits"> {
-  readonly steps: StoredStep[];
+  /** Null for a step that is in a pack. */
+  readonly steps: (StoredStep | null)[];
+  readonly packs: Pack[];
   readonly messages: Message[];
   readonly hasMore: boolean;
   readonly messageCount: number;
@@ -104,19 +125,31 @@ export interface JournalPage extends Pick<Journal, "waits"> {
   readonly token: number | undefined;
 }
 
-/** Reads a journal, page by page. Returns null if there is no such job, or if it is deleted between two pages. */
+export type WholeJournal = Omit<JournalPage, "steps" | "packs"> & { readonly steps: StoredStep[] };
+
+/**
+ * Reads a journal, page by page. Returns null if there is no such job, or if it is deleted between two pages. A step that
+ * is packed between two pages is not missed, because the packs come after the steps.
+ *
+ * @throws ConclaveError `DATA_CORRUPT` if no node has an intact copy of a pack
+ */
 export async function readJournal(
-  request: JournalRequest,
+  first: JournalRequest,
   query: (request: JournalRequest) => Promise<JournalPage | null>,
-): Promise<JournalPage | null> {
+): Promise<WholeJournal | null> {
   const { steps, messages }: Pick<JournalPage, "steps" | "messages"> = { steps: [], messages: [] };
-  for (let { serial } = request; ; ) {
-    const next = { firstStep: request.firstStep + steps.length, firstMessage: request.firstMessage + messages.length };
-    const page = await query({ ...request, ...next, serial });
+  for (let { serial, firstPack } = first; ; ) {
+    const next = { firstStep: first.firstStep + steps.length, firstMessage: first.firstMessage + messages.length };
+    const page = await query({ ...first, ...next, firstPack, serial });
     if (page === null) return null;
     steps.push(...page.steps);
     messages.push(...page.messages);
-    if (!page.hasMore) return { ...page, steps, messages };
-    serial = page.serial;
+    for (const pack of page.packs) {
+      if (!(pack[0] instanceof Uint8Array)) throw damagedError(`journal of job "${first.id}"`);
+      for (const [index, step, position] of decodeAll(pack[0], (reader) => readState(reader, [])) as PackedStep[])
+        steps[index] = position > 0 ? { ...step, value: pack[position] } : step;
+    }
+    if (!page.hasMore) return { ...page, steps: steps as StoredStep[], messages };
+    [serial, firstPack] = [page.serial, firstPack + page.packs.length];
   }
 }

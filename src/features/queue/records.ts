@@ -321,12 +321,24 @@ export interface JournalPart {
   readonly payloadBytes: number;
 }
 
+/** Steps that have succeeded, as one payload, see `encodePack`. Their results that were payloads already follow it. */
+export type Pack = readonly Stored<JobData>[];
+
+/** The steps of a journal that have no rows, with their size, and with all that commands still need to know of them. */
+export interface PackedSteps extends Omit<JournalPart, "count"> {
+  readonly packs: readonly Pack[];
+  /** The highest `Step.after`, and the names of the steps with an undo. */
+  readonly after: number;
+  readonly undoable: readonly string[];
+}
+
 /** The summary of a job's steps and messages, see `journal.ts`. The rows are in `machine/journal-tables.ts`. */
 export interface Journal {
   /** Identifies the rows. Unlike the job's `serial`, the key stays the same when the job is retried. */
   readonly key: number;
   readonly steps: JournalPart;
   readonly messages: JournalPart;
+  readonly packed?: PackedSteps | undefined;
   /** The indexes of the steps for which a suspended job waits. */
   readonly waits?: readonly number[] | undefined;
   /** The fencing token of the most recent attempt that has stored steps. */

@@ -68,8 +68,8 @@ export class CommandEffects extends MachineQuota implements CommandContext {
     this.revision = changes.lastRevision;
   }
 
-  toPayload<T>(value: T): T | PayloadHandle {
-    if (!(value instanceof Uint8Array) || value.byteLength < MIN_PAYLOAD_BYTES) return value;
+  toPayload<T>(value: T, minBytes = MIN_PAYLOAD_BYTES): T | PayloadHandle {
+    if (!(value instanceof Uint8Array) || value.byteLength < minBytes) return value;
     this.payloadBytes += value.byteLength;
     return new PayloadHandle(this.fencingToken(), value.byteLength, value);
   }

@@ -242,7 +242,14 @@ async function readPages(prng: Prng, send: Send): Promise<void> {
   await send("jobs", selection);
   await send("ids", { ...selection, skip: 0 });
   await send("children", { queue: QUEUES[0], id: prng.pick(IDS), first: 0, withResults: true });
-  await send("journal", { queue: QUEUES[0], id: prng.pick(IDS), firstStep: 0, firstMessage: 0, withValues: true });
+  await send("journal", {
+    queue: QUEUES[0],
+    id: prng.pick(IDS),
+    firstStep: 0,
+    firstPack: 0,
+    firstMessage: 0,
+    withValues: true,
+  });
 }
 
 async function fuzz(seed: number): Promise<void> {

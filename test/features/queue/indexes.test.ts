@@ -101,7 +101,7 @@ const inAttempt = <Args extends unknown[]>(
     const job = machine.take(consumer);
     if (job === null) return null;
     taken.set(consumer, job);
-    const page = { queue: "q", id: job.id, firstStep: 0, firstMessage: 0, withValues: false };
+    const page = { queue: "q", id: job.id, firstStep: 0, firstPack: 0, firstMessage: 0, withValues: false };
     const stepCount = machine.query("journal", page)?.steps.length ?? 0;
     return outcomeOf(() => run(machine, machine.taken(job), stepCount, ...given), machine, taken);
   });
@@ -221,7 +221,7 @@ const viewOf = (machine: TestQueues) => [
   [..."abcdefgh"].map((id) => [
     machine.query("logs", { queue: "q", id, start: 0, end: -1 }),
     machine.query("record", { queue: "q", id }),
-    machine.query("journal", { queue: "q", id, firstStep: 0, firstMessage: 0, withValues: true }),
+    machine.query("journal", { queue: "q", id, firstStep: 0, firstPack: 0, firstMessage: 0, withValues: true }),
   ]),
   machine.quotaBytes,
   machine.content,

@@ -52,7 +52,7 @@ function viewOf(machine: Machine, queue: string): unknown[] {
       .jobs.map(({ id, serial }) => [
         machine.query("job", { queue, id, isForFlow: true }),
         machine.query("children", { queue, id, serial, first: 0, withResults: true }),
-        machine.query("journal", { queue, id, serial, firstStep: 0, firstMessage: 0, withValues: true }),
+        machine.query("journal", { queue, id, serial, firstStep: 0, firstPack: 0, firstMessage: 0, withValues: true }),
       ]);
     return [jobs, machine.query("ids", { ...selection, skip: 0, isPrioritized: true })];
   });

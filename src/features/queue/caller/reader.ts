@@ -121,9 +121,10 @@ export class JobReader<T> {
 
   async getJobSteps(id: string, options: ReadOptions): Promise<StepInfo[] | null> {
     if (!isJobId(id)) return null;
-    const request = { queue: this.#queue, id, firstStep: 0, firstMessage: 0, withValues: false };
+    const request = { queue: this.#queue, id, firstStep: 0, firstPack: 0, firstMessage: 0, withValues: false };
+    const { environment, machine } = this.#client;
     const journal = await readJournal(request, (page) =>
-      translateRejections(this.#client.machine().journal(page, options)),
+      translateRejections(waitForPayloads(environment, () => machine().journal(page, options), options)),
     );
     return journal && toTimeline(journal);
   }

@@ -1,6 +1,6 @@
 /** Turns the journal of a job into the timeline that `queue.getJobSteps` returns. */
 
-import type { JournalPage, StoredStep } from "../journal.ts";
+import type { StoredStep, WholeJournal } from "../journal.ts";
 
 /** A step of a job, or a message to it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */
 export interface StepInfo {
@@ -29,7 +29,7 @@ export interface StepInfo {
 /** The `delayMs` of a wait without an end. */
 const NEVER = Number.MAX_SAFE_INTEGER;
 
-export function toTimeline({ steps, messages, waits, token }: JournalPage): StepInfo[] {
+export function toTimeline({ steps, messages, waits, token }: WholeJournal): StepInfo[] {
   const awaited = new Set(waits);
   const receivedAt = new Map(steps.map(({ message, finishedAt }) => [message, finishedAt]));
   const stateOf = (step: StoredStep, index: number): StepInfo["state"] => {

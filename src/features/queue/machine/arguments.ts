@@ -212,6 +212,7 @@ const STEP = {
   },
   ...{ ranMs: v.optional(COUNT), isRunning: TRUE, delayMs: v.optional(COUNT), child: v.optional(fields(DESCENDANT)) },
 };
+const JOURNAL_CURSOR = { firstStep: COUNT, firstPack: COUNT, firstMessage: COUNT };
 const SUSPENSION = v.optional(fields({ waits: list(STEP_INDEX, MAX_STEPS), messageCount: COUNT }));
 
 /** One job with its queue. A client checks each job by itself, so that its error can name the invalid job. */
@@ -267,7 +268,7 @@ export const createQueueArgs = () => ({
   recordSteps: args({ ...TAKEN_JOB, steps: list(fields(STEP), MAX_STEPS_PER_COMMAND) }),
   takeAgain: args({ ...TAKEN_JOB, ...ATTEMPT }),
   send: args({ ...JOB, name: NAME, value: v.optional(DATA), messageId: v.optional(NAME) }),
-  journal: args({ ...JOB, serial: v.optional(COUNT), firstStep: COUNT, firstMessage: COUNT, withValues: BOOLEAN }),
+  journal: args({ ...JOB, serial: v.optional(COUNT), ...JOURNAL_CURSOR, withValues: BOOLEAN }),
   updateProgress: args({ ...JOB, progress: BYTES }),
   log: args({ ...JOB, line: text(MAX_LINE_LENGTH), keep: v.optional(COUNT), token: v.optional(COUNT) }),
   trimLog: args({ ...JOB, keep: COUNT }),

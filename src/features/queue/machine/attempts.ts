@@ -117,7 +117,8 @@ export const consumerCommands = {
     if (delayMs !== undefined) next = enqueued(next, delayMs, context, at);
     // Even a job of a flow goes to the end then, or it could keep all other jobs from starting.
     if (delayMs === 0) next = { ...next, position: newPosition(isFirst, context) };
-    if (request.suspension !== undefined) next = suspended(queue, next, request.suspension, context);
+    // A cancelled job ends with the journal that it has now, so its rows must not be packed.
+    if (request.suspension && !job.taken.isCancelled) next = suspended(queue, next, request.suspension, context);
     returnJob(queue, job, next, context);
     return true;
   },

@@ -1,33 +1,39 @@
 /**
  * The steps and the messages of all jobs. Each has a row, and the job has only counters, so a step costs the same in a
- * journal of any size. `garbage.ts` says how the rows are stored and deleted.
+ * journal of any size. `garbage.ts` says how the rows are stored and deleted. When a job is suspended, the
+ * rows of its successful steps are replaced by *packs*, which are payloads, and so move to the disk.
  */
 
-import { shallowSizeOf } from "../../../machine/size.ts";
+import { shallowSizeOf, sizeOf } from "../../../machine/size.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { type Row, sizeOfRow, type Table } from "../../../machine/typed/tables.ts";
 import { payloadBytesOf } from "../../../platform/codec/payload.ts";
 import { addToCount } from "../../../platform/runtime/collections/counts.ts";
-import { keyOfStep, type Message, type Step, type StoredStep, subjectOfMessage, subjectOfWait } from "../journal.ts";
-import { type Journal, type JournalPart, withoutUndefined } from "../records.ts";
+import { encodePack, type Message, type Step, type StoredStep, subjectOfMessage, subjectOfWait } from "../journal.ts";
+import { type Journal, type JournalPart, type PackedSteps, sumOfBytes, withoutUndefined } from "../records.ts";
 import { type Garbage, rowIdOf } from "./garbage.ts";
 
 /** The memory of a `Journal` with its two parts, and of each step's possible entry in `waits`. */
 const JOURNAL_BYTES = 252;
 const FAILURE_BYTES = 64;
 const WAIT_BYTES = 8;
+/** A pack ends once its steps and their results have this size, so that it fits into a response. */
+const PACK_BYTES = 256 * 1024;
+/** About this many packs take the memory of one row. */
+const PACKS_PER_ROW = 4;
+const NOT_PACKED: PackedSteps = { packs: [], after: 0, undoable: [], bytes: 0, payloadBytes: 0 };
 const EMPTY: JournalPart = { count: 0, bytes: 0, payloadBytes: 0 };
 
 export const newJournal = (key: number): Journal => ({ key, steps: EMPTY, messages: EMPTY });
 
 /** The size includes `waits` from the start, so that a job can be suspended in a full queue. */
-export function sizeOfJournal({ steps, messages, failure }: Journal): number {
+export function sizeOfJournal({ steps, messages, packed = NOT_PACKED, failure }: Journal): number {
   const failureBytes = failure ? FAILURE_BYTES + shallowSizeOf(failure.reason) + shallowSizeOf(failure.stack) : 0;
-  return JOURNAL_BYTES + WAIT_BYTES * steps.count + steps.bytes + messages.bytes + failureBytes;
+  return JOURNAL_BYTES + WAIT_BYTES * steps.count + steps.bytes + packed.bytes + messages.bytes + failureBytes;
 }
 
-export const payloadBytesOfJournal = ({ steps, messages, failure }: Journal): number =>
-  steps.payloadBytes + messages.payloadBytes + payloadBytesOf(failure?.stack);
+export const payloadBytesOfJournal = ({ steps, messages, packed = NOT_PACKED, failure }: Journal): number =>
+  steps.payloadBytes + packed.payloadBytes + messages.payloadBytes + payloadBytesOf(failure?.stack);
 
 export class JournalTables {
   readonly steps: Table<Row & StoredStep>;
@@ -47,7 +53,7 @@ export class JournalTables {
     });
   }
 
-  /** @param queue the queue of the job, as in all methods */
+  /** Returns undefined for a packed step. @param queue the queue of the job, as in all methods */
   step(queue: string, { key }: Journal, index: number): StoredStep | undefined {
     return this.steps.get(queue, rowIdOf(key, index));
   }
@@ -79,11 +85,44 @@ export class JournalTables {
     return false;
   }
 
-  /** Returns the steps that have started with an `undo`, and are not undone, the newest first. */
-  findNotUndone(queue: string, journal: Journal): StoredStep[] {
-    const steps = this.#allSteps(queue, journal);
-    const undone = new Set(steps.filter(isUndone).map((undo) => keyOfStep({ ...undo, type: "step" })));
-    return steps.filter((step) => step.hasUndo && !undone.has(keyOfStep(step))).reverse();
+  /** Counts the steps that have started with an `undo`, and are not undone, by their names. Newer steps come first. */
+  countNotUndone(queue: string, journal: Journal): Map<string, number> {
+    const [steps, counts] = [[...this.#rowsOf(queue, journal).values()], new Map<string, number>()];
+    const names = [...(journal.packed?.undoable ?? []), ...namesWithUndo(steps)];
+    for (const name of names.reverse()) addToCount(counts, name, 1);
+    for (const { name } of steps.filter(isUndone)) addToCount(counts, name, -1);
+    return counts;
+  }
+
+  /**
+   * Packs the steps that can no longer change, as far as the disk quota allows. Returns the new journal of the job. Each
+   * run reads all packs, so a job with many packs first collects more steps.
+   */
+  pack(queue: string, journal: Journal, context: CommandContext<never>): Journal {
+    const rows = [...this.#rowsOf(queue, journal)].filter(([, row]) => row.order && !row.hasFailed && !isUndone(row));
+    const [steps, packed] = [{ ...journal.steps }, { ...(journal.packed ?? NOT_PACKED) }];
+    if (rows.length * PACKS_PER_ROW <= packed.packs.length) return journal;
+    for (let payloadBytes = 0; rows.length > 0; ) {
+      const batch = new Map<number, Row & StoredStep>();
+      for (let size = 0; size < PACK_BYTES && rows.length > 0; ) {
+        const [index, row] = rows.shift() as (typeof rows)[number];
+        batch.set(index, row);
+        size += sizeOfRow(row) + payloadBytesOf(row.value);
+      }
+      const [bytes, ...results] = encodePack(batch);
+      payloadBytes += bytes.byteLength;
+      if (context.findShortage("accepted", queue, { bytes: 0, payloadBytes }) !== null) break;
+      for (const row of batch.values()) {
+        this.steps.delete(queue, row.id);
+        steps.bytes -= sizeOfRow(row);
+        packed.after = Math.max(packed.after, row.after);
+      }
+      steps.payloadBytes -= sumOfBytes(...results);
+      packed.payloadBytes += sumOfBytes(bytes, ...results);
+      packed.packs = packed.packs.concat([results.toSpliced(0, 0, context.toPayload(bytes, 0))]);
+      packed.undoable = packed.undoable.concat(namesWithUndo([...batch.values()]));
+    }
+    return packed.packs.length === 0 ? journal : { ...journal, steps, packed: { ...packed, bytes: sizeOf(packed) } };
   }
 
   /** Replaces a step, or adds it at the index `journal.steps.count`. Returns the new journal of the job. */
@@ -107,14 +146,14 @@ export class JournalTables {
    */
   reopen(queue: string, failed: Journal): Journal {
     let journal: Journal = { ...failed, waits: undefined, isBlocked: undefined, blockedRuns: undefined };
-    const steps = this.#allSteps(queue, failed);
-    const handled = Math.max(0, ...steps.map(({ after }) => after));
+    const steps = this.#rowsOf(queue, failed);
+    const handled = Math.max(failed.packed?.after ?? 0, ...Array.from(steps.values(), ({ after }) => after));
     const isRepeated = ({ type, order, hasFailed, failures, isHeld }: StoredStep): boolean => {
       if (failed.failure !== undefined && type !== "undo") return false;
       if (order === undefined) return isHeld || failures !== undefined || (type === "child" && !failed.isBlocked);
       return hasFailed === true && (type === "undo" || (order > handled && !failed.isBlocked));
     };
-    for (const [index, step] of steps.entries()) {
+    for (const [index, step] of steps) {
       const { order, value, hasFailed, failures, finishedAt, isHeld, isFatal, isWithheld, ...rest } = step;
       const { message, dueMs, ...unfinished } = rest;
       if (isRepeated(step)) journal = this.putStep(queue, journal, index, unfinished);
@@ -130,8 +169,14 @@ export class JournalTables {
       this.#garbage.add({ queue, table, key: journal.key, ...journal[table] }, context);
   }
 
-  #allSteps(queue: string, journal: Journal): StoredStep[] {
-    return Array.from({ length: journal.steps.count }, (_, index) => this.step(queue, journal, index) as StoredStep);
+  /** Returns the steps that are not packed, by their indexes. */
+  #rowsOf(queue: string, { key, steps }: Journal): Map<number, Row & StoredStep> {
+    const rows = new Map<number, Row & StoredStep>();
+    for (let index = 0; index < steps.count; index++) {
+      const row = this.steps.get(queue, rowIdOf(key, index));
+      if (row !== undefined) rows.set(index, row);
+    }
+    return rows;
   }
 
   #index({ id, name, messageId, childEvent }: Row & Message, sign: 1 | -1): void {
@@ -141,6 +186,8 @@ export class JournalTables {
     if (messageId !== undefined) this.#messageIds[sign === 1 ? "add" : "delete"](`${key} ${messageId}`);
   }
 }
+
+const namesWithUndo = (steps: readonly Step[]): string[] => steps.flatMap(({ name, hasUndo }) => (hasUndo ? name : []));
 
 /** Returns true for an undo that has succeeded. */
 export const isUndone = ({ type, order, hasFailed }: Step): boolean =>

@@ -16,6 +16,7 @@ import {
   type OfJob,
   type OfTakenJob,
   type OpenJob,
+  type Pack,
   sumOfBytes,
 } from "../records.ts";
 import { assign, findReported, heldJob, restartDeadline } from "./attempts.ts";
@@ -127,24 +128,33 @@ export const journalCommands = {
 };
 
 export const journalQueries = {
-  /** Returns a page of a job's steps, followed by a page of its messages. Null if there is no such job. */
+  /** Returns a page of a job's steps, packs and messages. Null if there is no such job. */
   journal(state: State, request: JournalRequest): JournalPage | null {
-    const { queue, firstStep, firstMessage, withValues } = request;
+    const { queue, firstStep, firstPack, firstMessage, withValues } = request;
     const job = state.findJob(request);
     if (job?.data === undefined || job.serial !== (request.serial ?? job.serial)) return null;
     const { journal = newJournal(0), serial } = job;
+    const [{ journals }, { steps, messages }, packs = []] = [state, journal, journal.packed?.packs];
     let bytes = 0;
-    function readPage<R extends Partial<StoredStep & Message>>(first: number, get: (index: number) => R | undefined) {
-      const page: R[] = [];
-      for (let row = get(first); row !== undefined && bytes < MAX_PAGE_BYTES; row = get(first + page.length)) {
-        page.push(withValues ? row : { ...row, value: undefined });
-        bytes += 2 * ITEM_BYTES + sumOfBytes(row.name, row.reason, row.messageId, withValues ? row.value : undefined);
-      }
+    function readPage<Item>(first: number, count: number, read: (index: number) => Item): Item[] {
+      const page: Item[] = [];
+      while (first + page.length < count && bytes < MAX_PAGE_BYTES) page.push(read(first + page.length));
       return page;
     }
+    function readRow<R extends Partial<StoredStep & Message>>(row: R | undefined): R | null {
+      if (row === undefined) return null;
+      bytes += 2 * ITEM_BYTES + sumOfBytes(row.name, row.reason, row.messageId, withValues ? row.value : undefined);
+      return withValues ? row : { ...row, value: undefined };
+    }
+    function readPack(index: number): Pack {
+      const pack = (packs[index] as Pack).slice(0, withValues ? undefined : 1);
+      bytes += ITEM_BYTES + sumOfBytes(...pack);
+      return pack;
+    }
     return {
-      steps: readPage(firstStep, (index) => state.journals.step(queue, journal, index)),
-      messages: readPage(firstMessage, (index) => state.journals.message(queue, journal, index)),
+      steps: readPage(firstStep, steps.count, (i) => readRow(journals.step(queue, journal, i))),
+      packs: readPage(firstPack, packs.length, readPack),
+      messages: readPage(firstMessage, messages.count, (i) => readRow(journals.message(queue, journal, i)) as Message),
       hasMore: bytes >= MAX_PAGE_BYTES,
       messageCount: journal.messages.count,
       waits: isFinished(job) ? undefined : journal.waits,
@@ -160,6 +170,7 @@ function recordStep(queue: QueueState, active: OpenJob, sent: SentStep, token: n
   let job = active;
   if (sent.index > (job.journal as Journal).steps.count) throw invalid("The indexes of steps must not have gaps.");
   const before = journals.step(queue.name, job.journal as Journal, sent.index);
+  if (before === undefined && sent.index < (job.journal as Journal).steps.count) return job; // The step is packed.
   if (sent.isFatal && before?.hasFailed) {
     const fatal = { ...before, isFatal: true, isWithheld: undefined } as const;
     return { ...job, journal: journals.putStep(queue.name, job.journal as Journal, sent.index, fatal) };

@@ -178,7 +178,8 @@ function reportToCaller(state: State, parent: Parent, link: ParentLink, outcome:
     withChildEnd(state, { ...parent, journal }, link, outcome, context),
   ];
   // A child that an operator has retried ends again, although its call has finished.
-  const isAwaited = state.journals.step(link.queue, journal, link.step ?? 0)?.order === undefined;
+  const call = state.journals.step(link.queue, journal, link.step ?? 0);
+  const isAwaited = call !== undefined && call.order === undefined;
   if (isFinished(next) || stateOfAny(parent) !== "waiting-children") deliver(queue, next, isAwaited, context);
   else if (next.children.pending > 0 || journal.undoCount) transition(queue, "child-finished", next, context);
   else finish(queue, next, { state: "failed", token: 0 }, context);

@@ -36,11 +36,12 @@ export function withChildEnd(
   { state: childEvent, result, resultError, reason = resultError }: ChildOutcome,
   context: Context,
 ): Parent {
-  const step = state.journals.step(queue, parent.journal, stepIndex) as StoredStep;
+  const step = state.journals.step(queue, parent.journal, stepIndex);
   const fits =
     result === undefined || parent.journal.messages.payloadBytes + payloadBytesOf(result) <= MAX_JOURNAL_BYTES;
   const report = fits ? { childEvent, value: result, reason } : { childEvent, reason: JOURNAL_IS_FULL };
   const children = state.children.setOutcome(queue, parent.children, index, { state: childEvent, resultError });
+  if (step === undefined) return { ...parent, children }; // The call is packed, so it has its result already.
   return { ...parent, children, journal: addReport(state, queue, parent.journal, step, report, context) };
 }
 

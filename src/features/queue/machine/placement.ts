@@ -1,4 +1,4 @@
-/** Decides when and at which position a job waits. These functions return its next version, and store nothing. */
+/** Decides when and at which position a job waits. These functions return its next version, which the caller stores. */
 
 import { invalid } from "../../shared/checks.ts";
 import { createdAtOf, type OpenJob, type Suspension } from "../records.ts";
@@ -38,7 +38,12 @@ export function suspended(
   if (!Number.isFinite(dueMs) || waits.length > journal.steps.count)
     throw invalid("A job can only be suspended in the waits of its journal.");
   const wakeMs = journals.hasAwaitedMessage(name, journal, messageCount) ? wakeDelayOf(job) : Number.POSITIVE_INFINITY;
-  return suspendedFor({ ...job, journal }, Math.min(dueMs - context.elapsedMs, wakeMs), context);
+  const delayMs = Math.min(dueMs - context.elapsedMs, wakeMs);
+  return suspendedFor(
+    { ...job, journal: delayMs > 0 ? journals.pack(name, journal, context) : journal },
+    delayMs,
+    context,
+  );
 }
 
 /** Returns a job that stays in the waits of its journal for some time. After that time, it is waiting. */

@@ -5,7 +5,6 @@
  */
 
 import { shorten } from "../../../platform/errors.ts";
-import type { StoredStep } from "../journal.ts";
 import { hasOpenCalls, type JobRecord, type Journal, type OpenJob } from "../records.ts";
 import { MAX_REASON_LENGTH } from "./arguments.ts";
 import { withFittingError } from "./capacity.ts";
@@ -53,14 +52,12 @@ export function endUndoing(queue: QueueState, job: OpenJob, context: Context): O
 export function warnOfNotUndone({ state, name }: QueueState, { id, journal }: OpenJob, context: Context): string {
   if (!journal?.undoCount) return "";
   state.batch.visits += journal.steps.count;
-  const steps = toNames(state.journals.findNotUndone(name, journal));
+  const steps = toNames(state.journals.countNotUndone(name, journal));
   context.warn({ type: "steps-not-undone", queue: name, count: 1, job: id, steps });
   return steps;
 }
 
-function toNames(steps: readonly StoredStep[]): string {
-  const counts = new Map<string, number>();
-  for (const { name } of steps) counts.set(name, (counts.get(name) ?? 0) + 1);
+function toNames(counts: ReadonlyMap<string, number>): string {
   const names = Array.from(counts, ([name, count]) => (count === 1 ? `"${name}"` : `"${name}" (${count} times)`));
   return shorten(names.join(", "), MAX_NAMES_LENGTH).toWellFormed();
 }

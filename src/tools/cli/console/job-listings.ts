@@ -34,7 +34,7 @@ import {
   STATES,
   UNBLOCK_CONSEQUENCE,
 } from "./queue-listings.ts";
-import { describeWaits, stepTable } from "./step-listings.ts";
+import { describeWaits, readSteps, stepTable } from "./step-listings.ts";
 
 /** The number of jobs that a list of all states shows for each state. */
 const OVERVIEW_LIMIT = 10;
@@ -322,7 +322,7 @@ const job = listingCommand({
     const isBlocked = waitingFor === "blocked";
     const summary = await readQueue(queue, context);
     const logs = (await context.client.queue(queue).getJobLogs(id, { signal: context.signal })) ?? [];
-    const steps = (await context.client.queue(queue).getJobSteps(id, { signal: context.signal })) ?? [];
+    const [steps, stepsProblem] = await readSteps(queue, id, context);
     const waits = isSuspended(found) ? describeWaits(steps, context) : [];
     const field = <T>(name: string, value: T | null, toCell: (value: T) => Cell | string): Row[] =>
       value === null ? [] : [row([name, toCell(value)])];
@@ -347,6 +347,7 @@ const job = listingCommand({
       row(["reason", reasonCell(found.failedReason, MAX_DATA_LENGTH)]),
       ...(isBlocked ? [row(["remedy", BLOCKED_REMEDY])] : []),
       ...field("remedy", waitingFor === "capacity" ? summary.heldBackBy : null, describeHold),
+      ...field("steps", stepsProblem, (text) => reasonCell(text, MAX_DATA_LENGTH)),
       ...stacktrace.map((text) => row(["stack", { text, hasLines: true }])),
       ...field("log", logs.length === 0 ? null : logs, logCell),
       row(["priority", found.priority]),

@@ -2,7 +2,7 @@
 
 import type { StepInfo } from "../../../client.ts";
 import type { Cell, CommandWords, Row, Table } from "../../../live-page/protocol.ts";
-import { invalidArgument } from "../../../platform/errors.ts";
+import { hasCode, invalidArgument } from "../../../platform/errors.ts";
 import { duration } from "../../../platform/units.ts";
 import { type Arguments, type ConsoleContext, joinLine, parseInteger } from "./command.ts";
 import { commandOf, isNever, limitOf, NOTHING, row, textOf, timeText, withoutEmpty } from "./listing.ts";
@@ -89,4 +89,14 @@ export function stepTable(steps: readonly StepInfo[], args: Arguments, context: 
   const note = shown.length < steps.length ? `${shown.length} of ${steps.length} are shown.${hint}` : undefined;
   const next = after !== null && after + limit < steps.length ? pageAfter(after + limit) : undefined;
   return withoutEmpty(["error"], { title: "Steps", columns, rows, note, next });
+}
+
+/** Returns the steps of a job, or why they can't be read. An operator needs the rest of the job above all in that case. */
+export async function readSteps(queue: string, id: string, { client, signal }: ConsoleContext) {
+  try {
+    return [(await client.queue(queue).getJobSteps(id, { signal })) ?? [], null] as const;
+  } catch (error) {
+    if (!hasCode(error, "DATA_CORRUPT", "BUSY")) throw error;
+    return [[], error.message] as const;
+  }
 }

@@ -155,7 +155,7 @@ const OWN_ARGS: Readonly<Record<string, object>> = {
   },
   "queues.addSchedulerJob": { job: ENTRY },
   "queues.detach": { id: "b", parent: { queue: ADVERSARY, id: "a" } },
-  "queues.journal": { firstStep: 0, firstMessage: 0, withValues: true },
+  "queues.journal": { firstStep: 0, firstPack: 0, firstMessage: 0, withValues: true },
   "queues.recordSteps": { steps: [{ index: 0, type: "receive", name: "a", occurrence: 0, after: 0, delayMs: TTL_MS }] },
   "queues.retry": { state: "failed" },
   "queues.send": { name: "a", value: BYTES },

@@ -8,9 +8,9 @@ import { encodeQuery } from "../../../../src/features/key-value/commands.ts";
 import { decodeChanges, type Change as KeyChange } from "../../../../src/features/key-value/responses.ts";
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
 import { WAITS_ACTOR, type WorkerReports, workerReportsOf } from "../../../../src/features/queue/waits/idle-workers.ts";
-import { countAvailableJobs } from "../../../../src/features/queue/waits/leader.ts";
+import { predictTake } from "../../../../src/features/queue/waits/leader.ts";
 import type { ApplyContext, MachineWarning, RawMachine } from "../../../../src/machine/index.ts";
-import { OverQuota } from "../../../../src/machine/quota.ts";
+import { OverQuota, UNLIMITED } from "../../../../src/machine/quota.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
 import type { Hole } from "../../../../src/platform/codec/payload.ts";
 import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
@@ -63,6 +63,8 @@ export class LogObserver {
   /** The newest command or timer that any node has applied. */
   #last = { index: 0, position: 0, elapsedMs: 0 };
   #latestTimeMs = 0;
+  /** The quota of the node that has applied the newest command. */
+  #quota = UNLIMITED;
   /** The ids that are attached to leases. They are kept apart from the timers, because a timer can have the same id. */
   readonly #attached = new Set<string>();
   readonly #payloads = new PayloadContents();
@@ -157,6 +159,7 @@ export class LogObserver {
     const last = this.#last;
     if (index < last.index || (index === last.index && position <= last.position)) return false;
     this.timers.advance(context);
+    this.#quota = context.quota;
     this.#last = { index, position, elapsedMs };
     this.#latestTimeMs = Math.max(this.#latestTimeMs, timeMs);
     return true;
@@ -233,7 +236,7 @@ export class LogObserver {
       query: (name, args) => {
         const holes: Hole[] = [];
         const call = encodeCall(findDefinition(machine), { type: "query", name, args });
-        const response = machines.query(call, { elapsedMs: 0, nowMs: this.elapsedMs, holes });
+        const response = machines.query(call, { elapsedMs: 0, nowMs: this.elapsedMs, holes, quota: this.#quota });
         const result = decodeCallResult(this.#payloads.fill(response, holes));
         if (result.type !== "done") throw new RangeError(`${machine}.${name} returns ${JSON.stringify(result)}`);
         return result.value;
@@ -247,7 +250,7 @@ export class LogObserver {
       snapshot: () => this.#payloads.snapshotOf(machines),
     };
     for (const queue of machine === "queues" ? this.#reportedQueues : []) {
-      this.offeredJobs.set(queue, countAvailableJobs(machines, queue, this.elapsedMs));
+      this.offeredJobs.set(queue, predictTake(machines, this.#quota, queue, this.elapsedMs).count);
       this.#reportedQueues.delete(queue);
     }
     for (const listener of this.#listeners.get(machine) ?? []) listener(event, reader);

@@ -23,7 +23,7 @@ const SHOW_AFTER_MS = 200;
 /** The pause between two checks for messages and due waits, while steps run. */
 const POLL_MS = 250;
 const MAX_BATCH_BYTES = 64 * 1024;
-/** An index after all steps, and after all messages. */
+/** An index after all steps, packs and messages. */
 const END = 2 ** 31;
 
 export interface StepWrite {
@@ -171,7 +171,8 @@ export class JournalClient implements JournalAccess {
     const { environment, machine } = this.#client;
     const { queue, id, serial } = this.#job;
     const { ended } = this.#owner;
-    const journal = await readJournal({ queue, id, serial, firstStep, firstMessage, withValues: true }, (request) =>
+    const first = { queue, id, serial, firstStep, firstPack: firstStep, firstMessage, withValues: true };
+    const journal = await readJournal(first, (request) =>
       readWhenAvailable(environment, () => machine().journal(request, { ...OWN_REQUEST, signal: ended }), ended),
     );
     if (journal === null) throw new ConclaveError("LOST", `Job "${id}" was removed while its steps were read.`);

@@ -12,6 +12,7 @@
  * A run that undoes the job replays the function only to get the `undo` of each step, and then leaves it where it is.
  */
 
+import { hasCode } from "../../../../platform/errors.ts";
 import { isAborted, onAbort } from "../../../../platform/runtime/async/abort.ts";
 import { newContextVariable } from "../../../../platform/runtime/async/async-context.ts";
 import { type Resolvers, withResolvers } from "../../../../platform/runtime/async/resolvers.ts";
@@ -303,7 +304,7 @@ export class Replay {
       this.#copy.add(steps, messages);
       this.#copy.updateStatus(status);
     } catch (error) {
-      this.#haltWith({ error });
+      this.#haltWith(hasCode(error, "DATA_CORRUPT") ? this.#toDamage(error) : { error });
     }
     if (this.#state === "reading") this.#state = "running";
     this.#requestAdvance();
@@ -363,8 +364,13 @@ export class Replay {
       if ("value" in ending) outcome.resolve(ending.value);
       else outcome.reject(ending.error);
     } catch (error) {
-      this.#haltWith({ error: markUnrecoverable(error as Error), isBlocking: this.#host.isUndoing });
+      this.#haltWith(this.#toDamage(error));
     }
+  }
+
+  /** A job whose journal is damaged fails at once. If it has steps to undo, it waits for an operator. */
+  #toDamage(error: unknown): FailedEnding {
+    return { error: markUnrecoverable(error as Error), isBlocking: this.#host.isUndoing };
   }
 
   /** Returns a step of the journal that the function still has to call. Undoing needs only the steps with an undo. */

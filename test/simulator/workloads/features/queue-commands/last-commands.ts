@@ -39,7 +39,14 @@ export async function runJobs(send: Send): Promise<string | null> {
 async function wakeJobs(send: Send, queue: string): Promise<void> {
   await send("sweep", { queue, states: ["delayed"], action: "promote", isBlocked: true });
   for (const { id } of (await send("jobs", { queue, state: "delayed", cursor: null, limit: 100 })).jobs) {
-    const journal = await send("journal", { queue, id, firstStep: 0, firstMessage: 0, withValues: false });
+    const journal = await send("journal", {
+      queue,
+      id,
+      firstStep: 0,
+      firstPack: 0,
+      firstMessage: 0,
+      withValues: false,
+    });
     if (journal?.waits !== undefined) await send("changeDelay", { queue, id, delayMs: 0 });
   }
 }

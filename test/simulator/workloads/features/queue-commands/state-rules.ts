@@ -6,6 +6,7 @@ import type { QueueState, State } from "../../../../../src/features/queue/machin
 import {
   type ChildLink,
   EARLIER,
+  flowOf,
   groupOf,
   hasSteps,
   isDependency,
@@ -14,6 +15,7 @@ import {
   type OpenJob,
   type StoredJob,
   stateOfAny,
+  sumOfBytes,
 } from "../../../../../src/features/queue/records.ts";
 import { type Row, sizeOfRow, type Table } from "../../../../../src/machine/typed/tables.ts";
 import { payloadBytesOf } from "../../../../../src/platform/codec/payload.ts";
@@ -75,11 +77,7 @@ function* findWrongIndexes(queue: QueueState, jobs: readonly OpenJob[]): Generat
     listed(queue.identified),
     ids((job) => identityOf(job)),
   );
-  yield* compare(
-    "the list begun",
-    listed(queue.begun),
-    ids((job) => (hasSteps(job) || job.parent?.onFailure === "call") && !job.isBehind && stateOfAny(job) === "waiting"),
-  );
+  yield* findWrongBegunJobs(queue, jobs);
   yield* compare("blocked", [queue.blocked], [ids((job) => job.journal?.isBlocked).length]);
   yield* compare(
     "consumers",
@@ -129,6 +127,23 @@ function* findWrongIndexes(queue: QueueState, jobs: readonly OpenJob[]): Generat
     const hasLimits = (limits ?? pause ?? queue.row.limits.group ?? queue.row.staleAfter) !== null;
     if (hasLimits ? ready > count : ready !== count) yield `the group "${id}" has ${ready} of ${count} jobs ready`;
   }
+}
+
+function* findWrongBegunJobs(queue: QueueState, jobs: readonly OpenJob[]): Generator<string> {
+  const { state, name, ownWork, foreignWork } = queue;
+  const all = [...state.queues.keys()].flatMap((one) => [...state.jobs.valuesOf(one)]);
+  const flows = new Set(all.filter(({ children }) => children?.outcomeBytes).map(flowOf));
+  const hasBegun = (job: OpenJob) =>
+    hasSteps(job) || job.children || job.options.isBegunWork || (job.parent && flows.has(flowOf(job)));
+  const toIds = (some: OpenJob[]) => some.map((job) => (queue.job(job.id) === job ? job.id : "old"));
+  const begun = jobs.filter((job) => hasBegun(job) && !job.isBehind && stateOfAny(job) === "waiting");
+  yield* compare("the begun jobs", toIds([...jobsOf(ownWork.all), ...jobsOf(foreignWork.all)]), toIds(begun));
+  for (const work of [ownWork, foreignWork]) {
+    const first = [...state.groups.valuesOf(name)].flatMap(({ id, ready }) => (ready && work.all.firstOf(id)) || []);
+    yield* compare("the begun jobs that may start", toIds(jobsOf(work.ready)), toIds(first));
+  }
+  if (state.begun.sizes.has(name) && jobs.length === 0 && !all.some(({ parent }) => parent?.queue === name))
+    yield "begun work is left without a job";
 }
 
 const identityOf = ({ deduplicationId, options }: OpenJob): string | undefined => deduplicationId ?? options.schedule;
@@ -201,13 +216,18 @@ function* findWrongJournals(state: State, name: string, jobs: readonly StoredJob
     for (const { id, key, count, bytes, payloadBytes } of owners) {
       const rows = Array.from({ length: count }, (_, index) => unused.get(rowIdOf(key, index)) ?? []).flat();
       const sum = (sizeOf: (row: (typeof rows)[number]) => number) => rows.reduce((all, row) => all + sizeOf(row), 0);
-      const sizes = [rows.length, sum(sizeOfRow), sum(({ value }) => payloadBytesOf(value))];
+      // Packed steps have no rows.
+      const sizes = [part === "steps" ? count : rows.length, sum(sizeOfRow), sum(({ value }) => payloadBytesOf(value))];
       yield* compare(`the size of the ${part} of ${id}`, [[count, bytes, payloadBytes]], [sizes]);
       for (const row of rows) unused.delete(row.id);
     }
     yield* compare(`the list of ${part} without a job`, [...unused.keys()], []);
   }
   for (const job of jobs) {
+    const { packs = [], payloadBytes = 0 } = job.journal?.packed ?? {};
+    yield* compare(`the size of the packs of job ${job.id}`, [payloadBytes], [sumOfBytes(...packs.flat())]);
+    for (let index = 0; packs.length === 0 && job.journal && index < job.journal.steps.count; index++)
+      if (!state.journals.step(name, job.journal, index)) yield `job ${job.id} has lost its step ${index}`;
     if (!isFinished(job) && job.journal?.waits !== undefined && stateOfAny(job) !== "delayed")
       yield `the ${stateOfAny(job)} job ${job.id} is suspended`;
   }

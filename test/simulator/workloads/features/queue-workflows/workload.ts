@@ -227,7 +227,14 @@ export class WorkflowWorkload implements FeatureWorkload {
     } else if (command === "send") {
       const { id, name, value, messageId } = args as ArgsOf<"send">;
       const message: SentMessage = { name, messageId, value: String(decodeData("message", value)).trimEnd() };
-      const page = machine.query("journal", { queue: QUEUE, id, firstStep: 0, firstMessage: 0, withValues: false });
+      const page = machine.query("journal", {
+        queue: QUEUE,
+        id,
+        firstStep: 0,
+        firstPack: 0,
+        firstMessage: 0,
+        withValues: false,
+      });
       this.#jobs.get(id)?.send(message, response, page !== null);
     }
   }
