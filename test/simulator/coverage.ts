@@ -18,12 +18,14 @@ export const NO_COVERAGE = {
   jobsBehindSimilar: 0,
   /** Finished jobs with the default retention that were deleted because memory was short. */
   jobsEvicted: 0,
-  /** Jobs that have failed because faults had damaged every copy of their data. */
+  /** Jobs that have failed because faults had damaged every copy of their data or their journal. */
   jobsDamaged: 0,
   /** Jobs that have added more jobs to another queue than fit into it. */
   fanOuts: 0,
-  /** Starts of jobs in flows while memory was short. */
-  turnsForFlows: 0,
+  /** Starts of jobs while their queue was held back. */
+  heldBackStarts: 0,
+  /** Packs of steps that the workload `queue-journals` has stored. */
+  journalsPacked: 0,
   /** Commands that left work to a later command: of `drain`, `retryAll`, `pushBulk`, and a queue's timer. */
   drainsContinued: 0,
   retriesContinued: 0,

@@ -104,12 +104,13 @@ export const INVARIANTS = {
     "An ordered job starts only when the earlier jobs of its group have finished. No job starts before a more urgent job of its group.",
   "queue-limits": "No job starts beyond the concurrency or the rate limit of its group or its queue.",
   "groups-fair":
-    "A group with a job that may start waits for at most one turn of each other group. While memory is short, a child gives its turn to the oldest flow.",
+    "A group with a job that may start waits for at most one turn of each other group, unless its queue is held back.",
   "jobs-start": "If a job may start, a worker that asks gets a job, and so does a live worker that waits.",
   "flows-exact":
     "Jobs change their states as the guides say. A flow is added as a whole, and a parent runs after its children, with their results.",
-  "flows-first":
-    "A job of a flow keeps its place in its group. While the results of children fill the memory, the oldest flow goes first.",
+  "flows-first": "A job of a flow keeps its place in its group.",
+  "begun-work-first":
+    "While the work that a queue has begun takes more than is free, the queue begins nothing new, and runs that work oldest first.",
   "job-events":
     "Each change of a job's state is allowed by the table, and has one event. Subscribers get the events in order, or `onGap`.",
   "jobs-kept":

@@ -42,7 +42,7 @@ export const FAULTS = {
   "disk-corruption": "A host crashes, and a bit of its log or snapshot flips, or its newest segment is lost.",
   "bit-rot": "A bit flips on the disk of a running node.",
   "payload-damage":
-    "A payload file is cut off, or a bit of a payload flips on one node, on several or on all. Reads on the other nodes may fail. Only `queue-backlogs` expects this.",
+    "A payload file is cut off, or a bit of a payload flips on one node, on several or on all. Reads on the other nodes may fail. Only `queue-backlogs` and `queue-journals` expect this.",
   "read-errors":
     "Reads fail for a while, on one node, on several or on all: of one payload, of all payload files, or of all files.",
   pause: "A node's event loop is blocked.",

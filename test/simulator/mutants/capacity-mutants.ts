@@ -1,15 +1,161 @@
-/** Mutants of what a running job does while the cluster has no capacity for it. */
+/** Mutants of what queues and running jobs do while the cluster lacks capacity, and of packed journals. */
 
 import type { Mutant } from "./mutant.ts";
 
 const CAPACITY = "features/queue/capacity.ts";
 const PUSH = "features/queue/caller/push.ts";
 const TAKEN_JOB = "features/queue/worker/taken-job.ts";
+const ADMISSION = "features/queue/machine/admission.ts";
+const BEGUN_WORK = "features/queue/machine/begun-work.ts";
+const JOB_LIST = "features/queue/machine/job-list.ts";
+const JOURNAL = "features/queue/journal.ts";
+const JOURNAL_TABLES = "features/queue/machine/journal-tables.ts";
+const FLOWS = { profile: "calm", features: ["queue-flows"], caughtBy: ["begun-work-first", "jobs-start"] } as const;
+const EDITS = { ...FLOWS, features: ["queue-edits"] } as const;
+const JOURNALS = { profile: "calm", features: ["queue-journals"] } as const;
+const DAMAGE = { ...JOURNALS, profile: "faulty", faultKinds: ["payload-damage"] } as const;
 const FAN_OUTS = { profile: "calm", features: ["fan-outs"], caughtBy: ["fan-outs-complete"] } as const;
 const FULL_QUEUES = { profile: "calm", features: ["full-queues"], caughtBy: ["backlog-drains"] } as const;
 const STARTS = { caughtBy: ["starts-bounded"] } as const;
 
 export const CAPACITY_MUTANTS: readonly Mutant[] = [
+  {
+    name: "held-queue-begins-jobs",
+    rule: "A held-back queue begins nothing new, even if no begun job can start.",
+    ...FLOWS,
+    edits: [{ file: ADMISSION, find: "const [job] = lists", replace: "const [job = next] = lists" }],
+  },
+  {
+    name: "held-queue-follows-priorities",
+    rule: "A held-back queue runs its work oldest first, whatever the priorities.",
+    ...JOURNALS,
+    caughtBy: ["begun-work-first"],
+    edits: [
+      {
+        file: JOB_LIST,
+        find: "flowOf(a) - flowOf(b) ||",
+        replace: "rankOf(a) - rankOf(b) || flowOf(a) - flowOf(b) ||",
+      },
+    ],
+  },
+  {
+    name: "held-queue-follows-groups",
+    rule: "A held-back queue runs its work oldest first, whatever the groups.",
+    ...FLOWS,
+    edits: [
+      {
+        file: BEGUN_WORK,
+        find: "JobList<OpenJob>(ORDERS.oldestFlow)",
+        replace: "JobList<OpenJob>(ORDERS.oldestFlowInGroup)",
+      },
+    ],
+  },
+  {
+    name: "held-queue-ignores-group-limits",
+    rule: "Begun work keeps the limits and the pause of its group.",
+    ...EDITS,
+    caughtBy: ["queue-limits"],
+    edits: [{ file: BEGUN_WORK, find: "this.#isReady(group)", replace: "(this.#isReady(group) || true)" }],
+  },
+  {
+    name: "held-flow-runs-breadth-first",
+    rule: "Within a flow, the deepest children go first.",
+    ...FLOWS,
+    edits: [{ file: JOB_LIST, find: "depthOf(b) - depthOf(a)", replace: "depthOf(a) - depthOf(b)" }],
+  },
+  {
+    name: "journals-are-no-begun-work",
+    rule: "Journals count as begun work.",
+    ...JOURNALS,
+    caughtBy: ["begun-work-first"],
+    edits: [{ file: BEGUN_WORK, find: "if (journal) this", replace: "if (journal?.failure) this" }],
+  },
+  {
+    name: "children-count-for-own-queue",
+    rule: "A child counts for the queue of its parent.",
+    ...EDITS,
+    caughtBy: [...FLOWS.caughtBy, "group-order", "order-kept", "flows-first", "groups-fair"],
+    edits: [{ file: BEGUN_WORK, find: "(parent?.queue ?? queue.name)", replace: "queue.name" }],
+  },
+  {
+    name: "children-ignore-held-parents",
+    rule: "A held-back queue begins no new flow through its children in other queues.",
+    ...FLOWS,
+    edits: [{ file: ADMISSION, find: "...queuesAbove(state, next)]", replace: "...queuesAbove(state, undefined)]" }],
+  },
+  {
+    name: "held-queue-begins-foreign-children",
+    rule: "A child of another queue is new work for its own queue.",
+    ...FLOWS,
+    edits: [{ file: ADMISSION, find: "lists: [ownWork] }", replace: "lists: [ownWork, foreignWork] }" }],
+  },
+  {
+    name: "pushed-flow-never-begins",
+    rule: "With its first result, the other children of a flow become begun work.",
+    ...FLOWS,
+    edits: [
+      {
+        file: BEGUN_WORK,
+        find: "if (flowOf(job) !== flow) break;",
+        replace: "if (flowOf(job) !== flow || sign === 1) break;",
+      },
+    ],
+  },
+  {
+    name: "free-capacity-wakes-no-worker",
+    rule: "The leader notifies held-back workers when any entry has freed capacity.",
+    ...FLOWS,
+    caughtBy: ["resources-released"],
+    edits: [
+      {
+        file: "features/queue/waits/leader.ts",
+        find: "if (count > 0) this.handleChange(name);",
+        replace: "if (count < 0) this.handleChange(name);",
+      },
+    ],
+  },
+  {
+    name: "pack-loses-large-result",
+    rule: "A result that is a payload stays with its packed step.",
+    ...JOURNALS,
+    caughtBy: ["replays-equal"],
+    edits: [{ file: JOURNAL, find: "position > 0 ?", replace: "position > 1 ?" }],
+  },
+  {
+    name: "lost-pack-repeats-steps",
+    rule: "A job whose packed steps are lost fails, and does not run them again.",
+    ...DAMAGE,
+    caughtBy: ["steps-once"],
+    edits: [
+      {
+        file: JOURNAL,
+        find: "      if (!(pack[0] instanceof Uint8Array)) throw",
+        replace:
+          '      if ("isLost" in Object(pack[0])) return { ...page, steps: [], messages };\n      if (!(pack[0] instanceof Uint8Array)) throw',
+      },
+    ],
+  },
+  {
+    name: "failed-step-packed",
+    rule: "A failed step keeps its row, because `retry` can change it.",
+    profile: "calm",
+    features: ["queue-workflows"],
+    edits: [{ file: JOURNAL_TABLES, find: " && !row.hasFailed", replace: "" }],
+  },
+  {
+    name: "cancelled-job-packed",
+    rule: "A job that ends in place of its suspension keeps its rows.",
+    profile: "calm",
+    features: ["queue-commands"],
+    caughtBy: ["queue-exact"],
+    edits: [
+      {
+        file: "features/queue/machine/attempts.ts",
+        find: "request.suspension && !job.taken.isCancelled",
+        replace: "request.suspension",
+      },
+    ],
+  },
   {
     name: "full-quota-gives-job-back",
     rule: "A function that throws has used an attempt, even if it has lacked capacity.",

@@ -144,17 +144,4 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
-  {
-    name: "flows-ignore-full-memory",
-    rule: "While the results of children fill the memory, the oldest flow goes first.",
-    ...FLOWS,
-    caughtBy: ["flows-first"],
-    edits: [
-      {
-        file: "features/queue/machine/groups.ts",
-        find: "!hasManyResults(state, context)",
-        replace: "true",
-      },
-    ],
-  },
 ];

@@ -40,21 +40,6 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "machine/quota.ts", find: '"follow-up": 0.9', replace: '"follow-up": 0.75' }],
   },
   {
-    name: "children-wait-behind-parents",
-    rule: "In a full queue, children start before further parents add theirs.",
-    profile: "calm",
-    features: ["full-queues"],
-    caughtBy: ["backlog-drains"],
-    rare: "The children of waiting parents have to use up all capacity. features/queue/capacity.test.ts detects it.",
-    edits: [
-      {
-        file: "features/queue/machine/attempts.ts",
-        find: "startsChildrenFirst(queue, context)",
-        replace: "false",
-      },
-    ],
-  },
-  {
     name: "result-without-room-dropped",
     rule: "A result that does not fit waits, and is not dropped.",
     profile: "calm",

@@ -29,7 +29,7 @@ export const WAIT_MUTANTS: readonly Mutant[] = [
     rule: "A worker that begins to wait is notified of the jobs that can start already.",
     ...WAITS,
     profile: "faulty",
-    edits: [{ file: LEADER, find: "if (available > 0) this.#due.add(queue);", replace: "" }],
+    edits: [{ file: LEADER, find: "if (available > 0 || hold !== null) this.#due.add(queue);", replace: "" }],
   },
   {
     name: "end-of-delay-wakes-no-worker",

@@ -42,6 +42,7 @@ import {
   createQueueGroupWorkload,
 } from "./features/queue-group-workload.ts";
 import { createQueueJobWorkload } from "./features/queue-job-workload.ts";
+import { JournalWorkload } from "./features/queue-journal-workload.ts";
 import { TransitionLog } from "./features/queue-model/transition-log.ts";
 import { createQueueScheduleWorkload } from "./features/queue-schedule-workload.ts";
 import { createQueueWaitWorkload } from "./features/queue-wait-workload.ts";
@@ -75,6 +76,7 @@ export const EXCLUSIVE: readonly string[] = [
   "page-users",
   "pages",
   "queue-backlogs",
+  "queue-journals",
   "quota",
 ];
 
@@ -92,6 +94,7 @@ const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonl
   "queue-flows": { weight: 2, create: createQueueFlowWorkload },
   "queue-groups": { weight: 2, create: createQueueGroupWorkload },
   "queue-jobs": { weight: 2, create: createQueueJobWorkload },
+  "queue-journals": { weight: 2, create: (context) => new JournalWorkload(context) },
   "queue-schedules": { weight: 1, create: createQueueScheduleWorkload },
   "queue-waits": { weight: 2, create: createQueueWaitWorkload },
   "queue-workers": { weight: 2, create: createQueueWorkerWorkload },
@@ -167,7 +170,7 @@ const MAX_FEATURES = 3;
 /** Keeps snapshots small. */
 const FEW_CHANGES = { maxCount: 4, maxBytes: 64 * 1024 };
 const BATCH_SIZES = [3, 3, 4, 6, 10, 20, REAL_SIZES.batchSize];
-/** The smallest size holds no finished job, and about one result of a child. */
+/** The smallest size holds no finished job. */
 const HISTORY_BYTES = [40, 8_000, REAL_SIZES.historyBytes];
 const CLIENTS = 2;
 const WORKERS_PER_CLIENT = 2;

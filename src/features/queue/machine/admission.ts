@@ -5,7 +5,6 @@
 
 import type { QuotaReader } from "../../../machine/typed/definition.ts";
 import { groupOf, type Hold, type OpenJob, stateOf, type WaitingFor } from "../records.ts";
-import type { BegunJobs } from "./begun-work.ts";
 import { queuesAbove } from "./flows.ts";
 import { availableJobs, groupRow, limitOfGroup, nextInTurn } from "./groups.ts";
 import { ORDERS } from "./job-list.ts";
@@ -15,21 +14,20 @@ import type { QueueState } from "./state.ts";
 /** About the memory that a job needs in addition while it is active, including its timer. */
 const ACTIVE_JOB_BYTES = 1_000;
 
-/** Only the jobs in `lists` may start. `hold` is null if the work of another queue only changes their order. */
-type Restriction = { readonly hold: Hold | null; readonly lists: readonly BegunJobs[] };
-
-/** @param taken the number of jobs that the running command has started so far */
-export function findRestriction(queue: QueueState, quota: QuotaReader, taken = 0): Restriction | null {
+/**
+ * Returns the lists of the only jobs that may start, or null if any job may. `hold` is null if the work of another queue
+ * only changes the order. @param taken the number of jobs that the running command has started so far
+ */
+export function findRestriction(queue: QueueState, quota: QuotaReader, taken = 0, next = nextInTurn(queue)) {
   const { state, name, ownWork, foreignWork } = queue;
   // Each queue can always have one active job, because only finishing jobs frees memory.
   const attemptBytes = queue.consumers.size > 0 ? (taken + 1) * ACTIVE_JOB_BYTES : 0;
   if (attemptBytes > 0 && quota.findShortage("accepted", name, { bytes: attemptBytes, payloadBytes: 0 }))
-    return { hold: { queue: name, quota: "memory" }, lists: [] };
-  if (state.begun.sizes.size === 0) return null;
-  const next = nextInTurn(queue);
+    return { hold: { queue: name, quota: "memory" } as Hold, lists: [] };
   // A child that starts also adds to the work of its ancestors' queues.
   for (const owner of [name, ...queuesAbove(state, next)]) {
-    const { bytes = 0, payloadBytes = 0 } = state.begun.sizes.get(owner) ?? {};
+    const { bytes, payloadBytes } = state.begun.sizeOf(owner);
+    if (bytes === 0) continue;
     // A little work holds nothing back, so that one sleeping job can't stop a full queue of other jobs.
     const shortage = quota.findShortage("accepted", owner, {
       bytes: bytes > quota.historyBytes ? bytes : 0,
@@ -47,8 +45,9 @@ export function findRestriction(queue: QueueState, quota: QuotaReader, taken = 0
 /** Returns the job that starts next, and how many jobs can start now. For a held-back queue, that is an upper bound. */
 export function admit(queue: QueueState, quota: QuotaReader, elapsedMs: number, taken = 0) {
   const available = availableJobs(queue, elapsedMs);
-  const found = available > 0 ? findRestriction(queue, quota, taken) : null;
-  if (found === null) return { job: available > 0 ? nextInTurn(queue) : undefined, count: available, hold: null };
+  const next = available > 0 ? nextInTurn(queue) : undefined;
+  const found = next && findRestriction(queue, quota, taken, next);
+  if (!found) return { job: next, count: available, hold: null };
   const lists = found.lists.filter(({ ready }) => ready.size > 0);
   const [job] = lists.map(({ ready }) => ready.first as OpenJob).sort(ORDERS.oldestFlow);
   const begun = lists.reduce((sum, { all }) => sum + all.size, 0);

@@ -11,6 +11,7 @@ import { JobList, ORDERS, type SortKey } from "./job-list.ts";
 import { payloadBytesOfJob, sizeOfJob } from "./job-rows.ts";
 import { payloadBytesOfJournal, sizeOfJournal } from "./journal-tables.ts";
 
+const NO_WORK: Growth = { bytes: 0, payloadBytes: 0 };
 type Queue = { readonly name: string; readonly ownWork: BegunJobs; readonly foreignWork: BegunJobs };
 
 /** Waiting jobs that continue begun work. Finding the oldest of them never visits a paused or limited group. */
@@ -37,12 +38,15 @@ export class BegunJobs {
 }
 
 export class BegunWork {
-  /** By the name of the queue. */
-  readonly sizes = new Map<string, Growth>();
+  readonly #sizes = new Map<string, Growth>();
   /** By `flowOf`: the number of unfinished parents that store results. A pushed flow begins with its first result. */
   readonly #storingParents = new Map<number, number>();
   /** The waiting children that were pushed with their flows, with their queues. */
   readonly #pushed = emptyTree<SortKey, Queue>(ORDERS.oldestFlow);
+
+  sizeOf(queue: string): Growth {
+    return this.#sizes.get(queue) ?? NO_WORK;
+  }
 
   index(queue: Queue, before: OpenJob | undefined, after: OpenJob | undefined): void {
     if (before !== undefined) this.#indexJob(queue, before, -1);
@@ -70,10 +74,10 @@ export class BegunWork {
   }
 
   #countSize(name: string, bytes: number, payloadBytes: number, sign: 1 | -1): void {
-    const size = this.sizes.get(name) ?? { bytes: 0, payloadBytes: 0 };
+    const size = this.#sizes.get(name) ?? NO_WORK;
     const sum = { bytes: size.bytes + sign * bytes, payloadBytes: size.payloadBytes + sign * payloadBytes };
-    if (sum.bytes > 0) this.sizes.set(name, sum);
-    else this.sizes.delete(name);
+    if (sum.bytes > 0) this.#sizes.set(name, sum);
+    else this.#sizes.delete(name);
   }
 
   #countParent(flow: number, sign: 1 | -1): void {

@@ -250,8 +250,9 @@ export class LogObserver {
       snapshot: () => this.#payloads.snapshotOf(machines),
     };
     for (const queue of machine === "queues" ? this.#reportedQueues : []) {
-      this.offeredJobs.set(queue, predictTake(machines, this.#quota, queue, this.elapsedMs).count);
-      this.#reportedQueues.delete(queue);
+      const { count, hold } = predictTake(machines, this.#quota, queue, this.elapsedMs);
+      this.offeredJobs.set(queue, count);
+      if (hold === null) this.#reportedQueues.delete(queue); // The leader checks a held-back queue after every entry.
     }
     for (const listener of this.#listeners.get(machine) ?? []) listener(event, reader);
   }

@@ -9,6 +9,7 @@ import { type MachineFactory, Machines } from "../../../../src/machine/machines.
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
 import { bank, NEXT_VERSION, oldBank } from "./bank.ts";
 import { brokenRules } from "./queue-commands/state-rules.ts";
+import { withShortages } from "./queue-model/shortage.ts";
 
 /** A small history of changes, so that slow subscribers miss some, and snapshots stay small. */
 export const MAX_CHANGES = 20;
@@ -27,7 +28,11 @@ export interface QueueSizes extends BatchSizes {
 export const REAL_SIZES: QueueSizes = { ...BATCH_SIZES, historyBytes: Number.POSITIVE_INFINITY };
 
 function resizeQueues({ historyBytes, ...sizes }: QueueSizes): AnyMachine {
-  const resized = { ...queues, state: () => new State(sizes), queries: { ...queues.queries, brokenRules } };
+  const resized = {
+    ...queues,
+    state: () => withShortages(new State(sizes)),
+    queries: { ...queues.queries, brokenRules },
+  };
   if (historyBytes === Number.POSITIVE_INFINITY) return resized;
   const get = (context: Context, name: string): unknown => {
     const value: unknown = name === "historyBytes" ? historyBytes : Reflect.get(context, name);

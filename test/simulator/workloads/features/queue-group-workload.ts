@@ -17,6 +17,7 @@ import {
 import { MAX_CHANGES } from "./programs.ts";
 import { QueueModel } from "./queue-model/model.ts";
 import type { ModelJob } from "./queue-model/model-job.ts";
+import { Shortage } from "./queue-model/shortage.ts";
 import { MAX_DURATION_MS } from "./queue-model/start-checker.ts";
 import { Subscribers } from "./queue-model/subscribers.ts";
 import { StartCounter } from "./start-counter.ts";
@@ -69,7 +70,7 @@ interface Mix {
   readonly failureShare: number;
   /** If true, half of the operations send a command into the middle of work that takes several commands. */
   readonly hasBursts?: true;
-  /** If true, running jobs log lines and add children, and operators change priorities and free deduplication ids. */
+  /** If true, running jobs log lines and add jobs, and operators change priorities and free deduplication ids. */
   readonly hasEdits?: true;
 }
 
@@ -116,6 +117,7 @@ const pickGroup = (prng: Prng, chance: number) => (prng.chance(chance) ? { group
 class GroupWorkload implements FeatureWorkload {
   readonly #context: FeatureContext;
   readonly #mix: Mix;
+  readonly #shortage: Shortage;
   readonly #model: QueueModel;
   readonly #subscribers: Subscribers;
   readonly #starts: StartCounter;
@@ -130,7 +132,8 @@ class GroupWorkload implements FeatureWorkload {
   constructor(context: FeatureContext, mix: Mix) {
     this.#context = context;
     this.#mix = mix;
-    this.#model = new QueueModel(context, mix.queues);
+    this.#shortage = new Shortage(context.log);
+    this.#model = new QueueModel(context, mix.queues, this.#shortage);
     this.#subscribers = new Subscribers(context, this.#model);
     this.#starts = new StartCounter(context);
     this.#orderedShare = context.prng.pick([0.1, 0.1, 0.5, 0.9]);
@@ -145,6 +148,8 @@ class GroupWorkload implements FeatureWorkload {
   async work(worker: Worker): Promise<void> {
     const { prng } = worker;
     const queue = getQueue(worker, prng.pick(this.#mix.queues));
+    const canLackMemory = Number.isFinite(this.#context.queueSizes.historyBytes);
+    if (canLackMemory && prng.chance(0.1)) return this.#shortage.set(worker, prng.chance(0.6));
     if (this.#mix.hasBursts && prng.chance(0.5)) return this.#burst(worker, queue);
     if (this.#mix.hasEdits && prng.chance(0.4)) return this.#edit(worker);
     const choice = prng.next();
@@ -171,6 +176,8 @@ class GroupWorkload implements FeatureWorkload {
   async findUnreleased(worker: Worker): Promise<string | null> {
     const run = (job: Job<unknown>): Promise<string> => this.#complete(worker, job);
     this.#isLastSubscriberBehind ??= await this.#subscribers.subscribe(getQueue(worker, this.#mix.queues[0]));
+    // The shortage ends only when the workers are idle, because the leader then has to notice the free capacity.
+    if (this.#lastWorkers !== null && this.#shortage.isOn) await this.#shortage.set(worker, false);
     this.#lastWorkers ??= this.#startWorkers(worker, run, MAX_CONCURRENCY);
     for (const [name, checker] of this.#model.queues) {
       if (checker.needsResume(null)) await getQueue(worker, name).resume();
@@ -233,6 +240,10 @@ class GroupWorkload implements FeatureWorkload {
       if (prng.chance(0.7)) await sleep(prng.skewed(0, MAX_RUN_MS));
       if (prng.chance(0.05)) await job.progress(job.attempt);
       if (this.#mix.hasEdits && prng.chance(0.5)) await job.log(`line ${++this.#created}`);
+      if (this.#mix.hasEdits && this.#model.openJobs < MAX_OPEN_JOBS && prng.chance(0.1)) {
+        const { data, ...options } = this.#createJob(prng, 1);
+        await getQueue(worker, this.#mix.queues[0]).push(data, { ...options, from: job });
+      }
       if (this.#mix.hasEdits && (await this.#addChildren(worker, job))) return undefined;
       if (prng.chance(this.#mix.failureShare)) throw new Error("failed on purpose");
       return this.#complete(worker, job);

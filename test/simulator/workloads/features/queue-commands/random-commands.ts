@@ -203,7 +203,7 @@ class Arguments {
       }),
       waitForChildren: () => ({
         ...this.#report(),
-        ...this.#some({ descendants: this.#descendants(false), mayWait: true }, 0.5),
+        ...this.#some({ descendants: this.#descendants(false) }, 0.5),
         ...this.#some({ child: job }, 0.1),
       }),
       updateData: () => ({ ...job, data: this.#bytes() }),

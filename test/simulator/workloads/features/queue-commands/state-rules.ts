@@ -142,7 +142,7 @@ function* findWrongBegunJobs(queue: QueueState, jobs: readonly OpenJob[]): Gener
     const first = [...state.groups.valuesOf(name)].flatMap(({ id, ready }) => (ready && work.all.firstOf(id)) || []);
     yield* compare("the begun jobs that may start", toIds(jobsOf(work.ready)), toIds(first));
   }
-  if (state.begun.sizes.has(name) && jobs.length === 0 && !all.some(({ parent }) => parent?.queue === name))
+  if (state.begun.sizeOf(name).bytes !== 0 && jobs.length === 0 && !all.some(({ parent }) => parent?.queue === name))
     yield "begun work is left without a job";
 }
 

@@ -4,11 +4,20 @@ import type { Descendant } from "../../../../../src/features/queue/machine/new-j
 import type { NewJob } from "../../../../../src/features/queue/machine/producers.ts";
 import type { FailureCause, JobState } from "../../../../../src/features/queue/records.ts";
 import type { TransitionType } from "../../../../../src/features/queue/transitions.ts";
-import { MIN_PAYLOAD_BYTES } from "../../../../../src/platform/codec/payload.ts";
 import type { FeatureContext } from "../feature.ts";
+import { ownersOf } from "./begun-work.ts";
 import { Identities } from "./identities.ts";
-import { failedChildrenOf, isInFlow, isOpen, type ModelJob, type Outcome, openDescendantsOf } from "./model-job.ts";
+import {
+  failedChildrenOf,
+  isInFlow,
+  isOpen,
+  type ModelJob,
+  type Outcome,
+  openDescendantsOf,
+  queuesAbove,
+} from "./model-job.ts";
 import { Retention } from "./retention.ts";
+import type { Shortage } from "./shortage.ts";
 import { StartChecker } from "./start-checker.ts";
 import type { LoggedTransition } from "./transition-log.ts";
 
@@ -27,9 +36,10 @@ export class ModelJobs {
   readonly #context: FeatureContext;
   #order = 0;
 
-  constructor(context: FeatureContext, names: readonly string[]) {
+  constructor(context: FeatureContext, names: readonly string[], shortage: Shortage) {
     this.#context = context;
-    this.queues = new Map(names.map((name) => [name, new StartChecker(context, name, () => this.#isShortOfMemory())]));
+    const findFull = () => new Set(shortage.isOn ? this.#findOwners() : []);
+    this.queues = new Map(names.map((name) => [name, new StartChecker(context, name, findFull)]));
     this.retention = new Retention(context);
     this.identities = new Identities(context, this.byId);
   }
@@ -147,7 +157,8 @@ export class ModelJobs {
     isLate: boolean,
   ): ModelJob {
     const { id, queue, isOptional } = options;
-    const flags = { isOptional, isLate, isCancelled: false, isOutdated: false };
+    const above = parent === null ? [] : [parent.queue, ...(isLate ? queuesAbove(parent) : parent.above)];
+    const flags = { above, isOptional, isLate, isCancelled: false, isOutdated: false };
     const job: ModelJob = { id, queue, options, parent, children: [], log: [], state: "removed", ...flags, ...UNUSED };
     if (this.byId.has(id)) this.#context.report("flows-exact", `job ${id} is added twice`);
     this.byId.set(id, job);
@@ -158,7 +169,10 @@ export class ModelJobs {
   /** Adds each child before its parent. */
   #addDescendants(root: ModelJob, descendants: readonly Descendant[], isLate: boolean): void {
     const jobs: ModelJob[] = [];
-    for (const one of descendants) jobs.push(this.#create(one, jobs[one.parent] ?? root, isLate && one.parent === -1));
+    const isBegunWork = isLate || root.options.isBegunWork;
+    if (descendants.length > 0) root.flowOrder ??= isLate ? root.order : this.nextOrder();
+    for (const one of descendants)
+      jobs.push(this.#create({ ...one, isBegunWork }, jobs[one.parent] ?? root, isLate && one.parent === -1));
     const addTree = (job: ModelJob): void => {
       job.children.forEach(addTree);
       this.add(job, "added", job.options.delayMs);
@@ -183,11 +197,10 @@ export class ModelJobs {
     else this.enqueue(parent, "child-finished", parent.options.delayMs);
   }
 
-  /** Returns true if the results that unfinished parents store take more memory than a history may. */
-  #isShortOfMemory(): boolean {
-    const children = [...this.queues.values()].flatMap(({ jobs }) => [...jobs].flatMap((job) => job.children));
-    // Larger results are on the disk.
-    const sizes = children.map(({ outcome }) => outcome?.bytes ?? 0).filter((bytes) => bytes < MIN_PAYLOAD_BYTES);
-    return sizes.reduce((sum, bytes) => sum + bytes, 0) > this.#context.queueSizes.historyBytes;
+  /** Returns the queues that have begun work. A job that waits for an earlier job does not count. */
+  #findOwners(): string[] {
+    return [...this.queues.values()].flatMap((queue) =>
+      [...queue.jobs].filter((job) => !queue.isBehind(job)).flatMap(ownersOf),
+    );
   }
 }

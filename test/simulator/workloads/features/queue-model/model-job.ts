@@ -10,6 +10,10 @@ export interface ModelJob extends OfJob {
   readonly isOptional: boolean;
   /** True if an attempt of its parent has added it. */
   readonly isLate: boolean;
+  /** The result of `queuesAbove` when the job was added. */
+  readonly above: readonly string[];
+  /** Its `order` when it got its first children. */
+  flowOrder?: number;
   readonly children: ModelJob[];
   /** The lines that its attempts have logged. */
   readonly log: string[];
@@ -48,6 +52,10 @@ export const isOpen = ({ state }: ModelJob): boolean => OPEN_STATES.includes(sta
 export const isInFlow = ({ parent, children }: ModelJob): boolean => parent !== null || children.length > 0;
 export const groupOf = ({ options }: ModelJob): string => options.group ?? "";
 export const identityOf = ({ options }: ModelJob): string | undefined => options.deduplication?.id;
+
+/** Returns the queues of a job's ancestors, as far as the cluster still has these jobs. */
+export const queuesAbove = ({ parent }: ModelJob): string[] =>
+  parent === null || parent.state === "removed" ? [] : [parent.queue, ...queuesAbove(parent)];
 
 export const failedChildrenOf = ({ children }: ModelJob): ModelJob[] =>
   children.filter(({ outcome, isOptional }) => outcome?.state === "failed" && !isOptional);

@@ -19,6 +19,7 @@ import { type ExpectedTransition, ModelJobs } from "./jobs.ts";
 import { LongWork } from "./long-work.ts";
 import { type ModelJob, OPEN_STATES } from "./model-job.ts";
 import { Retries } from "./retries.ts";
+import type { Shortage } from "./shortage.ts";
 import type { StartChecker } from "./start-checker.ts";
 import type { LoggedTransition } from "./transition-log.ts";
 
@@ -69,9 +70,9 @@ export class QueueModel {
   /** The transitions that the current command has emitted. The model reads them only where the machine has a choice. */
   #emitted: readonly LoggedTransition[] = [];
 
-  constructor(context: FeatureContext, names: readonly string[]) {
+  constructor(context: FeatureContext, names: readonly string[], shortage: Shortage) {
     this.#context = context;
-    this.#steps = new ModelJobs(context, names);
+    this.#steps = new ModelJobs(context, names, shortage);
     this.#retries = new Retries(context, this.#steps);
     [this.jobs, this.queues] = [this.#steps.byId, this.#steps.queues];
     this.#longWork = new Map([...this.queues.values()].map((one) => [one, new LongWork(context, this.#steps, one)]));

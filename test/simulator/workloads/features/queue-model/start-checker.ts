@@ -6,6 +6,7 @@
 import type { TakeResponse } from "../../../../../src/features/queue/machine/take.ts";
 import type { JobLimits, QueueLimits } from "../../../../../src/features/queue/records.ts";
 import type { FeatureContext } from "../feature.ts";
+import { compareAges, hasAncestorIn, isBegun, isOwnWork } from "./begun-work.ts";
 import { groupOf, identityOf, isInFlow, type ModelJob } from "./model-job.ts";
 
 /** The longest `durationMs` of a rate limit that this can check. */
@@ -28,14 +29,6 @@ interface Start {
   isForgotten: boolean;
 }
 
-/** The starts that have passed a group while it had a job that may start. */
-interface Passes {
-  /** The groups that have used their own turn. */
-  readonly groups: Set<string>;
-  /** The number of starts of the oldest flow, which might have used the turn of another group. */
-  ofFlows: number;
-}
-
 export class StartChecker {
   readonly name: string;
   /** The jobs that have not finished. */
@@ -45,22 +38,21 @@ export class StartChecker {
   /** True while the queue continues work of several commands, so that no job has to start. */
   isBusy = false;
   readonly #context: FeatureContext;
-  readonly #isShortOfMemory: () => boolean;
+  /** Returns the queues whose begun work takes more than is free. */
+  readonly #findFull: () => ReadonlySet<string>;
   /** The times at which the pauses end. */
   readonly #pauses = new Map<Scope, number>();
-  /** All groups that have had a job. */
-  readonly #groups = new Set<string>();
   readonly #limits = new Map<Scope, QueueLimits>();
   readonly #starts = new Map<Scope, Start[]>();
-  /** For each group with a job that is allowed to start, the starts while it waited. */
-  readonly #passedBy = new Map<string, Passes>();
+  /** For each group with a job that is allowed to start, the groups that have had their turns while it waited. */
+  readonly #passedBy = new Map<string, Set<string>>();
   /** The time at which the timer of the queue has fired most recently. */
   #wakeMs = 0;
 
-  constructor(context: FeatureContext, name: string, isShortOfMemory: () => boolean) {
+  constructor(context: FeatureContext, name: string, findFull: () => ReadonlySet<string>) {
     this.#context = context;
     this.name = name;
-    this.#isShortOfMemory = isShortOfMemory;
+    this.#findFull = findFull;
   }
 
   /** A pause never shortens an earlier pause. */
@@ -102,13 +94,9 @@ export class StartChecker {
     if (similar !== undefined) report("identity-exclusive", `${what}, although job ${similar.id} is ${similar.state}`);
     const earlier = this.#findEarlier(job);
     if (earlier !== undefined) report("group-order", `${what}, although job ${earlier.id} is ${earlier.state}`);
-    const next = this.#nextJobOf(group) ?? job;
-    if (next !== job) {
-      const invariant =
-        priorityOf(next) < priorityOf(job) ? "group-order" : isInFlow(next) ? "flows-first" : "order-kept";
-      report(invariant, `${what} before job ${next.id}`);
-    }
-    this.#checkTurn(job, what);
+    this.#updateTurns();
+    this.#passedBy.delete(group);
+    if (!this.#checkBegunWork(job, what)) this.#checkTurn(job, what);
     this.#forgetStarts();
     for (const scope of [null, group]) {
       const atMs = this.#context.log.elapsedMs;
@@ -144,26 +132,52 @@ export class StartChecker {
     if (job !== undefined) this.#context.report("jobs-start", `job ${job.id} may start, but the leader does not know`);
   }
 
-  /** Checks that groups take turns. While memory is short, a child has to give its turn to the oldest flow. */
+  isBehind(job: ModelJob): boolean {
+    return (this.#findEarlier(job) ?? this.#findSimilar(job)) !== undefined;
+  }
+
+  /**
+   * Returns a test for the only jobs that may start, if the queue might be held back. Another queue holds it back only
+   * during the turn of its child, and the model does not know the exact order of turns.
+   */
+  #findRestriction(full: ReadonlySet<string>): ((job: ModelJob) => boolean) | null {
+    if (full.size === 0) return null;
+    if (full.has(this.name)) return isOwnWork;
+    const isHolding = (job: ModelJob) => hasAncestorIn(job, full) && job === this.#nextJobOf(groupOf(job));
+    return this.#readyJobs().some(isHolding) ? isBegun : null;
+  }
+
+  /** Returns true if a job starts as the oldest begun work, which ignores priorities and turns. */
+  #checkBegunWork(job: ModelJob, what: string): boolean {
+    const full = this.#findFull();
+    const mayStart = this.#findRestriction(full);
+    if (mayStart === null) return false;
+    const canStart = (one: ModelJob) => groupOf(one) === groupOf(job) || this.#mustHaveCapacity(groupOf(one));
+    const older = this.#readyJobs().find((one) => mayStart(one) && canStart(one) && compareAges(one, job) < 0);
+    if (mayStart(job) && older === undefined) {
+      this.#context.count("heldBackStarts");
+      return true;
+    }
+    if (full.has(this.name) || hasAncestorIn(job, full)) {
+      const problem = mayStart(job) ? `before the older job ${older?.id}` : "as new work";
+      this.#context.report("begun-work-first", `${what} ${problem}, although the queue is held back`);
+    }
+    return false;
+  }
+
+  /** Checks that a job is the next of its group, and that groups take turns. */
   #checkTurn(job: ModelJob, what: string): void {
-    const { report, count } = this.#context;
+    const { report } = this.#context;
     const group = groupOf(job);
-    this.#updateTurns();
-    for (const one of this.jobs) this.#groups.add(groupOf(one));
-    const isForFlow = isInFlow(job) && this.#isShortOfMemory();
-    if (isForFlow) count("turnsForFlows");
-    for (const [other, passes] of this.#passedBy) {
-      const next = isForFlow ? this.#nextJobOf(other) : undefined;
-      if (next !== undefined && isInFlow(next) && next.position < job.position && job.parent !== null) {
-        report("flows-first", `${what} before job ${next.id} of an older flow, although memory is short`);
-      }
-      const isRepeated = !isForFlow && passes.groups.has(group);
-      if (isForFlow) passes.ofFlows++;
-      else passes.groups.add(group);
-      if (other === group || next?.parent) this.#passedBy.delete(other);
-      else if (isRepeated || passes.groups.size + passes.ofFlows >= this.#groups.size) {
-        report("groups-fair", `${what}, the second one while the group "${other}" waits`);
-      }
+    const next = this.#nextJobOf(group) ?? job;
+    if (next !== job) {
+      const invariant =
+        priorityOf(next) < priorityOf(job) ? "group-order" : isInFlow(next) ? "flows-first" : "order-kept";
+      report(invariant, `${what} before job ${next.id}`);
+    }
+    for (const [other, passed] of this.#passedBy) {
+      if (passed.has(group)) report("groups-fair", `${what}, the second one while the group "${other}" waits`);
+      passed.add(group);
     }
   }
 
@@ -212,21 +226,19 @@ export class StartChecker {
 
   /** Returns the jobs that could start now, if no limit or pause held them back. */
   #readyJobs(): ModelJob[] {
-    return [...this.jobs].filter(
-      (job) => job.state === "waiting" && !this.#findEarlier(job) && !this.#findSimilar(job),
-    );
+    return [...this.jobs].filter((job) => job.state === "waiting" && !this.isBehind(job));
   }
 
   #findStartable(): ModelJob | undefined {
     if (this.isBusy || !this.#mustHaveCapacity(null)) return undefined;
-    return this.#readyJobs().find((job) => this.#mustHaveCapacity(groupOf(job)));
+    const mayStart = this.#findRestriction(this.#findFull()) ?? (() => true);
+    return this.#readyJobs().find((job) => mayStart(job) && this.#mustHaveCapacity(groupOf(job)));
   }
 
   #updateTurns(): void {
     const groups = [...new Set(this.#readyJobs().map(groupOf))].filter((group) => this.#mustHaveCapacity(group));
     for (const group of this.#passedBy.keys()) if (!groups.includes(group)) this.#passedBy.delete(group);
-    for (const group of groups)
-      if (!this.#passedBy.has(group)) this.#passedBy.set(group, { groups: new Set(), ofFlows: 0 });
+    for (const group of groups) if (!this.#passedBy.has(group)) this.#passedBy.set(group, new Set());
   }
 }
 
