@@ -32,6 +32,7 @@ const ENTRY_OPTIONS = {
   at: 1,
   isFirst: true,
   awaitsChildren: true,
+  isBegunWork: true,
   parent,
 };
 const rateLimit = { max: 1, durationMs: 1 };
@@ -179,7 +180,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     unschedule: job,
     status: { queue: "q" },
     list: { queue: "", ...page },
-    waitForChildren: { ...taken, descendants: [child], child: job, mayWait: true },
+    waitForChildren: { ...taken, descendants: [child], child: job },
     updateProgress: { ...job, progress: bytes },
     log: { ...job, line: "text", keep: 1, token: 1 },
     trimLog: { ...job, keep: 1 },
@@ -214,7 +215,6 @@ const OPTIONAL = [
   ),
   "release.slots.0.kept",
   "keepCall.call.root",
-  "waitForChildren.mayWait",
   "giveBack.delayMs",
   "giveBack.hasStarted",
   ...["giveBack.isUndone", "nack.isBlocking", "nack.isCountedByStep", "recordSteps.steps.0.child"],

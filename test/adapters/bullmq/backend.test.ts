@@ -6,7 +6,16 @@ import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
-import { FlowProducer, type Job, type Processor, Queue, QueueEvents, Worker, type WorkerOptions } from "bullmq";
+import {
+  FlowProducer,
+  type Job,
+  type Processor,
+  Queue,
+  QueueEvents,
+  WaitingChildrenError,
+  Worker,
+  type WorkerOptions,
+} from "bullmq";
 import * as assert from "uvu/assert";
 import { type BackendOptions, createBackend } from "../../../src/adapters/bullmq.ts";
 import { type JoinOptions, join } from "../../../src/index.ts";
@@ -18,6 +27,7 @@ import { failReads } from "../../support/read-errors.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 import { freePort } from "../../support/systems.ts";
 import { replace } from "../../support/virtual-time.ts";
+import { collectWarnings } from "../../support/warnings.ts";
 
 const test = suite("BullMQ: the backend");
 
@@ -458,6 +468,25 @@ test.slow("a full queue drains if each job adds its next step to it", async () =
   while ((await codeOf(add("first"))) === "succeeds") added++;
   void worker.run();
   await eventually("all jobs", () => done === added);
+});
+
+test.slow("parents whose children do not fit start later, and none of them fails", async () => {
+  await using system = await start({ diskQuotaBytes: 4 * 2 ** 20 });
+  const { queue, work, client } = system;
+  const warnings = collectWarnings("work");
+  const parents = await queue.addBulk(Array.from({ length: 50 }, () => ({ name: "parent", data: {} })));
+  let delay = 1e9;
+  work(async (job, token = "") => {
+    if (job.name === "child" || job.attemptsStarted > 1) return;
+    const parent = { id: `${job.id}`, queue: queue.qualifiedName };
+    await queue.add("child", "x".repeat(100_000), { parent, delay, removeOnComplete: true });
+    if (await job.moveToWaitingChildren(token)) throw new WaitingChildrenError();
+  });
+  await eventually("the warning", () => warnings.some((text) => text.includes("held back")));
+  assert.is((await client.queue("work").getJob(`${parents.at(-1)?.id}`))?.waitingFor, "capacity");
+  delay = 0;
+  await queue.promoteJobs();
+  await eventually("all parents", async () => (await queue.getCompletedCount()) === parents.length);
 });
 
 test.slow("a job with a parent has capacity in a full queue", async () => {

@@ -34,7 +34,7 @@ async function fillCluster({ client }: Awaited<ReturnType<typeof start>>): Promi
 }
 
 test.virtual.slow(
-  "a full queue drains if each job adds children and grandchildren, and no job has to wait",
+  "a full queue drains if each job adds children and grandchildren, and no active job has to wait",
   async () => {
     await using cluster = await start();
     const warnings = collectWarnings("tree");
@@ -46,7 +46,7 @@ test.virtual.slow(
       else await job.waitForChildren([{ data: LARGE, name: `${Number(job.name) + 1}` }]);
     });
     await eventually("all jobs", () => roots === ids.length);
-    assert.equal(warnings, []);
+    assert.not.match(warnings.join(), "Active jobs wait");
   },
 );
 
@@ -71,7 +71,7 @@ for (const [name, optionsOf] of Object.entries(WORKFLOW_BACKLOGS)) {
     };
     await using _worker = queue.work(run, { concurrency: 3 });
     while (done < count) await sleep(1_000);
-    assert.match(warnings.join(), "need the rest of the quota to finish");
+    assert.match(warnings.join(), "New jobs are held back");
   });
 }
 
@@ -177,6 +177,7 @@ test.virtual.slow("small parents leave capacity for the results of children that
 test.virtual.slow("children do not wait for delayed children, nor for a queue that waits for their own", async () => {
   await using cluster = await start();
   const [a, b] = [cluster.client.queue("a", ONE_ATTEMPT), cluster.client.queue("b", ONE_ATTEMPT)];
+  collectWarnings("a");
   const delayed = Array.from({ length: 9 }, () => ({ queue: b, data: LARGE, delayMs: 1e9 }));
   await cluster.client.queue("later").push(0, { children: delayed });
   const ids = await a.pushBulk(Array.from({ length: 20 }, () => ({ data: 0, name: "0" })));
@@ -428,7 +429,7 @@ for (const name of ["parents", "fast"]) {
         ++starts && (job.name === "parent" ? (await job.getChildrenValues()).length : "x".repeat(QUOTA_BYTES / 40));
       await using _fast = fast.work(run, { concurrency: 4 });
       await sleep(10 * LONG_MS);
-      assert.is((await fast.getJobCounts()).active, 8);
+      assert.equal([(await fast.getJobCounts()).active, (await fast.status()).heldBackBy?.queue], [0, name]);
       await using _slow = slow.work((job) => sleep(500).then(() => run(job)));
       await using _parents = open("parents").work(run);
       assert.equal(await Promise.all(ids.map((id) => parents.result(id))), Array(60).fill(3));

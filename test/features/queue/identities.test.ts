@@ -46,7 +46,7 @@ test("debouncing replaces the data and restarts the delay, and adds a job if the
   assert.equal([job.id, ...(job.data as Uint8Array)], ["1", 3], "a job that is due keeps its position");
   assert.equal([push(4), push(5)], ["4", "4"]);
   machine.ack(job);
-  assert.equal([machine.job("4")?.data, machine.query("status", { queue: "q" }).bytes], [Uint8Array.of(5), 10]);
+  assert.equal(machine.job("4")?.data, Uint8Array.of(5));
 });
 
 test("debouncing starts a job again that waits for a retry, and does not retry one that has a successor", () => {

@@ -1,11 +1,10 @@
 /** The order of jobs through operations that take several commands, and the order of flows. */
 
 import * as assert from "uvu/assert";
-import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
-import { EMPTY, TestQueues } from "./test-queues.ts";
+import { TestQueues } from "./test-queues.ts";
 
 const test = suite("queue: order");
 
@@ -109,20 +108,6 @@ test("a parent, and a child that is tried again, start before the children of la
   machine.nack(machine.takeReady("t"), 100);
   machine.advance(100);
   assert.equal(machine.runAll(), ["p1", "p2", "p", "q1", "q2", "q"]);
-});
-
-test("groups with flows take turns until the results of children take up much space, and then the oldest flow goes first", () => {
-  const machine = new TestQueues();
-  machine.quota = { ...UNLIMITED, capacity: { ...UNLIMITED.capacity, historyPayloadBytes: 25_000 } };
-  for (const group of "abcd") machine.pushFlow(group, [`${group}1`, `${group}2`], { group });
-  for (const id of ["x", "y"]) machine.push(id);
-  const started: string[] = [];
-  for (let job = machine.take("t"); job !== null; job = machine.take("t")) {
-    started.push(job.id);
-    machine.ack(job, new Uint8Array(10_000));
-  }
-  assert.is(started.slice(0, 6).join(" "), "a1 b1 c1 a2 x a");
-  assert.equal([started.length, machine.counts()], [14, EMPTY]);
 });
 
 test("a pause ends by itself, is never shortened, and holds up only its group", () => {

@@ -170,6 +170,7 @@ async function work(log: ScriptedLog, prng: Prng, name: string, rounds: number):
       {},
       { descendants: descendants() },
       { deduplication },
+      { isBegunWork: true },
       { group: "o", ordered: true },
       { id: "same" },
     ];
@@ -187,7 +188,7 @@ async function work(log: ScriptedLog, prng: Prng, name: string, rounds: number):
         () => [nack(true), call("retry", { ...of, state: "failed" })],
         () => [call("cancel", of), call("extend", job), prng.pick([ack, nack])()],
         () => [call("progress", { ...job, progress: bytes() }), ack(), ack()],
-        () => call("waitForChildren", { ...job, descendants: descendants(), mayWait: prng.chance(0.5) }),
+        () => call("waitForChildren", { ...job, descendants: descendants() }),
         () => call("giveBack", { queue, consumer: job.consumer, hasStarted: true, delayMs: prng.pick([0, 200]) }),
         () => call("giveBack", { queue, consumer: job.consumer, ...some(prng, { delayMs: 200 }) }),
         () => call("extend", { ...job, durationMs: 200 }),

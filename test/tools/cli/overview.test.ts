@@ -128,4 +128,21 @@ test("the headline counts the blocked jobs of the queues that the overview leave
     assert.match(await client.cluster.metrics(), 'conclave_queue_blocked_jobs{queue="(other)"} 14');
   }));
 
+test("the live page, status, queues, jobs and job name a held-back queue, with the remedy", () =>
+  withPrompt(
+    async ({ client, run }) => {
+      const orders = client.queue("orders");
+      await orders.pushBulk(["begun", "new"].map((id) => ({ id, data: 0 })));
+      const from = await orders.take();
+      for (let i = 0; i < 3; i++) await orders.push("x".repeat(800_000), { from, delayMs: 1e9 });
+      const remedy = /the queue "orders" has begun needs the rest of the disk quota.* a higher `?diskQuotaBytes/;
+      const { trouble, queues } = await read(client);
+      assert.equal([trouble?.title, queues[0]?.status.text], ["The queue orders is held back.", "held back"]);
+      assert.match(trouble?.details ?? "", remedy);
+      for (const line of ["status", "jobs orders", "job orders new"]) assert.match((await run(line)).join(" "), remedy);
+      assert.match((await run("queues")).join(), /KiB \| 2.3 MiB \| by the disk quota/);
+    },
+    { diskQuotaBytes: 4 * 2 ** 20 },
+  ));
+
 test.run();

@@ -79,6 +79,7 @@ class Stub {
   readonly append = this.#record("append");
   readonly transaction = this.#record("transaction");
   readonly list = this.#record("list");
+  readonly machine = () => ({ overview: async () => ({ queues: [] }) });
   readonly cluster = {
     status: this.#record("status"),
     compareStates: this.#record("compareStates"),

@@ -2,6 +2,7 @@
 
 import { stripVTControlCharacters } from "node:util";
 import type { Client, ConnectOptions } from "../../../../src/client.ts";
+import type { JoinOptions } from "../../../../src/index.ts";
 import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { splitLine } from "../../../../src/tools/cli/console/command.ts";
@@ -27,9 +28,12 @@ const THIS_PROCESS = new RegExp(`\\S+( host)?, pid ${process.pid}, [\\w.-]+`, "g
 
 type Connect = (options?: ConnectOptions) => Promise<Prompt>;
 
-export const withPrompt = (body: (prompt: Prompt, connect: Connect) => Promise<void>): Promise<void> =>
+export const withPrompt = (
+  body: (prompt: Prompt, connect: Connect) => Promise<void>,
+  quotas: Pick<JoinOptions, "diskQuotaBytes"> = {},
+): Promise<void> =>
   withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
-    await cluster.start("n1");
+    await cluster.start("n1", quotas);
     const connect: Connect = async (options = {}) => {
       const secret = options.secret ?? SECRET;
       const client = await cluster.connect({ ...options, secret });

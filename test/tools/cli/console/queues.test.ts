@@ -12,9 +12,13 @@ import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";
 
 const test = virtualSuite("console: queues");
 const QUEUE_COLUMNS =
-  "queue | failed | active | waiting | delayed | completed | longest wait | size | idle workers | paused";
+  "queue | failed | active | waiting | delayed | completed | longest wait | memory | disk | idle workers | paused";
 const FOR_WORKER = "it needs its turn and a free worker";
 const NO_WORKER = "no worker takes jobs from the queue";
+
+/** The size of an active job depends on the name of this process. */
+const withoutSizes = (lines: readonly string[]): string[] =>
+  lines.map((line) => line.replace(/[1-9]\.\d KiB/g, "SIZE"));
 
 /** Adds jobs to an empty queue, and lets them fail. */
 async function fail(queue: Queue<unknown>, ids: readonly string[], name = "welcome"): Promise<void> {
@@ -34,10 +38,10 @@ test("queues and jobs show the jobs in each state, and job shows one of them", (
     await mails.push("d", { id: "dan" });
     await mails.push("e", { id: "eve", delayMs: 65_000 });
     await sleep(5_000);
-    const summary = [QUEUE_COLUMNS, "mails | 1 | 1 | 1 | 1 | 1 | 5 s | 0.0 KiB | 0 | no"];
-    assert.equal(await run("queues"), summary);
+    const summary = [QUEUE_COLUMNS, "mails | 1 | 1 | 1 | 1 | 1 | 5 s | SIZE | SIZE | 0 | no"];
+    assert.equal(withoutSizes(await run("queues")), summary);
     assert.equal(
-      (await run("jobs mails")).filter((line) => line !== "" && !line.endsWith(" jobs")),
+      withoutSizes(await run("jobs mails")).filter((line) => line !== "" && !line.endsWith(" jobs")),
       [
         ...["Queue", ...summary],
         "id | name | attempts | finished | data | cause | reason",
@@ -235,10 +239,10 @@ test("groups lists the groups of a queue with their limits in pages, and jobs li
     await mails.setLimits({ concurrency: 9, group: { concurrency: 1, rateLimit: { max: 5, durationMs: 60_000 } } });
     await mails.pushBulk(["a", "b", "b1", "b2", "c", "a"].map((group, i) => ({ data: "", id: i, group })));
     await mails.take();
-    assert.equal(await run("groups mails --limit 2"), [
+    assert.equal(withoutSizes(await run("groups mails --limit 2")), [
       "Queue",
-      "queue | failed | active | waiting | delayed | completed | longest wait | groups | size | idle workers | paused",
-      "mails | 0 | 1 | 5 | 0 | 0 | < 1 s | 5 | 0.0 KiB | 0 | no",
+      "queue | failed | active | waiting | delayed | completed | longest wait | groups | memory | disk | idle workers | paused",
+      "mails | 0 | 1 | 5 | 0 | 0 | < 1 s | 5 | SIZE | SIZE | 0 | no",
       "Limits: 9 at a time; each group: 1 at a time, 5 per 1 min.",
       "",
       "Groups",
@@ -295,7 +299,7 @@ test("drain-queue empties a group, a queue, or one state, and leaves active jobs
     assert.equal(await run("drain-queue mails --group a"), ["removed 1 job of the group a of mails"]);
     assert.equal(await run("drain-queue mails"), ["removed 3 jobs of mails"]);
     assert.equal(await run("drain-queue mails failed"), ["removed 2 jobs of mails"]);
-    assert.is((await run("queues"))[1], "mails | 0 | 1 | 0 | 0 | 0 | 1 | 0.0 KiB | 0 | no");
+    assert.is(withoutSizes(await run("queues"))[1], "mails | 0 | 1 | 0 | 0 | 0 | 1 | SIZE | SIZE | 0 | no");
   }));
 
 test("schedules lists the schedules of a queue, and remove-schedule deletes one", () =>
