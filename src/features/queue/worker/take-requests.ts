@@ -10,6 +10,7 @@ import { consumerOf, type OfConsumer } from "../records.ts";
 
 const LAST_ATTEMPT =
   "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
+const WARNING_PAUSE_MS = 3_600_000;
 
 type Terms = Omit<TakeRequest, "queue" | "consumer" | "first" | "count" | "process">;
 
@@ -21,8 +22,8 @@ type Terms = Omit<TakeRequest, "queue" | "consumer" | "first" | "count" | "proce
 export interface Supply {
   /** The most recent response, if it has left no job. */
   drained: Pick<TakeResponse, "throttledMs"> | null;
-  /** True from the warning that the queue is held back, until its backlog is gone. */
-  hasWarned?: boolean;
+  /** The local time until which a held-back queue causes no further warning. */
+  quietUntilMs?: number;
 }
 
 export class TakeRequests {
@@ -62,16 +63,17 @@ export class TakeRequests {
    */
   async ask(wanted: number, terms: Terms, options: CallOptions = {}): Promise<TakeResponse> {
     const count = Math.max(wanted, this.#unanswered);
-    const process = this.#client.environment.processName;
+    const { processName: process, clock } = this.#client.environment;
     const request = { ...terms, queue: this.#queue, consumer: this.id, first: this.#received, count, process };
     this.#unanswered = count;
     const response = await translateRejections(this.#client.machine().take(request, { ...OWN_REQUEST, ...options }));
     const { jobs, hasMore, hold, throttledMs } = response;
     this.#unanswered = jobs.length;
     this.#supply.drained = hasMore ? null : { throttledMs };
-    if (hold !== null && !this.#supply.hasWarned)
+    if (hold !== null && clock.nowMs() >= (this.#supply.quietUntilMs ?? 0)) {
+      this.#supply.quietUntilMs = clock.nowMs() + WARNING_PAUSE_MS;
       warnOfQueue(this.#client.environment, "queue-held-back", this.#queue, describeHold(hold));
-    if (hold !== null || !hasMore) this.#supply.hasWarned = hold !== null;
+    }
     return response;
   }
 
