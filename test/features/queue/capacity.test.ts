@@ -129,6 +129,28 @@ for (const name of ["parents", "children"]) {
   );
 }
 
+test.virtual.slow(
+  "jobs whose steps are packed leave memory for the child that each calls after its sleep",
+  async () => {
+    await using cluster = await testCluster({ nodes: 1, config: { quotaBytes: QUOTA_BYTES }, onEvent: () => {} });
+    const warnings = collectWarnings("sleepers");
+    const queue = cluster.client.queue("sleepers", { defaultJobOptions: { removeOnComplete: true } });
+    for (let i = 0; i < 3; i++) await cluster.client.put(`filler/${i}`, new Uint8Array(1_000_000));
+    const ids = await queue.pushBulk(Array.from({ length: 700 }, () => ({ data: 0 })));
+    let done = 0;
+    const run = async (job: Job<unknown>) => {
+      await Promise.all([1, 2, 3, 4, 5].map((i) => job.step("step", () => i)));
+      await job.sleep("pause", 5_000);
+      await job.child("child", { queue: "children", data: 0 });
+      done++;
+    };
+    await using _parents = queue.work(run, { concurrency: 10 });
+    await using _children = cluster.client.queue("children").work(() => sleep(50).then(() => 1), { concurrency: 5 });
+    while (done < ids.length && warnings.length < 2) await sleep(1_000);
+    assert.not.match(warnings.join(), "Active jobs wait");
+  },
+);
+
 const BACKLOGS = [
   { name: "parents", groups: 1, limits: {} },
   { name: "parents", groups: 50, limits: {} },

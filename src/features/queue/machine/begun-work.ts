@@ -6,11 +6,13 @@
 import type { Growth } from "../../../machine/quota.ts";
 import { addToCount } from "../../../platform/runtime/collections/counts.ts";
 import { emptyTree } from "../../../platform/runtime/collections/tree.ts";
-import { flowOf, groupOf, hasSteps, type OpenJob, stateOf } from "../records.ts";
+import { flowOf, groupOf, hasSteps, type Journal, type OpenJob, stateOf } from "../records.ts";
 import { JobList, ORDERS, type SortKey } from "./job-list.ts";
 import { payloadBytesOfJob, sizeOfJob } from "./job-rows.ts";
 import { payloadBytesOfJournal, sizeOfJournal } from "./journal-tables.ts";
 
+/** A packed journal is small only while its job sleeps, so it also counts with an estimate of what its next run adds. */
+const nextRunBytesOf = ({ steps }: Journal): number => Math.min(1_000, 250 * steps.count);
 const NO_WORK: Growth = { bytes: 0, payloadBytes: 0 };
 type Queue = { readonly name: string; readonly ownWork: BegunJobs; readonly foreignWork: BegunJobs };
 
@@ -66,6 +68,7 @@ export class BegunWork {
       if (journal) this.#countSize(queue.name, sizeOfJournal(journal), payloadBytesOfJournal(journal), sign);
       if (children) this.#countSize(queue.name, children.outcomeBytes, children.payloadBytes, sign);
     }
+    if (journal?.packed) this.#countSize(queue.name, nextRunBytesOf(journal), 0, sign);
     if (stateOf(job) !== "waiting") return;
     const isPushed = !hasOwnWork && owner === null;
     if (isPushed && sign === 1) this.#pushed.set(job, queue);
