@@ -51,12 +51,12 @@ export interface TakeResponse {
 export function take(state: State, request: TakeRequest, context: Context): TakeResponse {
   const { queue: name, consumer, first } = request;
   const queue = openQueue(state, name);
-  workerReportsOf(context)?.handleTake(consumer);
   const jobs = takeJobs(queue, request, context);
   // Starts the counters of a new queue at 0, because an alert can see only the growth of a counter that exists.
   if (jobs.length === 0) state.statistics.count(name, [], 0, context.elapsedMs, state.queues);
   const throttledMs = getThrottledMs(queue, request, context);
   const { count, hold } = admit(queue, context, context.elapsedMs, jobs.length);
+  workerReportsOf(context)?.handleTake(consumer, hold && name);
   const canStart = throttledMs === 0 && count > 0;
   const hasMore = canStart || queue.consumers.has(consumerOf(consumer, first + jobs.length));
   return { jobs, throttledMs, hasMore, hold, revision: context.revision };

@@ -12,8 +12,8 @@ export const WAITS_ACTOR = "waits";
 export interface WorkerReports {
   /** Reports that the number of a queue's jobs that can start might have changed. */
   handleChange(queue: string): void;
-  /** Reports that a worker has asked for jobs. */
-  handleTake(consumer: string): void;
+  /** Reports that a worker has asked for jobs. @param heldBack its queue, if the response says that it is held back */
+  handleTake(consumer: string, heldBack: string | null): void;
 }
 
 export interface IdleWorkers {

@@ -74,7 +74,7 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
   readonly #queues = new Map<string, Queue>();
   /** The queues that `run` has to check. */
   readonly #due = new Set<Queue>();
-  /** The queues whose backlog has been held back. Any entry can free capacity, so `run` checks them after each. */
+  /** The queues that a worker has found held back. Any entry can free capacity, so `run` checks them after each. */
   readonly #heldBack = new Set<string>();
   #checkedIndex = 0;
   /** Two indexes of all waits, including the notified ones. */
@@ -165,7 +165,8 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
     if (queue !== undefined) this.#due.add(queue);
   }
 
-  handleTake(consumer: string): void {
+  handleTake(consumer: string, heldBack: string | null): void {
+    if (heldBack !== null && this.#host.getTerm() !== null) this.#heldBack.add(heldBack);
     const wait = this.#byConsumer.get(consumer);
     if (wait !== undefined && this.#notified.has(wait)) this.#remove(wait);
   }
@@ -221,9 +222,8 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
   /** Notifies one worker for each job that no worker is expected to take. A burst is split into equal shares. */
   #notify(queue: Queue): void {
     const { count, hold } = this.#admit(queue.name);
-    // One worker asks in vain when the queue is first held back, so that its process warns.
+    // Until a worker has found the queue held back, one worker has to ask, so that its process warns.
     const available = Math.max(count, Number(hold !== null && !this.#heldBack.has(queue.name)));
-    if (hold !== null) this.#heldBack.add(queue.name);
     if (available === 0) return;
     const waits = takeTurns(queue, Math.max(available - queue.expectedJobs, queue.replacements));
     const deadlineMs = this.#host.clock.nowMs() + MAX_RESPONSE_MS;

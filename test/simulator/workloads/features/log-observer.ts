@@ -172,7 +172,7 @@ export class LogObserver {
         this.#reportedQueues.add(queue);
         waits?.handleChange(queue);
       },
-      handleTake: (consumer) => waits?.handleTake(consumer),
+      handleTake: (...report) => waits?.handleTake(...report),
     };
     return {
       ...context,
