@@ -100,6 +100,7 @@ export const QUEUE_SCRIPTS: Scripts = {
     callChildren(log);
     await undoSteps(log);
     for (const ms of [1_100, DAY_MS, 30 * DAY_MS]) log.tick(ms);
+    holdBack(log);
   },
 
   /** Work that needs more than one command. */
@@ -324,6 +325,27 @@ function retrySteps(log: ScriptedLog): void {
   }
   call("retry", { queue, id: "job", state: "failed" });
   for (const job of take()) call("nack", { ...job, delayMs: 0, isUnrecoverable: true, attempts: 3 });
+}
+
+/** Jobs pack their steps at each of several sleeps. Their journals hold the queue back, and then overrule priorities. */
+function holdBack(log: ScriptedLog): void {
+  const { queue, call, push, take, ack } = openQueue(log, "held");
+  push(...times(16, (i) => ({ priority: 16 - i, group: `${i % 2}` })));
+  // Twice, because a lower quota shrinks the histories, which frees memory.
+  for (let i = 0; i < 2; i++) log.setQuota(log.state.stateBytes + 25_000);
+  const counts = new Map<string, number>();
+  for (let round = 0; round < 50; round++) {
+    for (const job of take()) {
+      const index = counts.get(job.id) ?? 0;
+      counts.set(job.id, index + 1);
+      const first = index === 0 && ({ value: new Uint8Array(300), hasUndo: true } as const);
+      const wait = { ...STEP, index: index + 1, type: "sleep", delayMs: 100 } as const;
+      call("recordSteps", { ...job, steps: [{ ...STEP, ...first, index, order: index + 1, after: index }, wait] });
+      if (index === 7) ack(job);
+      else call("giveBack", { queue, consumer: job.consumer, suspension: { waits: [wait.index], messageCount: 0 } });
+    }
+    if (round > 14) log.tick(200);
+  }
 }
 
 /** A bug blocks a job with steps, with a growing back-off, and fails a job without steps. */
