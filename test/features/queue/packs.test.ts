@@ -70,6 +70,18 @@ test("a failed undo names its packed step, and retry repeats only that undo", ()
     assert.equal(ran, ["release", "refund", "refund"]);
   }));
 
+test("retry repeats a step that has failed before a suspension", () =>
+  withWorkflow(async ({ queue, start, ran }) => {
+    await start(async (job) => {
+      const charge = job.step("charge", () => ran.push("charge") === 1 && fail());
+      await job.sleep("pause", 1_000);
+      await charge;
+    });
+    assert.match(await failureOf(queue), "declined");
+    await queue.retry("a");
+    assert.is(await failureOf(queue), "completed");
+  }));
+
 test("retry does not repeat a failed step for which a packed step has compensated", () =>
   withWorkflow(async ({ queue, start, step, ran, waitsIn }) => {
     await start(async (job) => {

@@ -140,6 +140,7 @@ export const CAPACITY_MUTANTS: readonly Mutant[] = [
     rule: "A failed step keeps its row, because `retry` can change it.",
     profile: "calm",
     features: ["queue-workflows"],
+    rare: "A job has to sleep between a failure and its end. features/queue/packs.test.ts detects it.",
     edits: [{ file: JOURNAL_TABLES, find: " && !row.hasFailed", replace: "" }],
   },
   {
