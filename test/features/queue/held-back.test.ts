@@ -64,6 +64,22 @@ test.virtual.slow("a job that is added with `from` to a held-back queue starts b
   }),
 );
 
+test.virtual.slow("a restart with a higher memory quota lets a queue that this quota holds back begin more jobs", () =>
+  withNodes({}, async (hosts) => {
+    await hosts.found(["n1"], optionsOf(["n1"], { quotaBytes: QUOTA_BYTES, limits: {} }));
+    const [client, warnings] = [await hosts.connectTo("n1"), collectWarnings("memory")];
+    for (const key of range(3)) await client.put(`filler/${key}`, LARGE.repeat(10));
+    const queue = client.queue("memory");
+    const ids = await queue.pushBulk(range(800).map((data) => ({ data })));
+    await using _worker = queue.work((job) => job.receive("never"), { concurrency: 50 });
+    await eventually("the warning", () => warnings.length > 0);
+    assert.match(warnings.join(), "more memory or a higher `quotaBytes`");
+    await hosts.stop("n1");
+    await hosts.start("n1", optionsOf(["n1"], { quotaBytes: 2 * QUOTA_BYTES, limits: {} }));
+    while ((await queue.getJobCounts()).delayed < ids.length) await sleep(1_000);
+  }),
+);
+
 interface Tools {
   readonly own: Queue<unknown>;
   readonly other: Queue<unknown>;
