@@ -64,6 +64,10 @@ class ReplayedLog {
   readonly entries = new Map<number, DurableEntry>();
   readonly #frames: DurableFrame[] = [];
 
+  get end(): EntryId {
+    return { index: this.lastIndex, term: this.entries.get(this.lastIndex)?.term ?? this.base.term };
+  }
+
   copy(): ReplayedLog {
     const { base, lastIndex, term, votedFor } = this;
     const copy = Object.assign(new ReplayedLog(), { base, lastIndex, term, votedFor });
@@ -122,6 +126,8 @@ export class DurableLog {
   #foundingConfiguration = EMPTY_CONFIGURATION;
   /** For the path of each segment, the entry just before the first entry of the segment. */
   readonly #segmentBases = new Map<string, EntryId>();
+  /** A segment that a restart has begun. Its base depends on the unflushed frames that the restart has found. */
+  #segmentOfRecovery: string | null = null;
   /** Written but not flushed, oldest first. */
   #unsyncedFrames: DurableFrame[] = [];
   /** Unsynced frames whose flush has failed. */
@@ -209,6 +215,8 @@ export class DurableLog {
     const text = JSON.stringify(state);
     const match = this.#possibleStates.find((possible) => JSON.stringify(possible.state) === text);
     if (match !== undefined) this.#log = match.log.copy();
+    if (this.#segmentOfRecovery !== null) this.#segmentBases.set(this.#segmentOfRecovery, this.#log.end);
+    this.#segmentOfRecovery = null;
     this.#snapshots.update(this.#disk);
     this.#foundingConfiguration = foundingConfiguration;
     this.#unsyncedFrames = [];
@@ -259,10 +267,8 @@ export class DurableLog {
       },
       close: () => file.close(),
       write: async (offset, chunks) => {
-        const { lastIndex, entries, base } = this.#log;
-        if (offset === 0) {
-          this.#segmentBases.set(path, { index: lastIndex, term: entries.get(lastIndex)?.term ?? base.term });
-        }
+        if (offset === 0) this.#segmentBases.set(path, this.#log.end);
+        if (offset === 0 && !this.#isRecovered) this.#segmentOfRecovery = path;
         for (const chunk of chunks) {
           // Skips the header at offset 0, which only repeats what older segments contain. Also skips chunks of zeros,
           // which reserve space for later frames.
