@@ -151,6 +151,16 @@ test.virtual.slow(
   },
 );
 
+test("a parent adds children to another queue although its own queue has used up its share", async () => {
+  await using cluster = await start();
+  collectWarnings("crowded");
+  const queue = cluster.client.queue("crowded");
+  await queue.push(0);
+  const from = await queue.take();
+  while ((await outcomeOf(queue.push(LARGE, { from }))) === "done");
+  assert.is(await outcomeOf(from.waitForChildren([{ queue: "other", data: LARGE }])), "done");
+});
+
 const BACKLOGS = [
   { name: "parents", groups: 1, limits: {} },
   { name: "parents", groups: 50, limits: {} },

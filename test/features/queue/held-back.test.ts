@@ -133,8 +133,7 @@ for (const [i, [name, runRoot]] of Object.entries(STOPS).entries()) {
         await sleep(60_000);
         assert.ok(completed.length < roots);
         assert.match(warnings.join(), "`diskQuotaBytes`");
-        // Two crossed queues stop before they have begun much. Their active jobs wait, and warn.
-        assert.is((await a.status()).heldBackBy?.quota, name.startsWith("two") ? undefined : "disk");
+        assert.is((await a.status()).heldBackBy?.quota, "disk");
         await raiseQuota(hosts);
         while (completed.length + errors.length < roots) await sleep(1_000);
         assert.equal([errors, new Set(completed).size, new Set(steps).size], [[], roots, steps.length]);
