@@ -62,8 +62,16 @@ test("a little begun work holds nothing back, and neither do the messages of job
   begin(machine, "sleeps");
   machine.push("new");
   machine.command("send", { queue: "q", id: "new", name: "early", value: LARGE });
-  leaveFree(machine, 0, LARGE.byteLength);
+  leaveFree(machine, 0, 1.5 * LARGE.byteLength);
   assert.equal(machine.runAll(), ["new"]);
+});
+
+test("begun work without payloads counts toward the disk quota too", () => {
+  const machine = new TestQueues();
+  begin(machine, "small", {}, { value: new Uint8Array(500) });
+  machine.push("new");
+  leaveFree(machine, 400);
+  assert.is(machine.job("new")?.waitingFor, "capacity");
 });
 
 test.slow("a paused group with many old jobs hides no begun job of another group", () => {

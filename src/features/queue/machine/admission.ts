@@ -28,10 +28,11 @@ export function findRestriction(queue: QueueState, quota: QuotaReader, taken = 0
   for (const owner of [name, ...queuesAbove(state, next)]) {
     const { bytes, payloadBytes } = state.begun.sizeOf(owner);
     if (bytes === 0) continue;
+    const diskBytes = bytes + payloadBytes; // The disk quota counts rows too.
     // A little work holds nothing back, so that one sleeping job can't stop a full queue of other jobs.
     const shortage = quota.findShortage("accepted", owner, {
       bytes: bytes > quota.historyBytes ? bytes : 0,
-      payloadBytes: payloadBytes > quota.historyPayloadBytes ? payloadBytes : 0,
+      payloadBytes: diskBytes > quota.historyPayloadBytes ? diskBytes : 0,
     });
     if (shortage === null) continue;
     const hold = { queue: owner, quota: shortage.isDisk ? "disk" : "memory" } as const;
