@@ -15,7 +15,7 @@ export const JOB_EDIT_MUTANTS: readonly Mutant[] = [
       {
         file: "features/queue/machine/new-jobs.ts",
         find: "index: children.count",
-        replace: "index: children.count - before.count",
+        replace: "index: children.count - job.children.count",
       },
     ],
   },
