@@ -128,8 +128,8 @@ export interface JournalPage extends Pick<Journal, "waits"> {
 export type WholeJournal = Omit<JournalPage, "steps" | "packs"> & { readonly steps: StoredStep[] };
 
 /**
- * Reads a journal, page by page. Returns null if there is no such job, or if it is deleted between two pages. A step that
- * is packed between two pages is not missed, because the packs come after the steps.
+ * Reads a journal, page by page. Returns null if there is no such job, or if it is deleted between two pages. A step
+ * that is packed between two pages is not missed, because the packs come after the steps.
  *
  * @throws ConclaveError `DATA_CORRUPT` if no node has an intact copy of a pack
  */

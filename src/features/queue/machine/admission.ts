@@ -1,6 +1,6 @@
 /**
  * While the work that a queue has begun takes more than is still free, the queue is *held back*: it begins nothing new,
- * and runs that work oldest first. A job can grow a hundredfold once it runs, so no limit on `push` protects the quotas.
+ * and runs that work oldest first. A job can grow a hundredfold once it runs, so no limit on `push` is enough.
  */
 
 import type { QuotaReader } from "../../../machine/typed/definition.ts";
@@ -15,8 +15,10 @@ import type { QueueState } from "./state.ts";
 const ACTIVE_JOB_BYTES = 1_000;
 
 /**
- * Returns the lists of the only jobs that may start, or null if any job may. `hold` is null if the work of another queue
- * only changes the order. @param taken the number of jobs that the running command has started so far
+ * Returns the lists of the only jobs that may start, or null if any job may. `hold` is null if the work of another
+ * queue only changes the order.
+ *
+ * @param taken the number of jobs that the running command has started so far
  */
 export function findRestriction(queue: QueueState, quota: QuotaReader, taken = 0, next = nextInTurn(queue)) {
   const { state, name, ownWork, foreignWork } = queue;

@@ -11,7 +11,7 @@ import { JobList, ORDERS, type SortKey } from "./job-list.ts";
 import { payloadBytesOfJob, sizeOfJob } from "./job-rows.ts";
 import { payloadBytesOfJournal, sizeOfJournal } from "./journal-tables.ts";
 
-/** A packed journal is small only while its job sleeps, so it also counts with an estimate of what its next run adds. */
+/** A packed journal is small only while its job sleeps, so an estimate of what its next run adds counts too. */
 const nextRunBytesOf = ({ steps }: Journal): number => Math.min(1_000, 250 * steps.count);
 const NO_WORK: Growth = { bytes: 0, payloadBytes: 0 };
 type Queue = { readonly name: string; readonly ownWork: BegunJobs; readonly foreignWork: BegunJobs };

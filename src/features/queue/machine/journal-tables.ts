@@ -95,8 +95,8 @@ export class JournalTables {
   }
 
   /**
-   * Packs the steps that can no longer change, as far as the disk quota allows. Returns the new journal of the job. Each
-   * run reads all packs, so a job with many packs first collects more steps.
+   * Packs the steps that can no longer change, as far as the disk quota allows. Returns the new journal of the job.
+   * Each run reads all packs, so a job with many packs first collects more steps.
    */
   pack(queue: string, journal: Journal, context: CommandContext<never>): Journal {
     const rows = [...this.#rowsOf(queue, journal)].filter(([, row]) => row.order && !row.hasFailed && !isUndone(row));

@@ -39,11 +39,8 @@ export function suspended(
     throw invalid("A job can only be suspended in the waits of its journal.");
   const wakeMs = journals.hasAwaitedMessage(name, journal, messageCount) ? wakeDelayOf(job) : Number.POSITIVE_INFINITY;
   const delayMs = Math.min(dueMs - context.elapsedMs, wakeMs);
-  return suspendedFor(
-    { ...job, journal: delayMs > 0 ? journals.pack(name, journal, context) : journal },
-    delayMs,
-    context,
-  );
+  const stored = delayMs > 0 ? journals.pack(name, journal, context) : journal;
+  return suspendedFor({ ...job, journal: stored }, delayMs, context);
 }
 
 /** Returns a job that stays in the waits of its journal for some time. After that time, it is waiting. */

@@ -91,7 +91,7 @@ export function stepTable(steps: readonly StepInfo[], args: Arguments, context: 
   return withoutEmpty(["error"], { title: "Steps", columns, rows, note, next });
 }
 
-/** Returns the steps of a job, or why they can't be read. An operator needs the rest of the job above all in that case. */
+/** Returns the steps of a job, or why they can't be read. The rest of the job is shown in either case. */
 export async function readSteps(queue: string, id: string, { client, signal }: ConsoleContext) {
   try {
     return [(await client.queue(queue).getJobSteps(id, { signal })) ?? [], null] as const;
