@@ -68,9 +68,9 @@ test("a little begun work holds nothing back, and neither do the messages of job
 
 test("begun work without payloads counts toward the disk quota too", () => {
   const machine = new TestQueues();
-  begin(machine, "small", {}, { value: new Uint8Array(500) });
+  begin(machine, "small", {}, { value: new Uint8Array(200) });
   machine.push("new");
-  leaveFree(machine, 400);
+  leaveFree(machine, 100);
   assert.is(machine.job("new")?.waitingFor, "capacity");
 });
 
