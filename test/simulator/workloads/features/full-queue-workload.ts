@@ -8,7 +8,7 @@ import type { ChildJob, Job, Queue, QueueWorker } from "../../../../src/client.t
 import type { Ack } from "../../../../src/features/queue/records.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
-import { ballast, diskBytesFor, type Limit, quotaFor } from "./ballast.ts";
+import { ballast, type Limit, quotaFor } from "./ballast.ts";
 import { type FeatureContext, type FeatureWorkload, isExpected } from "./feature.ts";
 import type { ObservedMachineEvent } from "./log-observer.ts";
 import { StartCounter } from "./start-counter.ts";
@@ -26,6 +26,8 @@ const MAX_DRAIN_MS = 25_000;
 const FULL_DISK_CHANCE = 0.25;
 /** A few jobs fill the capacity that the first size leaves. Their results then do not fit beside the second size. */
 const BALLAST = { usual: 0.55, large: 0.62 };
+/** Only the memory quota limits active jobs. So a full disk must still hold twice what all of them add at once. */
+const DISK_BYTES = 1_500 * 1024;
 
 const getQueue = ({ client }: Worker, name = QUEUE): Queue<string> => client.queue<string>(name, OPTIONS);
 
@@ -61,7 +63,7 @@ export class FullQueueWorkload implements FeatureWorkload {
   }
 
   diskBytesOf(): number | undefined {
-    return diskBytesFor(this.#limit);
+    return this.#limit === "disk" ? DISK_BYTES : undefined;
   }
 
   async work(worker: Worker): Promise<void> {
