@@ -8,7 +8,7 @@ import type { ChildJob, Job, Queue, QueueWorker } from "../../../../src/client.t
 import type { Ack } from "../../../../src/features/queue/records.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
-import { ballast, type Limit, quotaFor } from "./ballast.ts";
+import { ballast, quotaFor } from "./ballast.ts";
 import { type FeatureContext, type FeatureWorkload, isExpected } from "./feature.ts";
 import type { ObservedMachineEvent } from "./log-observer.ts";
 import { StartCounter } from "./start-counter.ts";
@@ -24,8 +24,8 @@ const BULK = 3;
 const WAIT_MS = 500;
 const MAX_DRAIN_MS = 25_000;
 const FULL_DISK_CHANCE = 0.25;
-/** A few jobs fill the capacity that the first size leaves. Their results then do not fit beside the second size. */
-const BALLAST = { usual: 0.55, large: 0.62 };
+/** Jobs fill the capacity that the usual size leaves. Their results then do not fit beside the size for the limit. */
+const BALLAST = { usual: 0.55, memory: 0.62, disk: 1.5 };
 /** Only the memory quota limits active jobs. So a full disk must still hold twice what all of them add at once. */
 const DISK_BYTES = 1_500 * 1024;
 
@@ -39,7 +39,7 @@ export class FullQueueWorkload implements FeatureWorkload {
   readonly faultKinds: FeatureWorkload["faultKinds"];
   readonly #context: FeatureContext;
   readonly #starts: StartCounter;
-  readonly #limit: Limit;
+  readonly #limit: "memory" | "disk";
   /** With two queues, each job is added with children in the second queue, or adds them when it runs. */
   readonly #queues: readonly string[];
   /** Without ballast, results are small, so that the share for follow-ups suffices for all running jobs. */
@@ -51,7 +51,7 @@ export class FullQueueWorkload implements FeatureWorkload {
     const { prng } = context;
     this.#context = context;
     this.#starts = new StartCounter(context);
-    this.#limit = prng.pick<Limit>(["memory", "disk"]);
+    this.#limit = prng.pick(["memory", "disk"] as const);
     this.#queues = prng.chance(0.35) ? [QUEUE, CHILDREN] : [QUEUE];
     this.#usesBallast = this.#queues.length > 1 || prng.chance(0.5);
     this.faultKinds = prng.chance(FULL_DISK_CHANCE) ? ["full-disk"] : [];
@@ -72,7 +72,7 @@ export class FullQueueWorkload implements FeatureWorkload {
     this.#hasBallast = true;
     if (!this.#isFull || prng.chance(0.6)) return this.#fill(worker);
     if (this.#usesBallast && prng.chance(0.3))
-      await this.#tryToAdd(client.machine(ballast).resize(prng.pick(Object.values(BALLAST))));
+      await this.#tryToAdd(client.machine(ballast).resize(prng.pick([BALLAST.usual, BALLAST[this.#limit]])));
     // Parents run less often, so that the results of their children pile up.
     const name = prng.chance(0.25) ? QUEUE : this.#queues.at(-1);
     await using _running = this.#startWorker(worker, name);
