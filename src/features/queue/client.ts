@@ -47,6 +47,7 @@ import {
   GROUP_OPTIONS,
   type GroupOptions,
   JOB_LIMITS,
+  type JobOptions,
   PAUSE_OPTIONS,
   type PauseOptions,
   type PushBulkOptions,
@@ -66,15 +67,14 @@ import {
   toSentOptions,
 } from "./options.ts";
 import type { Queue, Schedule } from "./queue.ts";
-import { DEFAULT_ATTEMPTS, type JobLimits, type OfJob, type QueueLimits, type TakeOptions } from "./records.ts";
+import { DEFAULT_ATTEMPTS, type JobLimits, type OfJob, type QueueLimits } from "./records.ts";
 import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
-import { Completions } from "./worker/completions.ts";
 import type { Caller } from "./worker/consumer.ts";
 import type { Job } from "./worker/job.ts";
-import { takeAgain, takeNext, unblockJobs } from "./worker/take.ts";
+import { takeNext } from "./worker/take.ts";
 import type { TakenJob } from "./worker/taken-job.ts";
 import type { WorkOptions } from "./worker/work-options.ts";
-import { FunctionWorker, type QueueWorker, type WorkerSource } from "./worker/worker.ts";
+import { FunctionWorker, type QueueWorker } from "./worker/worker.ts";
 
 const WITHOUT_MAX_ATTEMPTS = { maxAttempts: Number.MAX_SAFE_INTEGER, defaultAttempts: DEFAULT_ATTEMPTS };
 const JOB_GOES_ON = "The job is not cancelled. If it has not started, `waitingFor` of `getJob` says why.";
@@ -83,7 +83,7 @@ const JOB_GOES_ON = "The job is not cancelled. If it has not started, `waitingFo
 export class WorkQueue<T> implements Queue<T> {
   readonly name: string;
   readonly #client: QueueClientOptions;
-  readonly #options: TakeOptions & Required<Pick<QueueOptions, "defaultJobOptions">>;
+  readonly #defaultJobOptions: JobOptions;
   readonly #pusher: Pusher;
   readonly #caller: Caller;
   readonly #reader: JobReader<T>;
@@ -99,9 +99,10 @@ export class WorkQueue<T> implements Queue<T> {
     this.#client = client;
     this.name = name;
     const attempts = maxAttempts === undefined ? WITHOUT_MAX_ATTEMPTS : { maxAttempts };
-    this.#options = { visibilityTimeoutMs, ...attempts, defaultJobOptions };
+    const takeOptions = { queue: name, visibilityTimeoutMs, ...attempts };
+    this.#defaultJobOptions = defaultJobOptions;
     this.#pusher = new Pusher(client, { queue: name, maxItems, maxBytes }, defaultJobOptions).standFor(this);
-    this.#caller = { pusher: this.#pusher, drained: null, maxCalls: 1 };
+    this.#caller = { options: takeOptions, pusher: this.#pusher, drained: null, maxCalls: 1 };
     this.#reader = new JobReader(client, name);
   }
 
@@ -115,28 +116,11 @@ export class WorkQueue<T> implements Queue<T> {
 
   async take(options: { readonly signal?: AbortSignal } = {}): Promise<TakenJob<T>> {
     checkOptions("queue.take", options, SIGNAL_OPTIONS);
-    return (await this.#take(options.signal)).start();
-  }
-
-  #take(signal: AbortSignal | undefined): Promise<TakenJob<T>> {
-    return takeNext<T>(this.#client, this.#takeOptions, this.#caller, signal);
-  }
-
-  get #takeOptions(): TakeOptions & Pick<OfJob, "queue"> {
-    const { defaultJobOptions: _, ...options } = this.#options;
-    return { queue: this.name, ...options };
+    return (await takeNext<T>(this.#client, this.#caller, options.signal)).start();
   }
 
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {
-    const { environment, reloads } = this.#client;
-    const source: WorkerSource<T> = {
-      ...{ environment, reloads, queue: this.name },
-      completions: new Completions(this.#client, this.name, this.#caller),
-      take: (signal) => this.#take(signal),
-      takeAgain: (attempt) => takeAgain(this.#client, this.#takeOptions, this.#caller, attempt),
-      unblockJobs: (signal) => unblockJobs(this.#client, this.name, signal),
-    };
-    return new FunctionWorker(source, run, options);
+    return new FunctionWorker(this.#client, this.#caller, run, options);
   }
 
   async send(jobId: string | number, name: string, given: unknown, sendOptions: SendOptions = {}): Promise<boolean> {
@@ -225,7 +209,7 @@ export class WorkQueue<T> implements Queue<T> {
   async #schedule(id: string, data: T, options: ScheduleOptions): Promise<void> {
     const repetition = toRepetition(options);
     const next = await parseRepetition(repetition);
-    const jobOptions = toSentOptions("queue.schedule", options, this.#options.defaultJobOptions);
+    const jobOptions = toSentOptions("queue.schedule", options, this.#defaultJobOptions);
     const job = { data: encodeJobData(data), ...jobOptions };
     const { missed = "last", limit, endAt } = options;
     const end = {

@@ -30,10 +30,9 @@ const CONFIRMATION_SHARE = 0.8;
  */
 const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => hasStalled && isLast && attempt > 2;
 
-type Options = TakeOptions & Pick<OfConsumer, "queue">;
-
 /** The queue object through which a call of `take` is made. */
 export interface Caller extends Supply {
+  readonly options: TakeOptions & Pick<OfConsumer, "queue">;
   readonly pusher: Pusher;
   /** The largest number of calls that have shared a consumer, which is usually the `concurrency` of a worker. */
   maxCalls: number;
@@ -48,22 +47,16 @@ interface Call {
 }
 
 /** Waits for a job, and takes it. */
-export function takeJob<T>(
-  client: QueueClientOptions,
-  options: Options,
-  caller: Caller,
-  signal?: AbortSignal,
-): Promise<TakenJob<T>> {
+export function takeJob<T>(client: QueueClientOptions, caller: Caller, signal?: AbortSignal): Promise<TakenJob<T>> {
   if (isAborted(signal)) return Promise.reject(abortedError(signal));
-  const { queue, visibilityTimeoutMs, maxAttempts, defaultAttempts } = options;
+  const { queue, visibilityTimeoutMs, maxAttempts, defaultAttempts } = caller.options;
   const key = joinNames(queue, `${visibilityTimeoutMs} ${maxAttempts} ${defaultAttempts}`);
-  const consumer = client.openJobs.consumers.get(key) ?? new Consumer(client, options, key, caller);
+  const consumer = client.openJobs.consumers.get(key) ?? new Consumer(client, key, caller);
   return consumer.add(caller.pusher, signal) as Promise<TakenJob<T>>;
 }
 
 class Consumer {
   readonly #client: QueueClientOptions;
-  readonly #options: Options;
   readonly #key: string;
   readonly #caller: Caller;
   readonly #requests: TakeRequests;
@@ -71,12 +64,11 @@ class Consumer {
   readonly #calls = new Set<Call>();
   readonly #ended = new AbortController();
 
-  constructor(client: QueueClientOptions, options: Options, key: string, caller: Caller) {
+  constructor(client: QueueClientOptions, key: string, caller: Caller) {
     this.#client = client;
-    this.#options = options;
     this.#key = key;
     this.#caller = caller;
-    this.#requests = new TakeRequests(client, options.queue, caller);
+    this.#requests = new TakeRequests(client, caller.options.queue, caller);
     client.openJobs.holders.add(this);
     this.#setOpen(true);
     runSoon(() => void this.#run());
@@ -119,14 +111,15 @@ class Consumer {
   /** Asks for jobs until all calls have one. */
   async #serve(): Promise<void> {
     const { environment } = this.#client;
-    const { visibilityTimeoutMs } = this.#options;
+    const { options } = this.#caller;
+    const { visibilityTimeoutMs } = options;
     const { signal } = this.#ended;
     for (let { mustWait } = this.#requests; this.#calls.size > 0; ) {
       const share = mustWait ? await this.#wait() : Number.POSITIVE_INFINITY;
       signal.throwIfAborted();
       this.#setOpen(false);
       const askedMs = environment.clock.nowMs();
-      const response = await this.#requests.ask(Math.min(this.#calls.size, share), this.#options, { signal });
+      const response = await this.#requests.ask(Math.min(this.#calls.size, share), options, { signal });
       signal.throwIfAborted();
       const { jobs, hasMore, revision } = response;
       const respondedMs = environment.clock.nowMs();
@@ -155,7 +148,7 @@ class Consumer {
    */
   async #confirm(response: TakeResponse): Promise<boolean> {
     const { environment, openJobs } = this.#client;
-    const { queue, visibilityTimeoutMs } = this.#options;
+    const { queue, visibilityTimeoutMs } = this.#caller.options;
     const options = { timeoutMs: visibilityTimeoutMs * CONFIRMATION_SHARE, signal: this.#ended.signal };
     const deadlineMs = environment.clock.nowMs() + options.timeoutMs;
     const outcomes = await this.#requests.confirm(response, options);
@@ -171,7 +164,7 @@ class Consumer {
   }
 
   #deliver(jobs: readonly AssignedJob[], requestedMs: number, revision: number): TakenJob<unknown>[] {
-    const request = { ...this.#options, requestedMs, revision };
+    const request = { ...this.#caller.options, requestedMs, revision };
     const delivered: TakenJob<unknown>[] = [];
     for (const call of this.#calls) {
       const job = jobs[delivered.length];

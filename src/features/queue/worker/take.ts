@@ -6,7 +6,7 @@ import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { isAborted } from "../../../platform/runtime/async/abort.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_BULK_SIZE } from "../machine/arguments.ts";
-import type { OfTakenJob, TakeOptions } from "../records.ts";
+import type { OfTakenJob } from "../records.ts";
 import { toContinuation } from "../repetition.ts";
 import { payloadDelayOf } from "../unavailable.ts";
 import { type Caller, takeJob } from "./consumer.ts";
@@ -26,29 +26,27 @@ export type UnstartedJob = Pick<
 /** @throws ConclaveError `ABORTED`, `CLOSED` */
 export async function takeNext<T>(
   client: QueueClientOptions,
-  request: TakeOptions & { readonly queue: string },
   caller: Caller,
-  signal: AbortSignal | undefined,
+  signal?: AbortSignal,
 ): Promise<TakenJob<T>> {
   for (;;) {
-    const job = await takeJob<T>(client, request, caller, signal);
+    const job = await takeJob<T>(client, caller, signal);
     if (job.schedule === undefined && job.dataProblem === null && !job.needsProbe && !job.isCancelled)
       return job.startTrace();
     // If the call was aborted, the next `takeJob` rejects.
     const isWanted = (): boolean => !isAborted(signal) && job.interruption === null;
-    if (await prepareStart(client, request.queue, job, isWanted)) return job.startTrace();
+    if (await prepareStart(client, caller.options.queue, job, isWanted)) return job.startTrace();
   }
 }
 
 /** Takes a job again that this client has given back. Returns null if the job has moved on. */
 export async function takeAgain<T>(
   client: QueueClientOptions,
-  { queue, ...options }: TakeOptions & { readonly queue: string },
-  { pusher }: Caller,
+  { pusher, options }: Caller,
   { id, serial, token }: Omit<OfTakenJob, "queue" | "consumer">,
 ): Promise<TakenJob<T> | null> {
   const { environment, machine } = client;
-  const consumer = { queue, consumer: environment.random.id() };
+  const consumer = { queue: options.queue, consumer: environment.random.id() };
   const request = { ...consumer, ...options, id, serial, token, process: environment.processName };
   let requestedMs = 0;
   const response = await retryUntilAvailable(environment, () => {

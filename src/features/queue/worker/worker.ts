@@ -12,10 +12,12 @@ import { type Resolvers, withResolvers } from "../../../platform/runtime/async/r
 import { ShortLivedMap, ShortLivedSet } from "../../../platform/runtime/collections/short-lived.ts";
 import { Turns } from "../../shared/turns.ts";
 import type { QueueClientOptions } from "../context.ts";
-import type { Completions } from "./completions.ts";
+import { Completions } from "./completions.ts";
+import type { Caller } from "./consumer.ts";
 import { Failures } from "./failures.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
 import { Runner, type Work } from "./runner.ts";
+import { takeAgain, takeNext, unblockJobs } from "./take.ts";
 import type { TakenJob } from "./taken-job.ts";
 import type { Outcome } from "./threads/pool.ts";
 import type { LateAttempt } from "./threads/protocol.ts";
@@ -50,17 +52,10 @@ export interface QueueWorker {
 
 const MAX_CONCURRENCY = 1_000;
 
-export interface WorkerSource<T> extends Pick<QueueClientOptions, "environment" | "reloads"> {
-  readonly queue: string;
-  readonly completions: Completions;
-  take(signal: AbortSignal): Promise<TakenJob<T>>;
-  takeAgain(attempt: LateAttempt): Promise<TakenJob<T> | null>;
-  unblockJobs(signal: AbortSignal): Promise<void>;
-}
-
 /** The worker that `queue.work` returns. It has a *slot* for each job that it can run, which is a loop over jobs. */
 export class FunctionWorker<T> implements QueueWorker {
-  readonly #source: WorkerSource<T>;
+  readonly #client: QueueClientOptions;
+  readonly #caller: Caller;
   readonly #failures: Failures<T>;
   readonly #runner: Runner<T>;
   /**
@@ -89,7 +84,7 @@ export class FunctionWorker<T> implements QueueWorker {
     nameCallers(FunctionWorker.prototype);
   }
 
-  constructor(source: WorkerSource<T>, run: Work<T>, options: WorkOptions<T>) {
+  constructor(client: QueueClientOptions, caller: Caller, run: Work<T>, options: WorkOptions<T>) {
     checkOptions("queue.work", options, WORK_OPTIONS);
     if (typeof run !== "function" && typeof run?.href !== "string") {
       throw invalidArgument("queue.work needs a function, or the URL of a module. For a path, use `pathToFileURL`.");
@@ -98,16 +93,13 @@ export class FunctionWorker<T> implements QueueWorker {
     if (maxRunMs !== undefined && !(maxRunMs > 0)) {
       throw invalidArgument(`maxRunMs must be more than 0, not ${maxRunMs}. For no limit, leave it out.`);
     }
-    const { environment, queue } = source;
-    this.#source = source;
+    const { environment, reloads } = client;
+    const { queue } = caller.options;
+    this.#client = client;
+    this.#caller = caller;
     this.#failures = new Failures(environment, queue, bindCallbacks(options));
-    this.#runner = new Runner(
-      environment,
-      source.completions,
-      run,
-      this.#failures,
-      (...late) => void this.#endLate(...late),
-    );
+    const completions = new Completions(client, queue, caller);
+    this.#runner = new Runner(environment, completions, run, this.#failures, (...late) => void this.#endLate(...late));
     this.#turns = new Turns(environment.clock);
     this.setConcurrency(concurrency);
     // A paused worker has no call that would fail when the client closes.
@@ -117,8 +109,8 @@ export class FunctionWorker<T> implements QueueWorker {
         this.#stop();
         void this.#runner.threads?.close(); // A function might hang after it has ended its attempt.
       });
-    this.#unregister = source.reloads?.addWorker(queue, () => void this.close());
-    void source.unblockJobs(this.#closing.signal);
+    this.#unregister = reloads?.addWorker(queue, () => void this.close());
+    void unblockJobs(client, queue, this.#closing.signal);
   }
 
   get concurrency(): number {
@@ -157,7 +149,7 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#stop();
     if (timeoutMs === undefined) return this.#ended.promise;
     await new Promise<void>((resolve, reject) => {
-      const timer = this.#source.environment.clock.setTimer(timeoutMs, () => {
+      const timer = this.#client.environment.clock.setTimer(timeoutMs, () => {
         void this.#releaseJobs().then(() => resolve(this.#runner.threads?.close()));
       });
       this.#ended.promise.then(resolve, reject).finally(() => timer.cancel());
@@ -171,7 +163,7 @@ export class FunctionWorker<T> implements QueueWorker {
   /** Gives all jobs back. First waits briefly for the responses to completions that are in flight. */
   async #releaseJobs(): Promise<void> {
     const releases = Array.from(this.#jobs.entries(), async ([job, completed]) => {
-      if (completed !== null) await waitAtMost(this.#source.environment, MAX_STOP_MS, completed);
+      if (completed !== null) await waitAtMost(this.#client.environment, MAX_STOP_MS, completed);
       await job.release();
     });
     await Promise.all(releases);
@@ -243,7 +235,7 @@ export class FunctionWorker<T> implements QueueWorker {
   async #endLate(attempt: LateAttempt, outcome: Outcome): Promise<void> {
     this.#unfinishedSlots++;
     // If the client is closed, the job stays suspended until one of its waits ends.
-    const job = await this.#source.takeAgain(attempt).catch(() => null);
+    const job = await takeAgain<T>(this.#client, this.#caller, attempt).catch(() => null);
     job?.keep(this.#failures, this.#closing.signal);
     const result = job && (await this.#runner.run(job, outcome));
     if (job !== null && result !== null) await this.#runner.complete(job, result);
@@ -256,7 +248,7 @@ export class FunctionWorker<T> implements QueueWorker {
     const { signal } = this.#taking;
     try {
       if (this.#runner.loadThread !== null) await this.#runner.loadThread(signal);
-      const job = await this.#source.take(signal);
+      const job = await takeNext<T>(this.#client, this.#caller, signal);
       this.#jobs.set(job, null);
       job.keep(this.#failures, this.#closing.signal);
       return job;
