@@ -21,7 +21,7 @@ import { encodeJson, resultNotStored } from "../../features/queue/data.ts";
 import type { ReturnRequest } from "../../features/queue/machine/attempts.ts";
 import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
 import type { Failure, OfConsumer, OfTakenJob, Report } from "../../features/queue/records.ts";
-import { Completions } from "../../features/queue/worker/completions.ts";
+import { batchAcks } from "../../features/queue/worker/completions.ts";
 import { toReason } from "../../features/queue/worker/failures.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { nameCallers } from "../../platform/caller.ts";
@@ -67,7 +67,7 @@ const MAX_DATA_POINTS = 60;
 
 export class Backend extends Schedulers implements IQueueBackend {
   readonly #fetcher = new Fetcher(this.link, this.options, () => this.#held.size);
-  readonly #completions = new Completions(this.link.queues, this.queue, this.#fetcher, this.link.defer);
+  readonly #sendAck = batchAcks(this.link.queues, this.queue, this.#fetcher, this.link.defer);
   readonly #held = new Map<string, Held>();
   /** The ids of the jobs that this worker has taken after they had stalled, until BullMQ asks for them. */
   readonly #stalled: string[] = [];
@@ -287,7 +287,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     for (let missing: { readonly resultError: string } | null = null; ; ) {
       try {
         const outcome = missing ?? (json === undefined ? {} : { result: encodeJson("result", json) });
-        const isDone = await translateRejections(this.#completions.ack({ ...request, ...outcome }));
+        const isDone = await translateRejections(this.#sendAck({ ...request, ...outcome }));
         if (isDone && missing !== null) this.emit("error", resultNotStored(request.id, missing.resultError));
         return isDone;
       } catch (error) {

@@ -4,7 +4,7 @@
 
 import { OWN_REQUEST } from "../../../client/call.ts";
 import { runSoon } from "../../../platform/runtime/clock.ts";
-import type { QueueClientOptions } from "../context.ts";
+import type { QueueAccess } from "../feed.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { Ack } from "../records.ts";
 import type { Supply } from "./take-requests.ts";
@@ -32,28 +32,12 @@ export function collect<T>(send: (items: readonly T[]) => void, defer: Defer): (
   };
 }
 
-export class Completions {
-  readonly #client: QueueClientOptions;
-  readonly #queue: string;
-  readonly #supply: Supply;
-  readonly #addAck: (ack: OpenAck, bytes: number) => void;
+/** Acknowledges a job, in a batch if possible. Returns false if the worker has lost the job. */
+export type SendAck = (ack: Ack) => Promise<boolean>;
 
-  /** @param defer ends a batch */
-  constructor(client: QueueClientOptions, queue: string, supply: Supply, defer: Defer = runSoon) {
-    this.#addAck = collect((acks) => this.#send(acks), defer);
-    this.#client = client;
-    this.#queue = queue;
-    this.#supply = supply;
-  }
-
-  /** Acknowledges a job, in a batch if possible. Returns false if the worker has lost the job. */
-  ack(ack: Ack): Promise<boolean> {
-    this.#supply.drained = null;
-    const bytes = (ack.result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
-    return new Promise((resolve, reject) => this.#addAck({ ack, resolve, reject }, bytes));
-  }
-
-  #send(all: readonly OpenAck[]): void {
+/** @param defer ends a batch */
+export function batchAcks(client: QueueAccess, queue: string, supply: Supply, defer: Defer = runSoon): SendAck {
+  function send(all: readonly OpenAck[]): void {
     const acks = all.map(({ ack: { queue: _, ...ack } }) => ack);
     const resolveAll = (responses: readonly boolean[]): void => {
       for (const [i, { resolve }] of all.entries()) resolve(responses[i] === true);
@@ -61,8 +45,14 @@ export class Completions {
     // If a batch fails, retries each acknowledgement separately, so that each job gets its own result or error.
     // An acknowledgement is idempotent.
     const handleError = (error: unknown): void => {
-      for (const one of all) all.length === 1 ? one.reject(error) : this.#send([one]);
+      for (const one of all) all.length === 1 ? one.reject(error) : send([one]);
     };
-    this.#client.machine().ack({ queue: this.#queue, acks }, OWN_REQUEST).then(resolveAll, handleError);
+    client.machine().ack({ queue, acks }, OWN_REQUEST).then(resolveAll, handleError);
   }
+  const add = collect(send, defer);
+  return (ack) => {
+    supply.drained = null;
+    const bytes = (ack.result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
+    return new Promise((resolve, reject) => add({ ack, resolve, reject }, bytes));
+  };
 }

@@ -6,7 +6,7 @@ import { bindContext } from "../../../platform/runtime/async/async-context.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warnOfLateError } from "../../shared/late-error.ts";
 import { decodeData, type EncodedResult, encodeResult, resultNotStored } from "../data.ts";
-import type { Completions } from "./completions.ts";
+import type { SendAck } from "./completions.ts";
 import { type Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import type { Job } from "./job.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
@@ -23,20 +23,20 @@ export class Runner<T> {
   /** Waits until a thread has loaded the module. Null unless the function runs in threads. */
   readonly loadThread: ThreadPool["ready"] | null = null;
   readonly #environment: ClientEnvironment;
-  readonly #completions: Completions;
+  readonly #sendAck: SendAck;
   readonly #failures: Failures<T>;
   /** Calls the function. Resolves when the function has ended, or is abandoned. Never rejects. */
   readonly #call: (job: TakenJob<T>) => Promise<Outcome>;
 
   constructor(
     environment: ClientEnvironment,
-    completions: Completions,
+    sendAck: SendAck,
     run: Work<T>,
     failures: Failures<T>,
     onLateEnd: OnLateEnd,
   ) {
     this.#environment = environment;
-    this.#completions = completions;
+    this.#sendAck = sendAck;
     this.#failures = failures;
     const { wrapHandler = (handler) => handler } = environment;
     if (typeof run === "function") {
@@ -93,7 +93,7 @@ export class Runner<T> {
     // Does not use `retryUntilAvailable`, which needs the costly signal `job.ended` from the start.
     for (const backoff = new Backoff(this.#environment); ; ) {
       try {
-        await job.complete(outcome, (ack) => this.#completions.ack(ack));
+        await job.complete(outcome, this.#sendAck);
         return outcome.resultError;
       } catch (error) {
         if (hasCode(error, "TOO_LARGE") && outcome.resultError === undefined)

@@ -12,7 +12,7 @@ import { type Resolvers, withResolvers } from "../../../platform/runtime/async/r
 import { ShortLivedMap, ShortLivedSet } from "../../../platform/runtime/collections/short-lived.ts";
 import { Turns } from "../../shared/turns.ts";
 import type { QueueClientOptions } from "../context.ts";
-import { Completions } from "./completions.ts";
+import { batchAcks } from "./completions.ts";
 import type { Caller } from "./consumer.ts";
 import { Failures } from "./failures.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
@@ -98,8 +98,8 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#client = client;
     this.#caller = caller;
     this.#failures = new Failures(environment, queue, bindCallbacks(options));
-    const completions = new Completions(client, queue, caller);
-    this.#runner = new Runner(environment, completions, run, this.#failures, (...late) => void this.#endLate(...late));
+    const sendAck = batchAcks(client, queue, caller);
+    this.#runner = new Runner(environment, sendAck, run, this.#failures, (...late) => void this.#endLate(...late));
     this.#turns = new Turns(environment.clock);
     this.setConcurrency(concurrency);
     // A paused worker has no call that would fail when the client closes.
