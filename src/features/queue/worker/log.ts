@@ -23,36 +23,30 @@ export interface LogOptions {
   warn(text: string, detail?: string): void;
 }
 
-/** Implements `job.log` for one attempt. It gives each warning at most once. */
-export class LogSender {
-  readonly #options: LogOptions;
-  readonly #warnings = new Set<string>();
-  #pending = 0;
-
-  constructor(options: LogOptions) {
-    this.#options = options;
+/**
+ * Implements `job.log` for one attempt. It gives each warning at most once. The function sends the line at once, so
+ * that it comes before a later command that ends the attempt. It never rejects.
+ */
+export function createLog(options: LogOptions): (line: string) => Promise<void> {
+  const warnings = new Set<string>();
+  let pending = 0;
+  function warnOnce(text: string, detail?: string): void {
+    if (warnings.has(text)) return;
+    warnings.add(text);
+    options.warn(text, detail);
   }
-
-  /** Sends the line at once, so that it comes before a later command that ends the attempt. Never rejects. */
-  async add(line: string): Promise<void> {
-    if (this.#pending === MAX_PENDING_LINES) this.#warn(TOO_FAST);
-    else await waitAtMost(this.#options, MAX_WAIT_MS, this.#send(messageOf(line)));
-  }
-
-  async #send(line: string): Promise<void> {
-    this.#pending++;
+  async function send(line: string): Promise<void> {
+    pending++;
     try {
       const shortened = line.length > MAX_LINE_LENGTH ? shorten(line, MAX_LINE_LENGTH - 1) : line;
-      if (await this.#options.store(shortened)) this.#warn(LOG_IS_FULL);
+      if (await options.store(shortened)) warnOnce(LOG_IS_FULL);
     } catch (error) {
-      this.#warn(NOT_STORED, messageOf(error));
+      warnOnce(NOT_STORED, messageOf(error));
     }
-    this.#pending--;
+    pending--;
   }
-
-  #warn(text: string, detail?: string): void {
-    if (this.#warnings.has(text)) return;
-    this.#warnings.add(text);
-    this.#options.warn(text, detail);
-  }
+  return async (line) => {
+    if (pending === MAX_PENDING_LINES) warnOnce(TOO_FAST);
+    else await waitAtMost(options, MAX_WAIT_MS, send(messageOf(line)));
+  };
 }

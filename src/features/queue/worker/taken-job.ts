@@ -45,7 +45,7 @@ import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChild
 import { Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import { ACK_OPTIONS, type AckOptions, DISPOSED, type Job, NACK_OPTIONS, type NackOptions } from "./job.ts";
 import { type Interruption, interruptionError, JobSignal, MAX_STOP_MS } from "./job-signal.ts";
-import { LogSender } from "./log.ts";
+import { createLog } from "./log.ts";
 import { ProgressSender } from "./progress.ts";
 import { type Delivery, Reservation } from "./reservation.ts";
 import { JobSpan } from "./span.ts";
@@ -135,7 +135,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   #worker: { readonly failures: Failures<T>; readonly closing: AbortSignal } | null = null;
   #span: JobSpan | null = null;
   #progress: ProgressSender | null = null;
-  #log: LogSender | null = null;
+  #log: Job<T>["log"] | null = null;
   #steps: Steps | null = null;
   /** The moment in which the worker's function has started. */
   #start: Moment | null = null;
@@ -222,12 +222,12 @@ export class TakenJob<T> implements Job<T>, Origin {
     if (this.hasEnded) return;
     const { environment, machine } = this.#client;
     const { queue, id, token } = this.#reservation.job;
-    this.#log ??= new LogSender({
+    this.#log ??= createLog({
       clock: environment.clock,
       store: async (line) => (await machine().log({ queue, id, token, line }))?.isFull === true,
       warn: (text, detail) => warnOfQueue(environment, "job-log", queue, `Job "${id}" ${text}`, detail),
     });
-    await this.#track(this.#log.add(line));
+    await this.#track(this.#log(line));
   }
 
   async getChildrenValues<R>(): Promise<R[]> {

@@ -23,7 +23,7 @@ import { DELAY_OPTIONS } from "../../options.ts";
 import { toChildResult, toChildValue } from "../child-results.ts";
 import { type AckOptions, DISPOSED, type Job } from "../job.ts";
 import { INTERRUPTIONS, interruptionError, JobSignal } from "../job-signal.ts";
-import { LogSender } from "../log.ts";
+import { createLog } from "../log.ts";
 import type { JournalAccess } from "../steps/journal-client.ts";
 import type { Ending } from "../steps/outcomes.ts";
 import { Steps } from "../steps/steps.ts";
@@ -170,7 +170,7 @@ function runJob(sent: SentJob, signal: JobSignal, progress: Progress, stops: Sto
     return bridge.ask("waitForChildren", fencingToken, mapChildren(children, encodeChild));
   };
   const fetchChildren = () => nameCaller(steps.track(bridge.ask("children", fencingToken)));
-  const log = new LogSender({
+  const log = createLog({
     clock,
     store: (line) => bridge.ask("log", fencingToken, line).then(() => false), // The main thread warns of a full log.
     warn: (text, detail) => warn("job-log", `Job "${id}" ${text}`, detail),
@@ -180,7 +180,7 @@ function runJob(sent: SentJob, signal: JobSignal, progress: Progress, stops: Sto
     signal: signal.signal,
     data: decodeData("data", sent.data),
     progress: async (value) => progress.set(encodeData("progress", value, MAX_PROGRESS_BYTES)),
-    log: (line) => steps.track(log.add(line)),
+    log: (line) => steps.track(log(line)),
     ack: (options) => end("ack", () => call("ack", options)),
     nack: (options) => end("nack", () => call("nack", options)),
     moveToDelayed: (when) => end("moveToDelayed", () => moveToDelayed(when)),
