@@ -3,7 +3,7 @@
  * with the same commit. The guide `reference/queues.md` draws this table.
  */
 
-import type { FailureCause, JobState, Stored } from "./records.ts";
+import { type FailureCause, JOB_STATES, type JobState, type Stored } from "./records.ts";
 
 /** The states between which a transition can move a job. Null means that the job does not exist. */
 interface Rule {
@@ -11,14 +11,12 @@ interface Rule {
   readonly to: readonly (JobState | null)[] | "unchanged";
 }
 
-const ANY = ["waiting", "delayed", "waiting-children", "active", "completed", "failed"] as const;
-
 export const TRANSITIONS = {
   added: { from: [null], to: ["waiting", "delayed", "waiting-children"] },
   due: { from: ["delayed"], to: ["waiting"] },
   "child-finished": { from: ["waiting-children", "delayed"], to: ["waiting-children", "waiting", "delayed"] },
   started: { from: ["waiting"], to: ["active"] },
-  progress: { from: ANY, to: "unchanged" },
+  progress: { from: JOB_STATES, to: "unchanged" },
   completed: { from: ["active"], to: ["completed"] },
   "attempt-failed": { from: ["active"], to: ["waiting", "delayed"] },
   returned: { from: ["active"], to: ["waiting", "delayed", "waiting-children"] },
@@ -27,9 +25,9 @@ export const TRANSITIONS = {
   retried: { from: ["failed", "completed"], to: ["waiting", "waiting-children"] },
   rescheduled: { from: ["waiting", "delayed", "waiting-children"], to: ["waiting", "delayed", "waiting-children"] },
   replaced: { from: ["waiting", "delayed"], to: ["waiting", "delayed"] },
-  updated: { from: ANY, to: "unchanged" },
+  updated: { from: JOB_STATES, to: "unchanged" },
   skipped: { from: ["active", "waiting", "delayed"], to: [null] },
-  removed: { from: ANY, to: [null] },
+  removed: { from: JOB_STATES, to: [null] },
 } as const satisfies Record<string, Rule>;
 
 export type TransitionType = keyof typeof TRANSITIONS;

@@ -173,10 +173,8 @@ export function reportToParent(of: QueueState, child: StoredJob, outcome: ChildO
 function reportToCaller(state: State, parent: Parent, link: ParentLink, outcome: ChildOutcome, context: Context): void {
   const { journal } = parent;
   if (journal === undefined) return; // The parent has failed, and was removed.
-  const [queue, next] = [
-    openQueue(state, link.queue),
-    withChildEnd(state, { ...parent, journal }, link, outcome, context),
-  ];
+  const queue = openQueue(state, link.queue);
+  const next = withChildEnd(state, { ...parent, journal }, link, outcome, context);
   // A child that an operator has retried ends again, although its call has finished.
   const call = state.journals.step(link.queue, journal, link.step ?? 0);
   const isAwaited = call !== undefined && call.order === undefined;

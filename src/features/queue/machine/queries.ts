@@ -25,6 +25,7 @@ import {
   stateOfAny,
   sumOfBytes,
   undoStateOf,
+  withoutUndefined,
 } from "../records.ts";
 import { idleWorkersOf } from "../waits/idle-workers.ts";
 import { findRestriction, waitingFor } from "./admission.ts";
@@ -130,7 +131,7 @@ export const MAX_PAGE_BYTES = 1024 * 1024;
 /**
  * The maximum number of jobs that are scanned for one page, and for one metric in each queue. This keeps queries short.
  */
-const MAX_PAGE_VISITS = 5_000;
+export const MAX_PAGE_VISITS = 5_000;
 const MAX_METRIC_VISITS = 1_000;
 
 export const queueQueries = {
@@ -315,10 +316,7 @@ export const summaryOf = (state: State, name: string, context: QueryContext): Qu
   oldestWaitingAt: oldestWaitingAt(state.queues.get(name)),
 });
 
-function limitsOfQueue(queue: QueueState | undefined): QueueLimits {
-  const { group, ...limits } = queue?.row.limits ?? {};
-  return group === undefined ? limits : { ...limits, group };
-}
+const limitsOfQueue = (queue: QueueState | undefined): QueueLimits => withoutUndefined(queue?.row.limits ?? {});
 
 export function countsOf({ queues, history }: State, name: string): JobCounts {
   const lists = queues.get(name)?.lists;

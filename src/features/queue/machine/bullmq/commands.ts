@@ -23,7 +23,7 @@ import { checkBytes } from "../lifecycle.ts";
 import { rateLimitEndMs } from "../limits.ts";
 import { trimmed } from "../logs.ts";
 import { manageCommands } from "../manage.ts";
-import { countsOf } from "../queries.ts";
+import { countsOf, MAX_PAGE_VISITS } from "../queries.ts";
 import { clearAway } from "../removal.ts";
 import { scheduleCommands } from "../schedules.ts";
 import { type Selection, select } from "../selection.ts";
@@ -109,7 +109,6 @@ type OfQueue = Pick<OfJob, "queue">;
 
 export type JobRecordView = ReturnType<typeof recordOf>;
 
-const MAX_PAGE_VISITS = 5_000;
 const MAX_PAGE_IDS = 1_000;
 
 export const bullmqQueries = {
