@@ -212,7 +212,7 @@ export class Tables {
   #bytes = 0;
   #payloadBytes = 0;
   #canHavePayloads = false;
-  #chargedName: string | null = null;
+  #chargedNames: Set<string> | null = null;
   readonly #hasKeysOfUsers: boolean;
 
   /** @param options `hasKeysOfUsers` is required if users with an access token can choose names or ids of rows */
@@ -276,7 +276,7 @@ export class Tables {
     } finally {
       journal.length = 0;
       this.#journal.isOpen = false;
-      this.#chargedName = null;
+      this.#chargedNames = null;
     }
   }
 
@@ -310,28 +310,29 @@ export class Tables {
     return bytes;
   }
 
-  /** Names the share of the quota that the running command is charged to, whichever rows the command writes. */
+  /**
+   * Names a share of the quota that the running command is charged to, whichever rows the command writes. With several
+   * names, the command has to fit into each share.
+   */
   chargeTo(name: string): void {
-    this.#chargedName = name;
+    this.#chargedNames ??= new Set();
+    this.#chargedNames.add(name);
   }
 
   /**
-   * Returns the name that the running command is charged to, and its size before the command. Without `chargeTo`,
-   * that is the largest of the names that the command has written without shrinking them.
+   * Returns the largest name that the running command is charged to, and its size before the command. Without
+   * `chargeTo`, the command is charged to the names that it has written without shrinking them.
    *
    * @param hasPayloads true if sizes include payloads, as they do for the disk quota
+   * @param given replaces the charged names
    */
-  chargedShare(hasPayloads = false, chargedName: string | null = this.#chargedName): Share | null {
+  chargedShare(hasPayloads = false, given?: string): Share | null {
     const growths = this.#growthByName(hasPayloads);
-    const shareOf = (name: string): Share => ({
-      name,
-      bytes: this.sizeOfName(name, hasPayloads) - (growths.get(name) ?? 0),
-    });
-    if (chargedName !== null) return shareOf(chargedName);
+    const written = [...growths].filter(([, growth]) => growth >= 0).map(([name]) => name);
     let largest: Share | null = null;
-    for (const [name, growth] of growths) {
-      const share = shareOf(name);
-      if (growth >= 0 && share.bytes > (largest?.bytes ?? -1)) largest = share;
+    for (const name of given === undefined ? (this.#chargedNames ?? written) : [given]) {
+      const bytes = this.sizeOfName(name, hasPayloads) - (growths.get(name) ?? 0);
+      if (largest === null || bytes > largest.bytes) largest = { name, bytes };
     }
     return largest;
   }

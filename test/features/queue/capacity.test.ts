@@ -151,15 +151,38 @@ test.virtual.slow(
   },
 );
 
-test("a parent adds children to another queue although its own queue has used up its share", async () => {
+test("a parent adds children to other queues although its own queue has used up its share", async () => {
   await using cluster = await start();
   collectWarnings("crowded");
   const queue = cluster.client.queue("crowded");
   await queue.push(0);
   const from = await queue.take();
   while ((await outcomeOf(queue.push(LARGE, { from }))) === "done");
-  assert.is(await outcomeOf(from.waitForChildren([{ queue: "other", data: LARGE }])), "done");
+  const children = ["first", "second"].map((name) => ({ queue: name, data: LARGE }));
+  assert.is(await outcomeOf(from.waitForChildren(children)), "done");
 });
+
+test.virtual.slow(
+  "a child of job.child does not enter a full queue together with a child of an empty queue",
+  async () => {
+    await using cluster = await start();
+    const [queue, full, warnings] = [
+      cluster.client.queue("calls"),
+      cluster.client.queue("full"),
+      collectWarnings("calls"),
+    ];
+    const data = "x".repeat(20_000); // Both children fit into one command.
+    await fill(full);
+    const from = await full.take();
+    while ((await outcomeOf(full.push(data, { from }))) === "done");
+    const id = await queue.push(0);
+    await using _worker = queue.work((job) =>
+      Promise.all(["full", "empty"].map((name) => job.child(name, { queue: name, data }))),
+    );
+    await eventually("the call", async () => warnings.length > 0 || (await queue.getJob(id))?.state === "delayed");
+    assert.match(warnings.join(), "Active jobs wait for capacity");
+  },
+);
 
 const BACKLOGS = [
   { name: "parents", groups: 1, limits: {} },

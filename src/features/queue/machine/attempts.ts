@@ -436,10 +436,9 @@ export function addDescendants(
       "A running job can't add `ordered` children, which could wait for it forever. Pass `ordered: false`.",
     );
   }
-  // As with `from`, children need capacity in their own queue. If their parent waited for the share of its queue, it
+  // As with `from`, children need capacity in their own queues. If their parent waited for the share of its queue, it
   // would keep the slot from the earlier parents, which free that share.
-  const [target = queue.name, ...others] = new Set(descendants.map((one) => one.queue));
-  if (others.length === 0) queue.state.chargeTo(target);
+  for (const child of descendants) queue.state.chargeTo(child.queue);
   const inherited = { traceparent: context.traceparent ?? job.traceparent, isBegunWork: true };
   const adder = new FlowAdder(descendants, inherited, context);
   const parent = { ...job, children: job.children ?? newChildren(job.serial, 0) };
