@@ -1,3 +1,8 @@
+/**
+ * Groups take turns: after a group has started a job, it moves to the end of the order. Only groups that may start a job
+ * are in that order, so finding the next job never scans paused or limited groups.
+ */
+
 import type { JobLimits, OpenJob } from "../records.ts";
 import { addStart, capacityOf, lastExpiryMs, NO_STARTS, rateLimitEndMs, reachedLimit, recentStarts } from "./limits.ts";
 import type { Context, GroupRow, QueueState } from "./state.ts";

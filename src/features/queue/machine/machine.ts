@@ -3,8 +3,8 @@
  * client does not acknowledge the job in time, the job waits for another client. A job that has completed or failed
  * moves to the history. Clients that find no job wait on the leader, outside of this state.
  *
- * `state.ts` has the tables, `transition.ts` moves jobs between states, `groups.ts` decides which job starts next, and
- * `settle.ts` runs at the end of each command. The guide "How a queue works" explains the design.
+ * `state.ts` has the tables, `transition.ts` moves jobs between states, `groups.ts` and `admission.ts` decide which job
+ * starts next, and `settle.ts` runs at the end of each command. The guide "How a queue works" explains the design.
  */
 
 import { type CommandKinds, defineChanges, defineMachine } from "../../../machine/typed/definition.ts";
