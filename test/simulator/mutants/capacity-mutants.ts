@@ -152,8 +152,9 @@ export const CAPACITY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/attempts.ts",
-        find: "request.suspension && !job.taken.isCancelled",
-        replace: "request.suspension",
+        find: "if (request.isUndone &&",
+        replace:
+          "if (job.taken.isCancelled && request.suspension) suspended(queue, job, request.suspension, context); if (request.isUndone &&",
       },
     ],
   },

@@ -113,13 +113,16 @@ export const consumerCommands = {
       finish(queue, job, { state: "failed", token: job.taken.token }, context);
       return true;
     }
+    if (job.taken.isCancelled) {
+      finishCancelled(queue, job, context);
+      return true;
+    }
     let next: OpenJob = { ...(hasStarted ? withUncountedStart(job) : withoutAttempt(job)), taken: undefined };
     if (delayMs !== undefined) next = enqueued(next, delayMs, context, at);
     // Even a job of a flow goes to the end then, or it could keep all other jobs from starting.
     if (delayMs === 0) next = { ...next, position: newPosition(isFirst, context) };
-    // A cancelled job ends with the journal that it has now, so its rows must not be packed.
-    if (request.suspension && !job.taken.isCancelled) next = suspended(queue, next, request.suspension, context);
-    returnJob(queue, job, next, context);
+    if (request.suspension !== undefined) next = suspended(queue, next, request.suspension, context);
+    transition(queue, "returned", next, context);
     return true;
   },
 
@@ -311,12 +314,6 @@ const summarize = ({ steps, messages, failure }: Journal, { elapsedMs }: Context
 const isScheduleWaiting = (queue: QueueState, job: OpenJob, context: Context): boolean =>
   pendingSchedule(queue, job, context) !== null;
 
-/** Ends an attempt that does not count. @param next the next version of the job, unless it was cancelled */
-function returnJob(queue: QueueState, active: OpenJob, next: OpenJob, context: Context): void {
-  if (active.taken?.isCancelled) finishCancelled(queue, active, context);
-  else transition(queue, "returned", next, context);
-}
-
 /** Takes back a stalled attempt, when its consumer reports late that it never started the job. */
 export function cancelStalledAttempt(queue: QueueState, consumer: string): void {
   const job = queue.job(queue.stalled.get(consumer) ?? "");
@@ -402,7 +399,7 @@ export function waitForChildren(
   const [queue, job] = findReported(state, request.queue, request, context);
   if (job === undefined) return "lost";
   if (job.taken.isCancelled) {
-    returnJob(queue, job, job, context);
+    finishCancelled(queue, job, context);
     return "cancelled";
   }
   if (job.children?.aborts) return "aborted";
@@ -415,7 +412,7 @@ export function waitForChildren(
   const waiting = { ...children, runsAhead: undefined, delayMs: 0 };
   const next = { ...withUncountedStart(job), taken: undefined, children: waiting };
   const placement = keepsPosition(next) ? {} : { position: newPosition(false, context) };
-  returnJob(queue, job, { ...next, ...placement }, context);
+  transition(queue, "returned", { ...next, ...placement }, context);
   return "waiting";
 }
 
