@@ -125,12 +125,27 @@ test("the child of job.child, and a run that undoes its job, start in a held-bac
   );
 });
 
-test("begun work that waits for an earlier ordered job does not hold that job back", () => {
+test("begun work that waits for earlier ordered jobs holds its queue back, but not these jobs", async () => {
   const machine = new TestQueues();
-  machine.pushWith("earlier", { ordered: true });
+  machine.pushWith("new", { ordered: true, group: "other" });
+  for (const id of ["first", "second"]) machine.pushWith(id, { ordered: true });
   machine.pushWith("added", { ordered: true, isBegunWork: true, data: LARGE });
+  await machine.restart();
   leaveFree(machine, 5_000);
-  assert.equal(machine.runAll(), ["earlier", "added"]);
+  assert.equal(machine.runAll(), ["first", "second", "added", "new"]);
+});
+
+test("the results of an ordered parent hold its queue back, but not the children of an earlier ordered parent", () => {
+  const machine = new TestQueues();
+  for (const [id, group] of [..."abc"].map((id) => [id, id === "b" ? "other" : "same"] as const))
+    machine.pushWith(id, {
+      ordered: true,
+      group,
+      descendants: [{ ...toChild(`${id}1`), priority: Number(id !== "c") }],
+    });
+  machine.ack(machine.takeReady("t"), LARGE);
+  leaveFree(machine, 5_000);
+  assert.equal(machine.runAll(), ["a1", "a", "c", "b1", "b"]);
 });
 
 test("a suspended job keeps its steps in memory while the disk quota has no capacity for them", () => {

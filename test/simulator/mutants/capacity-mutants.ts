@@ -102,6 +102,19 @@ export const CAPACITY_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "ordered-work-is-not-begun",
+    rule: "Begun work counts even while it waits for an earlier ordered job.",
+    ...EDITS,
+    caughtBy: ["begun-work-first"],
+    edits: [{ file: BEGUN_WORK, find: "if (!(hasOwnWork ||", replace: "if (job.isBehind || !(hasOwnWork ||" }],
+  },
+  {
+    name: "awaited-ordered-job-held-back",
+    rule: "An ordered job for which begun work waits starts in a held-back queue.",
+    ...EDITS,
+    edits: [{ file: BEGUN_WORK, find: "this.#waitingCounts.has(key) ?", replace: "false ?" }],
+  },
+  {
     name: "free-capacity-wakes-no-worker",
     rule: "The leader notifies held-back workers when any entry has freed capacity.",
     ...FLOWS,

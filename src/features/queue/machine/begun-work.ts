@@ -6,6 +6,7 @@
 import type { Growth } from "../../../machine/quota.ts";
 import { addToCount } from "../../../platform/runtime/collections/counts.ts";
 import { emptyTree } from "../../../platform/runtime/collections/tree.ts";
+import { joinNames } from "../../shared/checks.ts";
 import { flowOf, groupOf, hasSteps, type Journal, type OpenJob, stateOf } from "../records.ts";
 import { JobList, ORDERS, type SortKey } from "./job-list.ts";
 import { payloadBytesOfJob, sizeOfJob } from "./job-rows.ts";
@@ -14,7 +15,13 @@ import { payloadBytesOfJournal, sizeOfJournal } from "./journal-tables.ts";
 /** A packed journal is small only while its job sleeps, so an estimate of what its next run adds counts too. */
 const nextRunBytesOf = ({ steps }: Journal): number => Math.min(1_000, 250 * steps.count);
 const NO_WORK: Growth = { bytes: 0, payloadBytes: 0 };
-type Queue = { readonly name: string; readonly ownWork: BegunJobs; readonly foreignWork: BegunJobs };
+
+interface Queue {
+  readonly name: string;
+  readonly ordered: JobList<OpenJob>;
+  readonly ownWork: BegunJobs;
+  readonly foreignWork: BegunJobs;
+}
 
 /** Waiting jobs that continue begun work. Finding the oldest of them never visits a paused or limited group. */
 export class BegunJobs {
@@ -41,27 +48,32 @@ export class BegunJobs {
 
 export class BegunWork {
   readonly #sizes = new Map<string, Growth>();
-  /** By `flowOf`: the number of unfinished parents that store results. A pushed flow begins with its first result. */
-  readonly #storingParents = new Map<number, number>();
-  /** The waiting children that were pushed with their flows, with their queues. */
+  /** By `flowOf`: how many reasons a pushed flow has to count as begun. Each parent that stores results is a reason. */
+  readonly #begunFlows = new Map<number, number>();
+  /** The waiting jobs that continue begun work only while their flow is begun, with their queues. */
   readonly #pushed = emptyTree<SortKey, Queue>(ORDERS.oldestFlow);
+  /** By queue and group: the number of ordered jobs with begun work that wait for an earlier job, and that job's flow. */
+  readonly #waitingCounts = new Map<string, number>();
+  readonly #awaitedFlows = new Map<string, number>();
 
   sizeOf(queue: string): Growth {
     return this.#sizes.get(queue) ?? NO_WORK;
   }
 
+  /** Call this after the other indexes of the queue are updated. */
   index(queue: Queue, before: OpenJob | undefined, after: OpenJob | undefined): void {
     if (before !== undefined) this.#indexJob(queue, before, -1);
-    if (after?.children?.outcomeBytes) this.#countParent(flowOf(after), 1);
-    if (before?.children?.outcomeBytes) this.#countParent(flowOf(before), -1);
+    if (after?.children?.outcomeBytes) this.#countFlow(flowOf(after), 1);
+    if (before?.children?.outcomeBytes) this.#countFlow(flowOf(before), -1);
     if (after !== undefined) this.#indexJob(queue, after, 1);
+    if (before?.options.ordered) this.#updateAwaitedFlow(queue, groupOf(before));
+    if (after?.options.ordered) this.#updateAwaitedFlow(queue, groupOf(after));
   }
 
   #indexJob(queue: Queue, job: OpenJob, sign: 1 | -1): void {
     const { journal, children, parent, options } = job;
     const hasOwnWork = hasSteps(job) || children !== undefined;
-    // A job that waits for an earlier job does not count, because it would hold that job back.
-    if (!(hasOwnWork || options.isBegunWork || parent) || job.isBehind) return;
+    if (!(hasOwnWork || options.isBegunWork || parent || options.ordered)) return;
     const owner = options.isBegunWork ? (parent?.queue ?? queue.name) : null;
     if (owner !== null) this.#countSize(owner, sizeOfJob(job), payloadBytesOfJob(job), sign);
     if (hasOwnWork && owner !== queue.name) {
@@ -69,11 +81,24 @@ export class BegunWork {
       if (children) this.#countSize(queue.name, children.outcomeBytes, children.payloadBytes, sign);
     }
     if (journal?.packed) this.#countSize(queue.name, nextRunBytesOf(journal), 0, sign);
-    if (stateOf(job) !== "waiting") return;
+    if (job.isBehind && options.ordered && (owner !== null || hasSteps(job) || children?.outcomeBytes))
+      addToCount(this.#waitingCounts, joinNames(queue.name, groupOf(job)), sign);
+    if (job.isBehind || stateOf(job) !== "waiting") return;
     const isPushed = !hasOwnWork && owner === null;
     if (isPushed && sign === 1) this.#pushed.set(job, queue);
     else if (isPushed) this.#pushed.delete(job);
-    if (!isPushed || this.#storingParents.has(flowOf(job))) listJob(queue, job, sign);
+    if (!isPushed || this.#begunFlows.has(flowOf(job))) listJob(queue, job, sign);
+  }
+
+  /** The first job of an ordered group counts as begun while begun work waits for it, so that it is not held back. */
+  #updateAwaitedFlow(queue: Queue, group: string): void {
+    const key = joinNames(queue.name, group);
+    const first = this.#waitingCounts.has(key) ? queue.ordered.firstOf(group) : undefined;
+    const [before, after] = [this.#awaitedFlows.get(key), first && flowOf(first)];
+    if (after === undefined) this.#awaitedFlows.delete(key);
+    else this.#awaitedFlows.set(key, after);
+    if (after !== undefined) this.#countFlow(after, 1);
+    if (before !== undefined) this.#countFlow(before, -1);
   }
 
   #countSize(name: string, bytes: number, payloadBytes: number, sign: 1 | -1): void {
@@ -83,8 +108,9 @@ export class BegunWork {
     else this.#sizes.delete(name);
   }
 
-  #countParent(flow: number, sign: 1 | -1): void {
-    if (addToCount(this.#storingParents, flow, sign) !== Number(sign === 1)) return;
+  /** Lists the waiting jobs of a flow with its first reason, and removes them with its last reason. */
+  #countFlow(flow: number, sign: 1 | -1): void {
+    if (addToCount(this.#begunFlows, flow, sign) !== Number(sign === 1)) return;
     const beforeFlow = { options: {}, serial: flow - 0.5 };
     for (const [job, queue] of this.#pushed.entries(beforeFlow)) {
       if (flowOf(job) !== flow) break;

@@ -133,8 +133,16 @@ function* findWrongBegunJobs(queue: QueueState, jobs: readonly OpenJob[]): Gener
   const { state, name, ownWork, foreignWork } = queue;
   const all = [...state.queues.keys()].flatMap((one) => [...state.jobs.valuesOf(one)]);
   const flows = new Set(all.filter(({ children }) => children?.outcomeBytes).map(flowOf));
+  for (const one of state.queues.values()) {
+    for (const job of jobsOf(one.ordered))
+      if (job.isBehind && (hasSteps(job) || job.children?.outcomeBytes || job.options.isBegunWork))
+        flows.add(flowOf(one.ordered.firstOf(groupOf(job)) as OpenJob));
+  }
   const hasBegun = (job: OpenJob) =>
-    hasSteps(job) || job.children || job.options.isBegunWork || (job.parent && flows.has(flowOf(job)));
+    hasSteps(job) ||
+    job.children ||
+    job.options.isBegunWork ||
+    ((job.parent || job.options.ordered) && flows.has(flowOf(job)));
   const toIds = (some: OpenJob[]) => some.map((job) => (queue.job(job.id) === job ? job.id : "old"));
   const begun = jobs.filter((job) => hasBegun(job) && !job.isBehind && stateOfAny(job) === "waiting");
   yield* compare("the begun jobs", toIds([...jobsOf(ownWork.all), ...jobsOf(foreignWork.all)]), toIds(begun));

@@ -3,7 +3,7 @@
  * nothing new, and runs that work oldest first.
  */
 
-import { isOpen, type ModelJob, queuesAbove } from "./model-job.ts";
+import { groupOf, isOpen, type ModelJob, queuesAbove } from "./model-job.ts";
 
 const rootOf = (job: ModelJob): ModelJob => (job.parent === null ? job : rootOf(job.parent));
 const ageOf = (job: ModelJob): number => rootOf(job).flowOrder ?? job.order;
@@ -15,16 +15,35 @@ const hasResultsBelow = (job: ModelJob): boolean => storesResults(job) || job.ch
 export const compareAges = (a: ModelJob, b: ModelJob): number =>
   ageOf(a) - ageOf(b) || depthOf(b) - depthOf(a) || a.position - b.position;
 
-/** Returns true if a job continues the work of any queue. */
-export const isBegun = (job: ModelJob): boolean =>
-  job.children.length > 0 || job.options.isBegunWork === true || hasResultsBelow(rootOf(job));
+/** The begun work of all queues at one moment. */
+export class BegunWork {
+  /** The queues whose begun work takes more than is free. */
+  readonly full: ReadonlySet<string>;
+  /** The roots of the first jobs of the ordered groups in which begun work waits. */
+  readonly #awaited = new Set<ModelJob>();
 
-/** Returns true if a job continues the work of its own queue. */
-export const isOwnWork = (job: ModelJob): boolean =>
-  isBegun(job) && (job.children.length > 0 || job.parent === null || job.above.includes(job.queue));
+  /** @param jobs the unfinished jobs */
+  constructor(jobs: readonly ModelJob[], isBehind: (job: ModelJob) => boolean) {
+    this.full = new Set(jobs.flatMap(ownersOf));
+    const ordered = jobs.filter(({ options }) => options.ordered).sort((a, b) => a.order - b.order);
+    for (const job of ordered.filter((one) => ownersOf(one).length > 0 && isBehind(one)))
+      this.#awaited.add(rootOf(ordered.find((one) => one.queue === job.queue && groupOf(one) === groupOf(job)) ?? job));
+  }
+
+  /** Returns true if a job continues the work of any queue. */
+  isBegun(job: ModelJob): boolean {
+    const root = rootOf(job);
+    return job.children.length > 0 || job.options.isBegunWork || hasResultsBelow(root) || this.#awaited.has(root);
+  }
+
+  /** Returns true if a job continues the work of its own queue. */
+  isOwnWork(job: ModelJob): boolean {
+    return this.isBegun(job) && (job.children.length > 0 || job.parent === null || job.above.includes(job.queue));
+  }
+}
 
 /** Returns the queues for which an unfinished job counts as begun work. */
-export const ownersOf = (job: ModelJob): string[] => [
+const ownersOf = (job: ModelJob): string[] => [
   ...(storesResults(job) ? [job.queue] : []),
   ...(job.options.isBegunWork ? [(job.parent ?? job).queue] : []),
 ];

@@ -5,7 +5,7 @@ import type { NewJob } from "../../../../../src/features/queue/machine/producers
 import type { FailureCause, JobState } from "../../../../../src/features/queue/records.ts";
 import type { TransitionType } from "../../../../../src/features/queue/transitions.ts";
 import type { FeatureContext } from "../feature.ts";
-import { ownersOf } from "./begun-work.ts";
+import { BegunWork } from "./begun-work.ts";
 import { Identities } from "./identities.ts";
 import {
   failedChildrenOf,
@@ -38,8 +38,8 @@ export class ModelJobs {
 
   constructor(context: FeatureContext, names: readonly string[], shortage: Shortage) {
     this.#context = context;
-    const findFull = () => new Set(shortage.isOn ? this.#findOwners() : []);
-    this.queues = new Map(names.map((name) => [name, new StartChecker(context, name, findFull)]));
+    const findBegunWork = () => (shortage.isOn ? this.#findBegunWork() : null);
+    this.queues = new Map(names.map((name) => [name, new StartChecker(context, name, findBegunWork)]));
     this.retention = new Retention(context);
     this.identities = new Identities(context, this.byId);
   }
@@ -197,10 +197,8 @@ export class ModelJobs {
     else this.enqueue(parent, "child-finished", parent.options.delayMs);
   }
 
-  /** Returns the queues that have begun work. A job that waits for an earlier job does not count. */
-  #findOwners(): string[] {
-    return [...this.queues.values()].flatMap((queue) =>
-      [...queue.jobs].filter((job) => !queue.isBehind(job)).flatMap(ownersOf),
-    );
+  #findBegunWork(): BegunWork {
+    const jobs = [...this.queues.values()].flatMap((queue) => [...queue.jobs]);
+    return new BegunWork(jobs, (job) => this.queues.get(job.queue)?.isBehind(job) === true);
   }
 }

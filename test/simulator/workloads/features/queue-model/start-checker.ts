@@ -6,7 +6,7 @@
 import type { TakeResponse } from "../../../../../src/features/queue/machine/take.ts";
 import type { JobLimits, QueueLimits } from "../../../../../src/features/queue/records.ts";
 import type { FeatureContext } from "../feature.ts";
-import { compareAges, hasAncestorIn, isBegun, isOwnWork } from "./begun-work.ts";
+import { type BegunWork, compareAges, hasAncestorIn } from "./begun-work.ts";
 import { groupOf, identityOf, isInFlow, type ModelJob } from "./model-job.ts";
 
 /** The longest `durationMs` of a rate limit that this can check. */
@@ -38,8 +38,8 @@ export class StartChecker {
   /** True while the queue continues work of several commands, so that no job has to start. */
   isBusy = false;
   readonly #context: FeatureContext;
-  /** Returns the queues whose begun work takes more than is free. */
-  readonly #findFull: () => ReadonlySet<string>;
+  /** Returns null unless capacity is short. */
+  readonly #findBegunWork: () => BegunWork | null;
   /** The times at which the pauses end. */
   readonly #pauses = new Map<Scope, number>();
   readonly #limits = new Map<Scope, QueueLimits>();
@@ -49,10 +49,10 @@ export class StartChecker {
   /** The time at which the timer of the queue has fired most recently. */
   #wakeMs = 0;
 
-  constructor(context: FeatureContext, name: string, findFull: () => ReadonlySet<string>) {
+  constructor(context: FeatureContext, name: string, findBegunWork: () => BegunWork | null) {
     this.#context = context;
     this.name = name;
-    this.#findFull = findFull;
+    this.#findBegunWork = findBegunWork;
   }
 
   /** A pause never shortens an earlier pause. */
@@ -140,25 +140,25 @@ export class StartChecker {
    * Returns a test for the only jobs that may start, if the queue might be held back. Another queue holds it back only
    * during the turn of its child, and the model does not know the exact order of turns.
    */
-  #findRestriction(full: ReadonlySet<string>): ((job: ModelJob) => boolean) | null {
-    if (full.size === 0) return null;
-    if (full.has(this.name)) return isOwnWork;
-    const isHolding = (job: ModelJob) => hasAncestorIn(job, full) && job === this.#nextJobOf(groupOf(job));
-    return this.#readyJobs().some(isHolding) ? isBegun : null;
+  #findRestriction(work: BegunWork | null): ((job: ModelJob) => boolean) | null {
+    if (work === null) return null;
+    if (work.full.has(this.name)) return (job) => work.isOwnWork(job);
+    const isHolding = (job: ModelJob) => hasAncestorIn(job, work.full) && job === this.#nextJobOf(groupOf(job));
+    return this.#readyJobs().some(isHolding) ? (job) => work.isBegun(job) : null;
   }
 
   /** Returns true if a job starts as the oldest begun work, which ignores priorities and turns. */
   #checkBegunWork(job: ModelJob, what: string): boolean {
-    const full = this.#findFull();
-    const mayStart = this.#findRestriction(full);
-    if (mayStart === null) return false;
+    const work = this.#findBegunWork();
+    const mayStart = this.#findRestriction(work);
+    if (work === null || mayStart === null) return false;
     const canStart = (one: ModelJob) => groupOf(one) === groupOf(job) || this.#mustHaveCapacity(groupOf(one));
     const older = this.#readyJobs().find((one) => mayStart(one) && canStart(one) && compareAges(one, job) < 0);
     if (mayStart(job) && older === undefined) {
       this.#context.count("heldBackStarts");
       return true;
     }
-    if (full.has(this.name) || hasAncestorIn(job, full)) {
+    if (work.full.has(this.name) || hasAncestorIn(job, work.full)) {
       const problem = mayStart(job) ? `before the older job ${older?.id}` : "as new work";
       this.#context.report("begun-work-first", `${what} ${problem}, although the queue is held back`);
     }
@@ -231,7 +231,7 @@ export class StartChecker {
 
   #findStartable(): ModelJob | undefined {
     if (this.isBusy || !this.#mustHaveCapacity(null)) return undefined;
-    const mayStart = this.#findRestriction(this.#findFull()) ?? (() => true);
+    const mayStart = this.#findRestriction(this.#findBegunWork()) ?? (() => true);
     return this.#readyJobs().find((job) => mayStart(job) && this.#mustHaveCapacity(groupOf(job)));
   }
 
