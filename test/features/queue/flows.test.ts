@@ -1,6 +1,7 @@
 /** Flows of jobs, as programs use them. */
 
 import * as assert from "uvu/assert";
+import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { ChildJob, Client, FlowNode, Job, Queue } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
@@ -65,6 +66,16 @@ test("a parent runs after its children and its delay, with their results in orde
     assert.equal(await parent.getChildrenValues(), ["A", "B", "C"]);
     await parent.ack();
     assert.is(await codeOf(parent.getChildrenValues()), "RELEASED");
+  }));
+
+test("getFlow returns the children of a parent that is retried between its reads", () =>
+  withQueues(async (top, parts, client) => {
+    await top.push(0, { id: "p", children: [child("a", { queue: parts })] });
+    await fail(parts, "a");
+    // A client sends these requests in order, so the retry comes before the read of the children.
+    const retry = client.machine(queues).retry;
+    const [tree] = await Promise.all([treeOf(top, "p"), retry({ queue: "top", id: "p", state: "failed" })]);
+    assert.is(tree, "p failed (a waiting)");
   }));
 
 test("a failed child fails its ancestors, its siblings go on, and the retry of the last failed one resumes the flow", () =>

@@ -171,12 +171,13 @@ export class JobReader<T> {
 
   /** Reads the descendants of a job, one page of children at a time. */
   async #toFlowNode(queue: string, job: JobView, optional: boolean, options: ReadOptions): Promise<FlowNode> {
-    const { id, serial, name = "", state, waitingFor, reason = null } = job;
+    const { id, name = "", state, waitingFor, reason = null } = job;
     const children: FlowNode[] = [];
     while (children.length < (job.children?.count ?? 0)) {
-      const request = { queue, id, serial, first: children.length, limit: MAX_PAGE_SIZE, withResults: false };
+      const request = { queue, id, first: children.length, limit: MAX_PAGE_SIZE, withResults: false };
       const response = await translateRejections(this.#client.machine().children(request, options));
-      if (response === null) break;
+      // Compares the key and not the serial, which changes if the job is retried between two reads.
+      if (response === null || response.key !== job.children?.key) break;
       const jobs = await Promise.all(response.page.map((link) => this.#readInFlow(link, options)));
       for (const [i, link] of response.page.entries()) {
         const child = jobs[i];

@@ -198,7 +198,7 @@ export const queueQueries = {
       bytes +=
         ITEM_BYTES + sumOfBytes(link.queue, link.id, link.name, outcome?.result, outcome?.resultError, outcome?.reason);
     }
-    return { page, count, counts: { pending, completed, failed, aborts, ignored }, isFinished: isFinished(job) };
+    return { page, key, count, counts: { pending, completed, failed, aborts, ignored }, isFinished: isFinished(job) };
   },
 
   job: findJob,
