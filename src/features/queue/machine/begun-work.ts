@@ -35,14 +35,17 @@ export class BegunJobs {
   }
 
   update(job: OpenJob, sign: 1 | -1): void {
-    this.updateGroup(groupOf(job), false);
+    const first = this.all.firstOf(groupOf(job));
     this.all.update(job, sign);
+    if (first !== undefined && ORDERS.oldestFlow(first, job) < 0) return;
+    if (first !== undefined) this.ready.update(first, -1);
     this.updateGroup(groupOf(job));
   }
 
-  updateGroup(group: string, isReady?: boolean): void {
+  /** Call this when a group has become ready to start a job, or is no longer ready. */
+  updateGroup(group: string): void {
     const first = this.all.size > 0 && this.all.firstOf(group);
-    if (first) this.ready.update(first, (isReady ?? this.#isReady(group)) ? 1 : -1);
+    if (first) this.ready.update(first, this.#isReady(group) ? 1 : -1);
   }
 }
 
