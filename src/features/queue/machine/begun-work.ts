@@ -51,7 +51,7 @@ export class BegunJobs {
 
 export class BegunWork {
   readonly #sizes = new Map<string, Growth>();
-  /** By `flowOf`: how many reasons a pushed flow has to count as begun. Each parent that stores results is a reason. */
+  /** By `flowOf`: the reasons for a flow to count as begun, which are its parents with results, and `#awaitedFlows`. */
   readonly #begunFlows = new Map<number, number>();
   /** The waiting jobs that continue begun work only while their flow is begun, with their queues. */
   readonly #pushed = emptyTree<SortKey, Queue>(ORDERS.oldestFlow);
