@@ -7,28 +7,44 @@ import { List, type ListNode } from "../platform/runtime/collections/short-lived
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { abortedError, closedError } from "./errors.ts";
 
-export const DEFAULT_TIMEOUT_MS = 5_000;
+/** The default timeout of the program's calls. It outlasts a takeover, because few programs catch the error. */
+export const DEFAULT_TIMEOUT_MS = 30_000;
+/** The default timeout where a late response is useless. */
+export const SHORT_TIMEOUT_MS = 5_000;
+
+const IS_SHORT = Symbol("is short");
+/** Returns the options of a call whose default timeout is at most `SHORT_TIMEOUT_MS` as soon as `isShort` is true. */
+export const shortIf = (isShort: () => boolean): object => ({ [IS_SHORT]: isShort });
+/** The options of a call for which a late response is useless, even if the client has a long `timeoutMs`. */
+export const SHORT_CALL = shortIf(() => true);
 
 const IS_OWN = Symbol("is own");
 /**
- * The options of a request that Conclave makes by itself, and repeats after a timeout. Such a request does not time out
- * while data is being sent, even if the client has a `timeoutMs`.
+ * The options of a request that Conclave makes by itself, and repeats after a timeout. Its default timeout is short,
+ * whatever the `timeoutMs` of the client is. It never times out while data is being sent.
  */
 export const OWN_REQUEST: object = { [IS_OWN]: true };
+const OWN_TIMEOUTS: Timeouts = { timeoutMs: undefined, getDefaultMs: () => SHORT_TIMEOUT_MS };
 
 const IS_URGENT = Symbol("is urgent");
 /** The options of a command that may overtake the client's earlier commands, such as the extension of a running job. */
 export const URGENT_COMMAND: object = { ...OWN_REQUEST, [IS_URGENT]: true };
 export const isUrgent = (options: object): boolean => IS_URGENT in options;
 
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export function checkTimeout(timeoutMs = 0): void {
+  if (!(timeoutMs >= 0)) throw invalidArgument(`timeoutMs must be 0 or more, not ${timeoutMs}.`);
+}
+
 export interface CallStart<T> {
   readonly startMs: number;
-  readonly deadlineMs: number;
-  readonly timeoutMs: number;
-  /** True if neither the call nor its client has a `timeoutMs`. Only then can `Calls.postpone` move the deadline. */
-  readonly hasDefaultTimeout: boolean;
-  /** True if the timeout starts again with each `transferMs`. */
-  readonly waitsForData: boolean;
+  /** The option `timeoutMs` of the call. */
+  readonly givenMs: number | undefined;
+  readonly client: Timeouts;
+  /** See `shortIf`. */
+  readonly isShort: (() => boolean) | undefined;
+  /** See `OWN_REQUEST`. */
+  readonly isOwn: boolean;
   readonly resolve: (value: T) => void;
   readonly reject: (error: Error) => void;
   /** Called once, when the call ends. */
@@ -38,8 +54,6 @@ export interface CallStart<T> {
 /** A pending call. It is a single object without closures, because a client can have many thousands of calls. */
 export abstract class OpenCall<T> {
   readonly startMs: number;
-  readonly deadlineMs: number;
-  readonly timeoutMs: number;
   /** This call's node in the linked list of open calls. */
   openEntry: ListNode<OpenCall<never>> | null = null;
   readonly #start: CallStart<T>;
@@ -47,9 +61,19 @@ export abstract class OpenCall<T> {
 
   constructor(start: CallStart<T>) {
     this.startMs = start.startMs;
-    this.deadlineMs = start.deadlineMs;
-    this.timeoutMs = start.timeoutMs;
     this.#start = start;
+  }
+
+  /** Can change while the call is open, see `shortIf` and `Timeouts.getDefaultMs`. */
+  get timeoutMs(): number {
+    const { givenMs, client, isShort } = this.#start;
+    if (givenMs !== undefined) return givenMs;
+    const clientMs = client.timeoutMs ?? client.getDefaultMs();
+    return isShort?.() === true ? Math.min(clientMs, SHORT_TIMEOUT_MS) : clientMs;
+  }
+
+  get deadlineMs(): number {
+    return this.startMs + this.timeoutMs;
   }
 
   get hasEnded(): boolean {
@@ -61,11 +85,22 @@ export abstract class OpenCall<T> {
     return Number.NEGATIVE_INFINITY;
   }
 
-  /** Returns the time at which the call expires, as far as `Calls.postpone` and `transferMs` have moved its deadline. */
-  getExpiryMs(postponedToMs: number): number {
-    const { hasDefaultTimeout, waitsForData } = this.#start;
-    const deadlineMs = hasDefaultTimeout ? Math.max(this.deadlineMs, postponedToMs) : this.deadlineMs;
-    return waitsForData ? Math.max(deadlineMs, this.transferMs + this.timeoutMs) : deadlineMs;
+  /**
+   * Returns the time at which the call expires. A default timeout starts again with `Calls.postpone`, and with each
+   * `transferMs`. A timeout that the program has chosen does not.
+   */
+  getExpiryMs(postponedMs: number): number {
+    const { givenMs, client, isOwn } = this.#start;
+    const { startMs, timeoutMs } = this;
+    if (givenMs === undefined && timeoutMs !== client.timeoutMs) {
+      return Math.max(startMs, postponedMs, this.transferMs) + timeoutMs;
+    }
+    return (isOwn ? Math.max(startMs, this.transferMs) : startMs) + timeoutMs;
+  }
+
+  /** The longest time between two checks of the deadline. It is finite if the timeout might become shorter. */
+  get maxUncheckedMs(): number {
+    return this.#start.isShort === undefined ? Number.POSITIVE_INFINITY : SHORT_TIMEOUT_MS;
   }
 
   /** Only the first `resolve` or `reject` has an effect. */
@@ -92,10 +127,16 @@ export abstract class OpenCall<T> {
   }
 }
 
-export interface CallsOptions {
-  readonly environment: Pick<ClientEnvironment, "clock" | "closed">;
-  /** The timeout of calls that have none of their own. If undefined, `DEFAULT_TIMEOUT_MS` applies. */
+/** The timeouts of a client, for calls that have none of their own. */
+interface Timeouts {
+  /** The option `timeoutMs` of the client. */
   readonly timeoutMs: number | undefined;
+  /** Returns the timeout of a client without that option. It can grow, but never shrinks. */
+  getDefaultMs(): number;
+}
+
+export interface CallsOptions extends Timeouts {
+  readonly environment: Pick<ClientEnvironment, "clock" | "closed">;
   readonly maxCalls: number;
 }
 
@@ -104,6 +145,7 @@ type Call = OpenCall<never>;
 export interface OpenOptions<C> {
   readonly timeoutMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
+  readonly [IS_SHORT]?: () => boolean;
   /**
    * Receives the call, so that the caller can cancel it later. This is much cheaper than an `AbortSignal` for each
    * call.
@@ -120,8 +162,8 @@ export class Calls {
   /** Functions that remove the listeners from callers' signals. */
   readonly #unlisten = new Map<Call, () => void>();
   readonly #alarm: Alarm;
-  /** No call with the default timeout ends before this time. */
-  #postponedToMs = 0;
+  /** The time of the most recent `postpone`. */
+  #postponedMs = Number.NEGATIVE_INFINITY;
   #isClosed = false;
   readonly #stopListening: (() => void) | undefined;
 
@@ -136,9 +178,7 @@ export class Calls {
   /** @throws ConclaveError `CLOSED`, `BUSY`, `INVALID_ARGUMENT`, `ABORTED` */
   open<T, C extends Call>(options: OpenOptions<C>, create: (start: CallStart<T>) => C): Promise<T> {
     const { environment, maxCalls } = this.#options;
-    const { signal } = options;
-    const chosenMs = options.timeoutMs ?? this.#options.timeoutMs;
-    const timeoutMs = chosenMs ?? DEFAULT_TIMEOUT_MS;
+    const { signal, timeoutMs: givenMs, [IS_SHORT]: isShort } = options;
     if (this.#isClosed) return Promise.reject(closedError());
     if (this.#open.size >= maxCalls) {
       const remedy = "Start fewer calls at once, or use `connect` with a higher `maxCalls`.";
@@ -146,20 +186,16 @@ export class Calls {
         new ConclaveError("BUSY", `This client has ${maxCalls} open calls, which is its limit. ${remedy}`),
       );
     }
-    if (!(timeoutMs >= 0)) {
-      return Promise.reject(invalidArgument(`timeoutMs must be 0 or more, not ${timeoutMs}.`));
-    }
     if (signal?.aborted === true) return Promise.reject(abortedError(signal));
     return new Promise((resolve, reject) => {
+      checkTimeout(givenMs);
       const startMs = environment.clock.nowMs();
-      const deadlineMs = startMs + timeoutMs;
-      const hasDefaultTimeout = chosenMs === undefined;
-      const waitsForData = hasDefaultTimeout || IS_OWN in options;
-      const onEnd = this.#onEnd;
-      const call = create({ startMs, deadlineMs, timeoutMs, hasDefaultTimeout, waitsForData, resolve, reject, onEnd });
+      const isOwn = IS_OWN in options;
+      const client = isOwn ? OWN_TIMEOUTS : this.#options;
+      const call = create({ startMs, givenMs, client, isShort, isOwn, resolve, reject, onEnd: this.#onEnd });
       call.openEntry = this.#open.add(call);
       if (signal !== undefined) this.#listen(call, signal);
-      this.#alarm.setFor(deadlineMs);
+      this.#alarm.setFor(startMs + Math.min(call.timeoutMs, call.maxUncheckedMs));
       options.onOpen?.(call);
     });
   }
@@ -169,7 +205,7 @@ export class Calls {
    * later calls were only waiting for their turn.
    */
   postpone(): void {
-    this.#postponedToMs = this.#options.environment.clock.nowMs() + DEFAULT_TIMEOUT_MS;
+    this.#postponedMs = this.#options.environment.clock.nowMs();
   }
 
   readonly #onEnd = (call: Call): void => {
@@ -197,9 +233,9 @@ export class Calls {
     const nowMs = this.#options.environment.clock.nowMs();
     let nextMs = Number.POSITIVE_INFINITY;
     for (const call of [...this.#open]) {
-      const expiryMs = call.getExpiryMs(this.#postponedToMs);
+      const expiryMs = call.getExpiryMs(this.#postponedMs);
       if (expiryMs <= nowMs) call.cancel("expired");
-      else nextMs = Math.min(nextMs, expiryMs);
+      else nextMs = Math.min(nextMs, expiryMs, nowMs + call.maxUncheckedMs);
     }
     this.#alarm.setFor(nextMs);
   }

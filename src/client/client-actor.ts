@@ -16,7 +16,7 @@ import { type ActorContext, ActorSystem, type Behaviour, type Peer } from "../tr
 import { CLIENT_ACTOR, type ClientMessage, clientProtocol } from "../transport/protocol/client.ts";
 import { isSuccessor } from "../transport/protocol/cluster-id.ts";
 import { describeCall } from "../transport/protocol/target.ts";
-import { type CallsOptions, isUrgent } from "./call.ts";
+import { type CallsOptions, checkTimeout, DEFAULT_TIMEOUT_MS, isUrgent, SHORT_TIMEOUT_MS } from "./call.ts";
 import { callListener } from "./call-listener.ts";
 import { type ClusterAdmin, createClusterAdmin } from "./cluster-admin.ts";
 import { Commands } from "./commands.ts";
@@ -25,8 +25,7 @@ import { KnownCluster } from "./known-cluster.ts";
 import { LastSeenIndex } from "./last-seen-index.ts";
 import { type LeaderInfo, LeaderTracker, type LinkFailure } from "./leader-tracker.ts";
 import { checkTtl, clusterLeases, Leases, submitWithLease } from "./leases.ts";
-import type { StateMachineClient } from "./machine-client.ts";
-import { type MachineClient, machineClient } from "./machine-client.ts";
+import { type MachineClient, machineClient, type StateMachineClient, withOptions } from "./machine-client.ts";
 import type { CommandOptions, ConnectOptions, ReadOptions, WatchOptions } from "./options.ts";
 import { Queries } from "./queries.ts";
 import { Requests } from "./requests.ts";
@@ -54,7 +53,7 @@ type Listeners = { readonly [Name in keyof ClientEvents]: Set<(value: ClientEven
 
 const DEFAULT_MAX_CALLS = 100_000;
 /**
- * A connection is closed if nothing was received for this long. This is shorter than the default timeout of calls, so
+ * A connection is closed if nothing was received for this long. This is shorter than `SHORT_TIMEOUT_MS`, so
  * that a call can still reach another address. A host that has lost power does not close its connections, and its node
  * might have returned at a new address.
  */
@@ -74,6 +73,12 @@ const MAX_MAILBOX_SIZE = 1_000_000;
  */
 const MAX_BYTES_AHEAD = 64 * 1024;
 
+/** Checks the options that `connect` shares with `join`. @throws ConclaveError `INVALID_ARGUMENT` */
+export function checkClientOptions({ ttlMs, timeoutMs }: Pick<ConnectOptions, "ttlMs" | "timeoutMs">): void {
+  checkTtl(ttlMs);
+  checkTimeout(timeoutMs);
+}
+
 export class ClientActor implements StateMachineClient {
   /** The client's environment. Its signal `closed` is aborted when this client is closed. */
   readonly environment: ClientEnvironment;
@@ -91,7 +96,8 @@ export class ClientActor implements StateMachineClient {
   readonly #createUrgentCommands: () => Commands;
   readonly #queries: Queries;
   readonly #watches: Watches;
-  readonly #machines = new WeakMap<object, unknown>();
+  /** The clients of machines, by the options that they add to each call, and by definition. */
+  readonly #machines = new WeakMap<object, WeakMap<object, unknown>>();
   readonly #listeners: Listeners = { leader: new Set(), "link-failed": new Set() };
   readonly #closing = new AbortController();
   /**
@@ -108,7 +114,7 @@ export class ClientActor implements StateMachineClient {
     if (directories.length + nodes.length === 0) {
       throw invalidArgument("Pass the URL of at least one directory or node to connect to.");
     }
-    checkTtl(options.ttlMs);
+    checkClientOptions(options);
     this.#system = new ActorSystem({
       environment,
       cluster: options.cluster ?? ANY_CLUSTER,
@@ -159,8 +165,11 @@ export class ClientActor implements StateMachineClient {
       onLinkFailed: (failure) => this.#emit("link-failed", failure),
       onRejected: (error) => this.#requests.cancelAll(error),
     });
-    const { timeoutMs, maxCalls = DEFAULT_MAX_CALLS } = options;
-    const base = { environment, leaderTracker: this.#leaderTracker, timeoutMs, maxCalls };
+    const { timeoutMs, defaultTimeoutMs, maxCalls = DEFAULT_MAX_CALLS } = options;
+    // A client that has never reached the cluster probably has a wrong address, and should say so early.
+    const getDefaultMs = () =>
+      defaultTimeoutMs ?? (this.#leaderTracker.hadLink ? DEFAULT_TIMEOUT_MS : SHORT_TIMEOUT_MS);
+    const base = { environment, leaderTracker: this.#leaderTracker, timeoutMs, getDefaultMs, maxCalls };
     this.#requests = new Requests(base);
     const shared = { ...base, requests: this.#requests, lastSeen: this.lastSeen };
     this.#commands = new Commands(shared);
@@ -231,11 +240,21 @@ export class ClientActor implements StateMachineClient {
     return this.#watches.watch(source, options);
   }
 
-  /** Returns the client of a typed machine. It is created once for each definition. */
-  machine<State, Emitted, C, Q, A>(machine: Machine<State, Emitted, C, Q, A>): MachineClient<C, Q, A, Emitted> {
-    const created = this.#machines.get(machine) ?? machineClient(machine as AnyMachine, this);
-    this.#machines.set(machine, created);
-    return created as MachineClient<C, Q, A, Emitted>;
+  /**
+   * Returns the client of a typed machine. It is created once for each definition and `added`.
+   *
+   * @param added options for all calls of that client, such as `OWN_REQUEST`
+   */
+  machine<State, Emitted, C, Q, A>(
+    machine: Machine<State, Emitted, C, Q, A>,
+    added?: object,
+  ): MachineClient<C, Q, A, Emitted> {
+    const machines = this.#machines.get(added ?? this) ?? new WeakMap<object, unknown>();
+    if (!machines.has(machine)) {
+      machines.set(machine, machineClient(machine as AnyMachine, added ? withOptions(this, added) : this));
+      this.#machines.set(added ?? this, machines);
+    }
+    return machines.get(machine) as MachineClient<C, Q, A, Emitted>;
   }
 
   async close(): Promise<void> {

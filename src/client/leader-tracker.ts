@@ -90,6 +90,8 @@ const ASK_OPTIONS = { timeoutMs: 2_000 };
 export class LeaderTracker {
   /** The time at which the leader most recently reported that requests wait for slow links to its followers. */
   replicatingMs = Number.NEGATIVE_INFINITY;
+  /** Whether a node or a directory has ever accepted a connection of this client. */
+  hadLink = false;
   readonly #options: LeaderTrackerOptions;
   readonly #search: Search;
   readonly #links = new Map<string, KeptLink>();
@@ -98,7 +100,6 @@ export class LeaderTracker {
   #leader: ConnectedLeader | null = null;
   /** The leader that was asked for the members, until it has responded. */
   #askedForMembers: ConnectedLeader | null = null;
-  #hadLink = false;
   #isClosed = false;
 
   constructor(options: LeaderTrackerOptions) {
@@ -212,7 +213,7 @@ export class LeaderTracker {
     if (this.#leader !== null) return timeoutError(timeoutMs);
     const links = [this.#links.get(this.#search.ownNode ?? ""), ...this.#links.values()];
     const reason = links.find((link) => link?.peer && link.reason !== undefined)?.reason;
-    return noLeaderError(timeoutMs, { sources: this.#dialedSources }, this.#hadLink, reason);
+    return noLeaderError(timeoutMs, { sources: this.#dialedSources }, this.hadLink, reason);
   }
 
   get #dialedSources(): Map<string, Source> {
@@ -267,7 +268,7 @@ export class LeaderTracker {
     if (link === undefined) return; // The link was released while it was connecting.
     link.peer = peer;
     link.idleUntilMs ??= 0;
-    this.#hadLink = true;
+    this.hadLink = true;
     this.#step({ type: "link-up", url, name: peer.hello.name, isAlias: peer.hello.url !== url });
   }
 
@@ -305,8 +306,8 @@ export class LeaderTracker {
   #reportRejection(): void {
     if (this.#leader !== null || this.#options.explainTimeout !== undefined) return;
     const sources = this.#dialedSources;
-    if (isRejectedForGood([...sources.values()], this.#hadLink)) this.#options.onRejected(this.timeoutError(0));
-    else if (this.#search.rounds >= ROUNDS_BEFORE_WARNING) warnOfRejection(sources, this.#hadLink);
+    if (isRejectedForGood([...sources.values()], this.hadLink)) this.#options.onRejected(this.timeoutError(0));
+    else if (this.#search.rounds >= ROUNDS_BEFORE_WARNING) warnOfRejection(sources, this.hadLink);
   }
 
   #carryOut(effect: SearchEffect): void {

@@ -23,6 +23,8 @@ export interface ConnectOptions {
   readonly ownNode?: string;
   /** @internal The longest delay before the next attempt to connect. */
   readonly maxRedialMs?: number;
+  /** @internal The default timeout, whether or not the client has reached the cluster. */
+  readonly defaultTimeoutMs?: number;
   /** @internal Explains a timeout, in place of the list of addresses that were tried. */
   readonly explainTimeout?: () => string;
   /** @internal Returns a better message for `BUSY`, if this process knows the reason better than the node does. */
@@ -44,13 +46,14 @@ export interface ConnectOptions {
    */
   readonly cluster?: string;
   /**
-   * The timeout of calls that have no `timeoutMs` of their own, counted from the start of each call.
+   * The timeout of calls that have no `timeoutMs` of their own, counted from the start of each call. It does not apply
+   * to the calls of actors. `tryLock`, redlock, rate limiters and caches wait at most 5,000 ms.
    *
-   * Default: 5,000 ms. For a write, this default timeout resets whenever the cluster responds to an earlier write of
-   * this client, so that a large burst of writes does not time out. For any call, it also resets while data crosses a
-   * slow link.
+   * Default: 30,000 ms, or 5,000 ms until a client from `connect` has first reached the cluster. For a write, a default
+   * timeout resets whenever the cluster responds to an earlier write of this client, so that a large burst of writes
+   * does not time out. For any call, it also resets while data crosses a slow link.
    */
-  readonly timeoutMs?: number;
+  readonly timeoutMs?: number | undefined;
   /**
    * The default time to live of this client's locks, elections, singletons, registrations, leases and actors. If this
    * process dies, other processes take these over after at most this time. Choose five times the longest time for which
@@ -74,7 +77,7 @@ export interface ConnectOptions {
 
 /** Options of every call. */
 export interface CallOptions {
-  /** The call fails after this time. Default: the `timeoutMs` of `connect`. */
+  /** The call fails after this time. Default: the `timeoutMs` of `join` or `connect`, normally 30,000 ms. */
   readonly timeoutMs?: number;
   /** Cancels the call. It fails with `ABORTED`, or with `UNKNOWN_OUTCOME` if it is a write that was already sent. */
   readonly signal?: AbortSignal;

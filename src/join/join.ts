@@ -21,7 +21,7 @@ import type { EmbeddedNode } from "./node-interface.ts";
 import { checkNodePort } from "./node-port.ts";
 import { joinOneHost } from "./one-host/join.ts";
 import { isOneHost, type OneHostOptions } from "./one-host/options.ts";
-import { checkJoinOptions, configOf, type JoinHooks, type JoinOptions } from "./options.ts";
+import { checkJoinOptions, clientOptionsOf, configOf, type JoinHooks, type JoinOptions } from "./options.ts";
 import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
 import { leaveAtStop } from "./stop.ts";
 import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
@@ -197,12 +197,8 @@ function connectTo(
     nodes: [url, ...config.nodes.map((member) => member.url)],
     ownNode: url,
     cluster: config.cluster,
-    maxKeyBytes: config.limits.maxKeyBytes,
-    maxValueBytes: config.limits.maxValueBytes,
-    maxMessageBytes: config.limits.maxMessageBytes,
     environment: { ...environment, network },
     actors: options.actors,
-    zone: options.zone,
-    ttlMs: options.ttlMs,
+    ...clientOptionsOf(options, config),
   });
 }

@@ -1,5 +1,6 @@
 /** The first layer of the backend: its life cycle, and its ways to call the cluster. */
 
+import { OWN_REQUEST, shortIf } from "../../client/call.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { Client } from "../../features/client.ts";
 import {
@@ -61,6 +62,8 @@ export class QueueLink {
   /** The name of the queue in Conclave. */
   readonly queue: string;
   readonly #closed = new AbortController();
+  /** `close` waits for the open calls, so it shortens their timeout. */
+  readonly #callOptions = shortIf(() => this.closed.aborted);
   #lastCommand: Promise<unknown> | undefined;
   /** The commands of this object, by their subjects. */
   readonly #commands = new OpenCalls();
@@ -111,7 +114,7 @@ export class QueueLink {
 
   /** Sends a command at once. Commands take effect in the order in which they are sent. */
   send<T>(command: (machine: Machine) => Promise<T>): Promise<T> {
-    return this.#track(JOBS, command(this.queues.machine()));
+    return this.#track(JOBS, command(this.#machine));
   }
 
   /**
@@ -119,16 +122,14 @@ export class QueueLink {
    * such later work waits until it has ended, or has called `release`.
    */
   sendInTurn<T>(work: (machine: Machine, release: Release) => Promise<T>, subjects = STARTS_AND_JOBS): Promise<T> {
-    const { callOrder, machine } = this.queues;
-    const send = (release: Release): Promise<T> => work(machine(), release);
-    return this.#track(subjects, callOrder.startSeveral(this.queue, {}, send, subjects));
+    const send = (release: Release): Promise<T> => work(this.#machine, release);
+    return this.#track(subjects, this.queues.callOrder.startSeveral(this.queue, {}, send, subjects));
   }
 
   /** Like `sendInTurn`, for one command. */
   sendOneInTurn<T>(command: (machine: Machine) => Promise<T>, subjects = STARTS_AND_JOBS): Promise<T> {
-    const { callOrder, machine } = this.queues;
-    const send = (): Promise<T> => command(machine());
-    return this.#track(subjects, callOrder.start(this.queue, {}, send, subjects));
+    const send = (): Promise<T> => command(this.#machine);
+    return this.#track(subjects, this.queues.callOrder.start(this.queue, {}, send, subjects));
   }
 
   /** Resolves when the earlier commands of this object with one of these subjects have ended. */
@@ -146,14 +147,13 @@ export class QueueLink {
     window = this.#queryWindow,
   ): Promise<T> {
     await this.whenEnded(subjects);
-    const { environment, machine } = this.queues;
-    return waitForPayloads(environment, () => window.run(() => translateRejections(query(machine()))));
+    return waitForPayloads(this.queues.environment, () => window.run(() => translateRejections(query(this.#machine))));
   }
 
   /** Retries a worker's call until the cluster responds, or the signal is aborted. The call must be idempotent. */
   insist<T>(call: (machine: Machine) => Promise<T>, signal = this.closed): Promise<T> {
     const { environment, machine } = this.queues;
-    return retryUntilAvailable(environment, () => translateRejections(call(machine())), signal);
+    return retryUntilAvailable(environment, () => translateRejections(call(machine(OWN_REQUEST))), signal);
   }
 
   /** Returns a job, even one that was removed a moment ago, and has no data any more. */
@@ -171,6 +171,10 @@ export class QueueLink {
     this.#closed.abort();
     workers.get(this.queues)?.delete(this);
     await this.whenEnded(ALL_SUBJECTS);
+  }
+
+  get #machine(): Machine {
+    return this.queues.machine(this.#callOptions);
   }
 
   #track<T>(subjects: readonly Subject[], sending: Promise<T>): Promise<T> {
@@ -246,7 +250,7 @@ export abstract class BackendConnection extends BackendBase {
     // A full topic gets no further attempt, because each attempt loads all 1,000 members.
     const enter = () =>
       this.conclave
-        .presence(this.#topic, { value, signal: closed })
+        .presence(this.#topic, { ...OWN_REQUEST, value, signal: closed })
         .catch((error: unknown) => (hasCode(error, "BUSY") ? warn(error) : Promise.reject(error)));
     await enter().catch(() => void this.link.insist(enter).catch(warn));
   }

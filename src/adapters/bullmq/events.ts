@@ -1,5 +1,6 @@
 /** Turns the changes of a queue into the entries of BullMQ's stream of events. An entry's id is `revision-index`. */
 
+import { OWN_REQUEST } from "../../client/call.ts";
 import { decodeJson, resultNotStored } from "../../features/queue/data.ts";
 import { type FeedItem, followEvents, readRevision } from "../../features/queue/feed.ts";
 import type { Notice, Transition } from "../../features/queue/transitions.ts";
@@ -125,7 +126,7 @@ export class EventStream {
     this.#link = link;
     this.#onError = onError;
     const { queue, queues } = link;
-    const reading = queues.callOrder.holdUntil(queue, queues.machine().revision({ queue }));
+    const reading = queues.callOrder.holdUntil(queue, queues.machine(OWN_REQUEST).revision({ queue }));
     this.opened = reading.catch(() => this.#readRevision());
     this.opened.catch(() => {}); // `read` throws the error.
   }

@@ -4,6 +4,7 @@
  */
 
 import type { JobJson, RateLimiterOptions } from "bullmq";
+import { OWN_REQUEST } from "../../client/call.ts";
 import { finishOperation } from "../../features/queue/caller/batches.ts";
 import { MAX_TAKE_COUNT } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
@@ -286,7 +287,7 @@ export class Fetcher implements Supply {
       giveBack: (how) => queues.openJobs.giveBack({ ...consumer, ...how }),
       // Only BullMQ counts the attempts, and it never sees this job, so the job would otherwise return forever.
       nack: ({ delayMs, reason }) =>
-        queues.machine().nack({ ...attempt, delayMs, reason: toReason(reason), isUnrecoverable: true }),
+        queues.machine(OWN_REQUEST).nack({ ...attempt, delayMs, reason: toReason(reason), isUnrecoverable: true }),
     };
   }
 

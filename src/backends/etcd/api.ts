@@ -3,6 +3,7 @@
  * outcome.
  */
 
+import { checkTimeout } from "../../client/call.ts";
 import { abortedError, closedError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { ConclaveError, type ErrorCode, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
@@ -417,11 +418,6 @@ function errorCodeOf({ code, message }: Reported): ErrorCode {
     default:
       return "INVALID_ARGUMENT";
   }
-}
-
-/** @throws ConclaveError `INVALID_ARGUMENT` */
-export function checkTimeout(timeoutMs: number): void {
-  if (!(timeoutMs >= 0)) throw invalidArgument(`timeoutMs must be a number from 0 on, not ${timeoutMs}.`);
 }
 
 export const tooManyCalls = (maxCalls: number): ConclaveError =>

@@ -7,6 +7,7 @@
  * That key only makes things fair. The counts are correct without it.
  */
 
+import { checkTimeout } from "../../client/call.ts";
 import { abortedError, timeoutError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { dueAfter, type Write } from "../../features/key-value/plan.ts";
@@ -15,7 +16,7 @@ import { translateRejection } from "../../features/shared/rejections.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { outcomeOf } from "../../platform/retry.ts";
 import { onAbort, sleep } from "../../platform/runtime/async/abort.ts";
-import { checkTimeout, tooManyCalls } from "./api.ts";
+import { tooManyCalls } from "./api.ts";
 import type { EtcdKeyValue, EtcdKeyValueOptions, Plan } from "./key-value.ts";
 
 type Options = Pick<EtcdKeyValueOptions, "environment" | "timeoutMs"> & { readonly maxCalls: number };

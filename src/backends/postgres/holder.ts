@@ -3,6 +3,7 @@
  * connections to other processes, and the outbox. This work continues while the program blocks its own thread.
  */
 
+import { OWN_REQUEST } from "../../client/call.ts";
 import type { Client } from "../../features/client.ts";
 import { startOnThisThread } from "../../join/embedded-node.ts";
 import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "../../join/node-interface.ts";
@@ -99,7 +100,7 @@ export async function startHolder(
   /** Ends the start when the node has applied its log, which is the case once it serves a read of any key. */
   const settle = async (client: Client): Promise<void> => {
     const { signal } = stopped;
-    await retryUntilAvailable(environment, () => client.get("started", { signal }), signal);
+    await retryUntilAvailable(environment, () => client.get("started", { ...OWN_REQUEST, signal }), signal);
     await epoch.settle();
     tables.connection.graceMs = 0;
   };

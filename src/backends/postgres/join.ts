@@ -7,7 +7,7 @@ import { environmentOf } from "../../join/environment.ts";
 import { gatewaySecurityOf, withoutGateway } from "../../join/gateway.ts";
 import type { EmbeddedNodeOptions } from "../../join/node-interface.ts";
 import { checkNodePort } from "../../join/node-port.ts";
-import type { FollowOptions, JoinOptions } from "../../join/options.ts";
+import { clientOptionsOf, type FollowOptions, type JoinOptions } from "../../join/options.ts";
 import type { StorageOptions } from "../../join/storage.ts";
 import { followNode } from "../../join/takeover/client.ts";
 import {
@@ -71,12 +71,10 @@ export async function joinPostgres(
   });
   const { resolver = realResolver } = environment;
   const lock = new DatabaseLock(tables, environment, resolver.getHostName() ?? "a replica");
-  const { maxKeyBytes, maxValueBytes, maxMessageBytes } = config.limits;
-  const { ttlMs, zone } = options;
   const participant = new Participant<StorageOptions, HeldDatabaseLock>({
     lock,
     environment: { ...environment, network: lock.network },
-    clientOptions: { ttlMs, zone, maxKeyBytes, maxValueBytes, maxMessageBytes, maxRedialMs: MAX_REDIAL_MS },
+    clientOptions: { ...clientOptionsOf(options, config), maxRedialMs: MAX_REDIAL_MS },
     outbox: new OutboxTable(tables),
     starterOf: () => nodeStarter({ tables, options, config: { ...config, cluster }, environment, readSecret, direct }),
   });

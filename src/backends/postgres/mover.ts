@@ -1,5 +1,6 @@
 /** Moves the rows of the outbox into their queues. `features/queue/machine/receipts.ts` says why each is added exactly once. */
 
+import { OWN_REQUEST } from "../../client/call.ts";
 import { abortedError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { Client } from "../../features/client.ts";
@@ -226,7 +227,9 @@ export class Mover {
       const batch = all.slice(done, done + count);
       const rows = batch.map(({ job }) => job);
       try {
-        if (!(await translateRejections(this.#machine.pushFromOutbox({ queue, round, rows }, { signal })))) {
+        if (
+          !(await translateRejections(this.#machine.pushFromOutbox({ queue, round, rows }, { ...OWN_REQUEST, signal })))
+        ) {
           this.#round = null;
           result.stopped.add(queue);
           return;
@@ -255,7 +258,7 @@ export class Mover {
     let receipts = own;
     do {
       if (receipts.length > 0) await this.#table.delete(receipts, signal);
-      ({ round: this.#round, receipts } = await this.#machine.deleteReceipts({ receipts }, { signal }));
+      ({ round: this.#round, receipts } = await this.#machine.deleteReceipts({ receipts }, { ...OWN_REQUEST, signal }));
     } while (receipts.length > 0);
   }
 

@@ -1,5 +1,6 @@
 /** The backend of locks: an interface, and its implementation by the replicated state machine. */
 
+import { OWN_REQUEST, SHORT_CALL } from "../../client/call.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
@@ -50,7 +51,7 @@ export const machineLocks = (client: () => ClientOf<typeof locks>, environment: 
     const { name, permits, value, wait } = request;
     const owner = environment.random.id();
     const process = environment.processName;
-    const options = signal === undefined ? { lease } : { lease, signal };
+    const options = { ...SHORT_CALL, lease, ...(signal && { signal }) }; // A caller that waits asks again.
     for (;;) {
       const { token, revision } = await client().acquire({ name, owner, permits, value, wait, process }, options);
       if (token !== null) return { name, owner, token };
@@ -69,7 +70,7 @@ export const machineLocks = (client: () => ClientOf<typeof locks>, environment: 
       environment,
       signal,
       page: async () => {
-        const { holders, revision } = await client().inspect({ name: key }, { signal });
+        const { holders, revision } = await client().inspect({ name: key }, { ...OWN_REQUEST, signal });
         return { entries: holders.map((holder) => ({ key, leader: toLeader(holder) })), more: false, revision };
       },
       changes: async function* (fromRevision) {
@@ -88,7 +89,7 @@ export const machineLocks = (client: () => ClientOf<typeof locks>, environment: 
     }
   },
 
-  acquireFor: (lock) => client().acquireFor({ ...lock, process: environment.processName }),
-  extend: (lock) => client().extend(lock),
-  release: ({ name, owner }) => client().release({ name, owner }),
+  acquireFor: (lock) => client().acquireFor({ ...lock, process: environment.processName }, SHORT_CALL),
+  extend: (lock) => client().extend(lock, SHORT_CALL),
+  release: ({ name, owner }) => client().release({ name, owner }, SHORT_CALL),
 });

@@ -4,6 +4,7 @@
  * which expires after `rememberMs`.
  */
 
+import { OWN_REQUEST } from "../../client/call.ts";
 import { abortedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
 import { keepIdentity } from "../../platform/caller.ts";
@@ -92,7 +93,9 @@ export async function runOnce(
         then: [{ put: key, value: MARK + id, ttlMs: rememberMs }],
         else: [{ get: key }],
       } as const;
-      const { succeeded, results } = await retryUntilAvailable(environment, () => store.transaction(finish));
+      const { succeeded, results } = await retryUntilAvailable(environment, () =>
+        store.transaction(finish, OWN_REQUEST),
+      );
       lease.forget();
       if (succeeded || results[0]?.value === MARK + id) return true;
     } catch (error) {
@@ -116,7 +119,7 @@ async function claim(
   for (;;) {
     const id = environment.random.id();
     const { lease, result } = await leases.acquire({ ttlMs, signal, wait: true }, (lease, ended) =>
-      rejectOnAbort(store.cas(key, { revision: 0 }, CLAIM + id, { lease, signal: ended }), signal),
+      rejectOnAbort(store.cas(key, { revision: 0 }, CLAIM + id, { ...OWN_REQUEST, lease, signal: ended }), signal),
     );
     if (result.swapped) return { id, lease, token: result.revision };
     lease.forget();

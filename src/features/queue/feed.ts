@@ -12,7 +12,8 @@ import { readWhenAvailable } from "./unavailable.ts";
 /** The part of a client with which the machine of queues is called. */
 export interface QueueAccess {
   readonly environment: ClientEnvironment;
-  machine(): ClientOf<typeof queues>;
+  /** @param added options for all calls, see `ClientActor.machine` */
+  machine(added?: object): ClientOf<typeof queues>;
 }
 
 /** A change, or a gap. A gap stands for the changes up to its revision, which the cluster no longer keeps. */
@@ -38,7 +39,8 @@ export const readRevision = (
   { environment, machine }: QueueAccess,
   queue: string,
   signal: AbortSignal,
-): Promise<number> => retryUntilAvailable(environment, () => machine().revision({ queue }, { signal }), signal);
+): Promise<number> =>
+  retryUntilAvailable(environment, () => machine(OWN_REQUEST).revision({ queue }, { signal }), signal);
 
 /** Yields each change once and in order. @throws ConclaveError `ABORTED`, `CLOSED`, `FORBIDDEN` */
 export async function* followChanges(client: QueueAccess, request: FeedRequest): AsyncGenerator<FeedItem, void> {

@@ -1,6 +1,6 @@
 /** Handles queries that fail because the node can't read a payload now, or waits for the copy of another member. */
 
-import { DEFAULT_TIMEOUT_MS } from "../../client/call.ts";
+import { SHORT_TIMEOUT_MS } from "../../client/call.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { busy, hasCode, messageOf } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
@@ -20,7 +20,7 @@ export function payloadDelayOf(error: unknown): number | null {
 export async function waitForPayloads<T>(
   environment: ClientEnvironment,
   query: () => Promise<T>,
-  { signal, timeoutMs = DEFAULT_TIMEOUT_MS }: CallOptions = {},
+  { signal, timeoutMs = SHORT_TIMEOUT_MS }: CallOptions = {},
 ): Promise<T> {
   const { clock, closed } = environment;
   for (const deadlineMs = clock.nowMs() + timeoutMs; ; await sleep(clock, RETRY_MS, signal, closed)) {

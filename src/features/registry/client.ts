@@ -2,6 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { OWN_REQUEST } from "../../client/call.ts";
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { CALL_OPTIONS, type CallOptions, type Lease, type ReadOptions } from "../../client/options.ts";
 import { nameCallers } from "../../platform/caller.ts";
@@ -175,7 +176,7 @@ class ActiveRegistration implements Registration {
       try {
         if (this.#lease?.isHeld === true) await this.#waitForRemoval(this.#lease);
         const options = { ttlMs: this.#ttlMs, signal: this.signal, wait: true };
-        await leases.acquire(options, (lease, signal) => this.#write(lease, { signal }));
+        await leases.acquire(options, (lease, signal) => this.#write(lease, { ...OWN_REQUEST, signal }));
       } catch (error) {
         if (hasCode(error, "CLOSED")) await this.#end(error);
         // Keeps trying after any error. For example, the quota might have free capacity later.

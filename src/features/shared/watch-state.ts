@@ -1,5 +1,6 @@
 /** Watches with an initial state: first everything that exists, then each change, in order and without a gap. */
 
+import { OWN_REQUEST } from "../../client/call.ts";
 import type { ChangesOptions, Emission } from "../../client/machine-client.ts";
 import type { ReadOptions } from "../../client/options.ts";
 import { hasCode } from "../../platform/errors.ts";
@@ -117,7 +118,7 @@ export function watchPrefix(
   return watchState({
     environment,
     signal,
-    page: (after) => store.list(prefix, { ...options, after, limit: MAX_LIST_LIMIT }),
+    page: (after) => store.list(prefix, { ...OWN_REQUEST, ...options, after, limit: MAX_LIST_LIMIT }),
     changes: async function* (fromRevision) {
       for await (const change of store.watch(prefix, { ...options, fromRevision })) {
         yield { revision: change.revision, change };

@@ -212,13 +212,13 @@ export class MemberLists {
 
   /** Sends requests, and starts over if the leader changes in between. All attempts share one timeout. */
   async #askOneLeader(options: CallOptions, send: (ask: Ask) => Promise<unknown>): Promise<void> {
-    let deadlineMs: number | null = null;
+    let first: Request | null = null;
     const onOpen = (call: Request): void => {
-      deadlineMs ??= call.deadlineMs;
+      first ??= call;
     };
     const ask: Ask = (request) => {
       const timeoutMs =
-        deadlineMs === null ? options.timeoutMs : Math.max(0, deadlineMs - this.#environment.clock.nowMs());
+        first === null ? options.timeoutMs : Math.max(0, first.deadlineMs - this.#environment.clock.nowMs());
       return this.#requests.ask(request, { ...options, timeoutMs, onOpen });
     };
     let lostBefore: number;

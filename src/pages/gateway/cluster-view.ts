@@ -6,6 +6,7 @@
  * leader or the connection to it changes.
  */
 
+import { OWN_REQUEST } from "../../client/call.ts";
 import type { GatewayContext } from "../../features/client.ts";
 import type { Subscription } from "../../features/topics/client.ts";
 import { REVOCATIONS } from "../../features/topics/protocol.ts";
@@ -119,7 +120,7 @@ export class ClusterView {
     const { environment, client, machine } = this.#context;
     const gaps = this.#gaps;
     const startMs = environment.clock.nowMs();
-    const options = { signal: this.#signal };
+    const options = { ...OWN_REQUEST, signal: this.#signal };
     if (!this.isCurrent) {
       // Subscribing again proves that the current leader has the subscription before the list is read.
       const [before, channel] = [this.#subscription, { kind: "broadcast", topic: REVOCATIONS } as const];

@@ -9,6 +9,7 @@
  * it, two accounts could start feeds for each other without end.
  */
 
+import { OWN_REQUEST } from "../../client/call.ts";
 import type { GatewayContext } from "../../features/client.ts";
 import type { Change } from "../../features/key-value/responses.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
@@ -114,7 +115,7 @@ export class Feeds {
 
   async #subscribe(kind: FeedKind, name: string, feed: Feed): Promise<void> {
     const { client, environment, listen } = this.#context;
-    const options = { signal: feed.ending.signal, onGap: () => activate(feed) };
+    const options = { ...OWN_REQUEST, signal: feed.ending.signal, onGap: () => activate(feed) };
     const onMessage = (message: unknown): void => pass([...feed.followers], message, 0);
     const subscribe = () =>
       kind === "topic" ? client.subscribe(name, onMessage, options) : listen(name, onMessage, options);
@@ -129,7 +130,7 @@ export class Feeds {
       // A watch without `fromRevision` would delay the program's commands until it has started.
       const { revision } = await retryUntilAvailable(
         environment,
-        () => client.list("", { limit: 1, after: LAST_KEY, signal }),
+        () => client.list("", { ...OWN_REQUEST, limit: 1, after: LAST_KEY, signal }),
         signal,
       );
       activate(feed);

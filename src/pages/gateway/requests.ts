@@ -1,5 +1,6 @@
 /** Carries out the requests of a page with the client of this process. The page's token has allowed each of them. */
 
+import { OWN_REQUEST } from "../../client/call.ts";
 import { ATTEMPTS_PER_REPETITION, type ForwardedCall } from "../../features/actors/caller/user-call.ts";
 import type { ActorResponse } from "../../features/actors/messages.ts";
 import type { GatewayContext } from "../../features/client.ts";
@@ -101,8 +102,8 @@ export function startRequest(page: Requester, user: User, request: PageRequest):
     page,
     (signal): Promise<unknown> =>
       request.type === "get"
-        ? client.get(name, { signal })
-        : client.list(name, { limit: request.limit, after: request.after, signal }),
+        ? client.get(name, { ...OWN_REQUEST, signal })
+        : client.list(name, { ...OWN_REQUEST, limit: request.limit, after: request.after, signal }),
     (outcome) => {
       page.remove(id);
       page.send({ id, ...outcome });
@@ -238,7 +239,11 @@ export class Following implements OpenRequest, Follower {
     const changes: FeedValue[] = [];
     let revision = 0;
     const list = async (signal: AbortSignal) => {
-      const page = await this.#page.shared.context.client.list(this.prefix, { limit: MAX_LIST_LIMIT, signal });
+      const page = await this.#page.shared.context.client.list(this.prefix, {
+        ...OWN_REQUEST,
+        limit: MAX_LIST_LIMIT,
+        signal,
+      });
       ({ revision } = page);
       if (!page.more) return page;
       this.#page.addBytes(page.entries.reduce((bytes, { key, value }) => bytes + key.length + value.length, 0));

@@ -143,7 +143,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/registry/client.ts",
-        find: "(lease, signal) => this.#write(lease, { signal })",
+        find: "(lease, signal) => this.#write(lease, { ...OWN_REQUEST, signal })",
         replace: "async () => new Promise(() => {})",
       },
     ],

@@ -128,8 +128,8 @@ export const SLOW_LINK_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "client/call.ts",
-        find: "hasDefaultTimeout || IS_OWN in options",
-        replace: "false",
+        find: "Math.max(startMs, postponedMs, this.transferMs)",
+        replace: "Math.max(startMs, postponedMs)",
       },
     ],
   },

@@ -3,7 +3,7 @@
  * changes, or if a `KeepAlive` shows that the call or its response is lost.
  */
 
-import { type CallStart, Calls, type OpenOptions } from "../../../client/call.ts";
+import { type CallStart, Calls, type OpenOptions, OWN_REQUEST } from "../../../client/call.ts";
 import { abortedError, closedError, describeTransfer, toConclaveError } from "../../../client/errors.ts";
 import type { CallOptions } from "../../../client/options.ts";
 import { nameCaller, nameCallerIfAwaited } from "../../../platform/caller.ts";
@@ -106,7 +106,12 @@ export class ActorCalls implements CallOwner {
   constructor(options: ActorCallsOptions) {
     const { environment, placement } = options;
     this.#options = options;
-    this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
+    this.#calls = new Calls({
+      environment,
+      timeoutMs: undefined,
+      getDefaultMs: () => DEFAULT_TIMEOUT_MS,
+      maxCalls: MAX_CALLS,
+    });
     this.#alarm = new Alarm(environment.clock, () => this.#sendDue());
     this.#repetitions = new TokenRate(environment.clock);
     this.#conversations = new Conversations(options);
@@ -439,7 +444,7 @@ export class ActorCalls implements CallOwner {
     const { name, method } = call.fields;
     const local = this.#findLocal(call, executor)?.streams;
     const send = (request: StreamRequest): Promise<unknown> | undefined => {
-      if (!local) return messenger.send({ type: "signal", topic: name, id: executor }, request);
+      if (!local) return messenger.send({ type: "signal", topic: name, id: executor }, request, OWN_REQUEST);
       return void local.read(name, request, (items) => void this.#readers.get(id)?.receive(items));
     };
     const source = {

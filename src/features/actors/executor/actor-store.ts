@@ -9,7 +9,6 @@
  * behaves the same whether or not its actor was just loaded.
  */
 
-import { OWN_REQUEST } from "../../../client/call.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { isSameBytes, textBytes } from "../../../platform/codec/bytes.ts";
 import { copyOfPlain } from "../../../platform/codec/plain-value.ts";
@@ -422,7 +421,7 @@ export class ActorStore {
     const backoff = new Backoff(environment);
     for (let unknown: unknown = null; ; ) {
       try {
-        this.#revision = await machine().save(request, OWN_REQUEST);
+        this.#revision = await machine().save(request);
         this.#savedBytes = actor === null ? null : state;
         this.savedRows = rows;
         this.savedSequence = ended.at(-1)?.sequence ?? this.savedSequence;

@@ -210,7 +210,8 @@ export class ExecutorRegistration {
     const onGap = (): void => {
       for (const { presentUsers } of this.#types.values()) presentUsers.restartTimers();
     };
-    const subscribe = () => messenger.listen({ kind: "call", topic: this.id }, receive, { signal, onGap });
+    const subscribe = () =>
+      messenger.listen({ kind: "call", topic: this.id }, receive, { ...OWN_REQUEST, signal, onGap });
     const update = (): void => {
       this.#slots.update();
       this.#userWaker.wakeAll();

@@ -6,6 +6,7 @@
  */
 
 import * as v from "valibot";
+import { OWN_REQUEST } from "../../../client/call.ts";
 import { MAX_TOPIC_LENGTH } from "../../../platform/limits.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
@@ -62,7 +63,7 @@ export class PresentUsers {
   async watch(signal: AbortSignal): Promise<void> {
     const { environment, messenger, definition } = this.#options;
     const onChange = (change: PresenceChange): void => this.#handle(change);
-    const watch = () => messenger.presence(USERS_PREFIX + definition.name, { onChange, signal });
+    const watch = () => messenger.presence(USERS_PREFIX + definition.name, { ...OWN_REQUEST, onChange, signal });
     const { members } = await retryUntilAvailable(environment, watch, signal);
     for (const member of members) this.#handle({ type: "joined", ...member });
   }

@@ -3,7 +3,6 @@
  * queries, which all have to read the same save.
  */
 
-import { OWN_REQUEST } from "../../../client/call.ts";
 import type { CallOptions } from "../../../client/options.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../../platform/errors.ts";
@@ -80,7 +79,7 @@ async function loadRows(options: LoadOptions, { saveId, rowCount }: SavedActor):
 
 /** Repeats a query until the cluster responds, or the lease ends. */
 const read = <T>({ environment, lease: signal }: LoadOptions, query: (call: CallOptions) => Promise<T>): Promise<T> =>
-  retryUntilAvailable(environment, () => query({ ...OWN_REQUEST, signal }), signal);
+  retryUntilAvailable(environment, () => query({ signal }), signal);
 
 /** @throws ConclaveError `TOO_LARGE` */
 export const encodeState = (name: string, state: object): Uint8Array => encode("state", state, MAX_STATE_BYTES, name);

@@ -3,7 +3,6 @@
  * actors that have saved joins. Such an actor might never get another call, because all its users might have left.
  */
 
-import { OWN_REQUEST } from "../../../client/call.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { sleep } from "../../../platform/runtime/async/abort.ts";
 import type { ActorAccess } from "../messages.ts";
@@ -58,7 +57,7 @@ export class UserWaker {
   /** Wakes the actors with saved joins whose names are sorted after `name`. */
   async #wakeWithJoins(name: string): Promise<void> {
     const { environment, machine, signal } = this.#options;
-    const read = () => machine().actorsWithJoins({ name }, { ...OWN_REQUEST, signal });
+    const read = () => machine().actorsWithJoins({ name }, { signal });
     const names = await retryUntilAvailable(environment, read, signal);
     await this.#wake(names);
     const last = names.at(-1);

@@ -1,5 +1,6 @@
 /** Reads the jobs of a queue, and follows them until they have finished. */
 
+import { OWN_REQUEST } from "../../../client/call.ts";
 import type { ReadOptions } from "../../../client/options.ts";
 import { decodeText } from "../../../platform/codec/bytes.ts";
 import { ConclaveError, invalidArgument, shorten } from "../../../platform/errors.ts";
@@ -231,7 +232,7 @@ export class JobReader<T> {
 
   /** @throws ConclaveError `JOB_NOT_FOUND`, `ABORTED`, `CLOSED` */
   async #readExisting(request: Omit<JobRequest, "queue">, signal: AbortSignal | undefined): Promise<ExistingJob> {
-    const read = () => this.#read({ queue: this.#queue, ...request }, signal === undefined ? {} : { signal });
+    const read = () => this.#read({ queue: this.#queue, ...request }, { ...OWN_REQUEST, ...(signal && { signal }) });
     const { job, revision } = await retryUntilAvailable(this.#client.environment, read, signal);
     if (job === null) throw notFound(request.id);
     return { job, revision };

@@ -3,6 +3,7 @@
  * held for `WATCH_AFTER_MS`. Short jobs and idle clients therefore cost the cluster nothing.
  */
 
+import { OWN_REQUEST } from "../../../client/call.ts";
 import { hasCode } from "../../../platform/errors.ts";
 import { Backoff } from "../../../platform/retry.ts";
 import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
@@ -127,7 +128,7 @@ export class Cancellations {
    */
   #check(reservation: Reservation, signal: AbortSignal): void {
     const { queue, id, serial } = reservation.job;
-    const query = () => this.#client.machine().job({ queue, id, serial, isBrief: true }, { signal });
+    const query = () => this.#client.machine(OWN_REQUEST).job({ queue, id, serial, isBrief: true }, { signal });
     readWhenAvailable(this.#client.environment, query, signal).then(
       ({ job }) => job?.isCancelling === true && reservation.cancel(),
       () => {}, // The next extension of the job finds out.

@@ -114,6 +114,6 @@ async function probeResults({ machine }: QueueClientOptions, queue: string, job:
 async function continueSchedule(client: QueueClientOptions, queue: string, job: UnstartedJob): Promise<boolean> {
   if (job.schedule === undefined) return true;
   const request = await toContinuation(queue, job.schedule);
-  const ask = () => client.machine().continueSchedule(request, { signal: job.ended });
+  const ask = () => client.machine(OWN_REQUEST).continueSchedule(request, { signal: job.ended });
   return retryUntilAvailable(client.environment, ask, job.ended);
 }

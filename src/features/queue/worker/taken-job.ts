@@ -213,7 +213,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     this.#progress ??= new ProgressSender({
       clock: this.#client.environment.clock,
       signal: this.ended,
-      store: (progress) => this.#client.machine().progress({ ...this.#reservation.job, progress }),
+      store: (progress) => this.#client.machine(OWN_REQUEST).progress({ ...this.#reservation.job, progress }),
     });
     await this.#track(this.#progress.set(bytes));
   }
