@@ -5,7 +5,7 @@
 
 import type { AnyMachine, Machine } from "../machine/typed/definition.ts";
 import { invalidArgument } from "../platform/errors.ts";
-import { DEFAULT_LIMITS } from "../platform/limits.ts";
+import { DEFAULT_LIMITS, MAX_VALUE_BYTES } from "../platform/limits.ts";
 import { suggestName } from "../platform/options.ts";
 import { bindContext } from "../platform/runtime/async/async-context.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
@@ -74,9 +74,13 @@ const MAX_MAILBOX_SIZE = 1_000_000;
 const MAX_BYTES_AHEAD = 64 * 1024;
 
 /** Checks the options that `connect` shares with `join`. @throws ConclaveError `INVALID_ARGUMENT` */
-export function checkClientOptions({ ttlMs, timeoutMs }: Pick<ConnectOptions, "ttlMs" | "timeoutMs">): void {
+export function checkClientOptions(options: Pick<ConnectOptions, "ttlMs" | "timeoutMs" | "maxValueBytes">): void {
+  const { ttlMs, timeoutMs, maxValueBytes = 1 } = options;
   checkTtl(ttlMs);
   checkTimeout(timeoutMs);
+  if (Number.isInteger(maxValueBytes) && maxValueBytes >= 1 && maxValueBytes <= MAX_VALUE_BYTES) return;
+  const problem = `maxValueBytes must be a whole number from 1 to ${MAX_VALUE_BYTES}, not ${maxValueBytes}.`;
+  throw invalidArgument(`${problem} Store larger content elsewhere, and pass a reference to it.`);
 }
 
 export class ClientActor implements StateMachineClient {

@@ -62,8 +62,11 @@ export interface ConnectOptions {
   readonly ttlMs?: number | undefined;
   /** Longer keys are rejected with `TOO_LARGE`. Must not exceed the limit of the nodes. Default 1 KiB. */
   readonly maxKeyBytes?: number;
-  /** Larger values are rejected with `TOO_LARGE`. Must not exceed the limit of the nodes. Default 1 MiB. */
-  readonly maxValueBytes?: number;
+  /**
+   * The largest value of a key, message of a topic, data or result of a job or step, and result of a `load`. Larger ones
+   * are rejected with `TOO_LARGE`. Pass the same number in all processes. At most 3.5 MiB; default 1 MiB.
+   */
+  readonly maxValueBytes?: number | undefined;
   /** The largest message on a connection. Must be the same as on the nodes. Default 8 MiB. */
   readonly maxMessageBytes?: number;
   /**

@@ -1,10 +1,15 @@
 /** All limits with their defaults. Sizes are in bytes, times in milliseconds. */
 
+import { ConclaveError } from "./errors.ts";
+
 /** The limits that a configuration can set. Sizes are in bytes, times in milliseconds. */
 export interface LimitSettings {
   /** The longest key that clients and leaders accept. */
   readonly maxKeyBytes: number;
-  /** The largest value that clients and leaders accept. */
+  /**
+   * The largest value of a key, message of a topic, and data or result of a job or step. Clients and leaders check it
+   * before the log, so nodes with different settings still agree. At most `MAX_VALUE_BYTES`.
+   */
   readonly maxValueBytes: number;
   /** The largest message on a connection. Must be larger than the largest command. */
   readonly maxMessageBytes: number;
@@ -79,6 +84,11 @@ export interface Limits extends LimitSettings {
 const KiB = 1024;
 const MiB = 1024 * KiB;
 
+/**
+ * The highest `maxValueBytes`. Two such values fit into a message of the default size, as in a compare-and-swap, or in a
+ * job with its result. State machines check only this fixed limit.
+ */
+export const MAX_VALUE_BYTES = 3.5 * MiB;
 /** The lowest allowed quota for the replicated state. The largest value must fit into it. */
 export const MIN_QUOTA_BYTES = 4 * MiB;
 /** The disk quota of a storage whose free space is unknown, such as PostgreSQL. */
@@ -114,6 +124,16 @@ const HEADROOM_BYTES = 64 * KiB;
 const MIN_SEGMENTS = 8;
 /** The lowest `maxLogBytes`: each file of the log gets at least one disk block of 4 KiB. */
 export const MIN_LOG_BYTES = MIN_SEGMENTS * 4 * KiB;
+
+/** Checks a size that the option `maxValueBytes` limits. @throws ConclaveError `TOO_LARGE` */
+export function checkValueSize(what: string, bytes: number, maxValueBytes: number): void {
+  if (bytes <= maxValueBytes) return;
+  const remedy =
+    bytes > MAX_VALUE_BYTES
+      ? `\`maxValueBytes\` can be at most ${MAX_VALUE_BYTES}, so store the content elsewhere, and pass a reference to it.`
+      : `The limit is ${maxValueBytes}. Raise the option \`maxValueBytes\` of each \`join\` and \`connect\`.`;
+  throw new ConclaveError("TOO_LARGE", `The ${what} has ${bytes} bytes. ${remedy}`);
+}
 
 /** Returns the size of the largest command: a compare-and-swap has a key and two values. */
 export const maxCommandBytes = ({

@@ -26,9 +26,9 @@ const PROGRAMS: Readonly<Record<string, (fakes: Fakes) => Promise<unknown>>> = {
     return Promise.all(calls);
   },
   "too-large-for-any-message": async ({ client, n1 }) => {
-    const large = await client({ nodes: [n1.url], maxValueBytes: 64 * 1024 * 1024 });
+    const large = await client({ nodes: [n1.url], maxValueBytes: 3_000_000, maxMessageBytes: 1_000_000 });
     await large.put("a", "1");
-    const code = await codeOf(large.put("k", new Uint8Array(9 * 1024 * 1024), { timeoutMs: 1_000 }));
+    const code = await codeOf(large.put("k", new Uint8Array(2_000_000), { timeoutMs: 1_000 }));
     await large.put("b", "1");
     return code;
   },

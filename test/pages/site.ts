@@ -66,7 +66,10 @@ class Tab {
   };
 }
 
-export async function startSite(actors: readonly AnyActor[] = [], options: Pick<TestClusterOptions, "config"> = {}) {
+export async function startSite(
+  actors: readonly AnyActor[] = [],
+  options: Pick<TestClusterOptions, "config" | "maxValueBytes"> = {},
+) {
   const cluster = await testCluster({ nodes: 1, actors, secret: createSecret(), ...options });
   const clients = [cluster.client, await cluster.connect()];
   const gateways = clients.map((client) => new PageGateway(client));

@@ -17,7 +17,7 @@ import type {
 import { URGENT_COMMAND } from "../../client/call.ts";
 import type { Client } from "../../features/client.ts";
 import { isLackOfCapacity, MAX_DELAY_MS, sendWhenItFits } from "../../features/queue/capacity.ts";
-import { encodeJson, resultNotStored } from "../../features/queue/data.ts";
+import { limitData, resultNotStored } from "../../features/queue/data.ts";
 import type { ReturnRequest } from "../../features/queue/machine/attempts.ts";
 import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
 import type { Failure, OfConsumer, OfTakenJob, Report } from "../../features/queue/records.ts";
@@ -25,6 +25,7 @@ import { batchAcks } from "../../features/queue/worker/completions.ts";
 import { toReason } from "../../features/queue/worker/failures.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { nameCallers } from "../../platform/caller.ts";
+import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { hasCode } from "../../platform/errors.ts";
 import { delayAfter, mayHaveEffect } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
@@ -286,7 +287,8 @@ export class Backend extends Schedulers implements IQueueBackend {
   async #ack(request: Report, json: string | undefined, hasParent: boolean): Promise<boolean> {
     for (let missing: { readonly resultError: string } | null = null; ; ) {
       try {
-        const outcome = missing ?? (json === undefined ? {} : { result: encodeJson("result", json) });
+        const outcome =
+          missing ?? (json === undefined ? {} : { result: limitData(this.link.queues, encodeValue(json), "result") });
         const isDone = await translateRejections(this.#sendAck({ ...request, ...outcome }));
         if (isDone && missing !== null) this.emit("error", resultNotStored(request.id, missing.resultError));
         return isDone;

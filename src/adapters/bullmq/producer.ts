@@ -2,16 +2,17 @@
 
 import type { IQueueBackend, JobJson, JobProgress, MinimalJob, RetryOptions } from "bullmq";
 import type { CallOptions } from "../../client/options.ts";
-import { LARGEST_QUEUE, MAX_ADDED_JOBS, MAX_LINE_LENGTH, MAX_PROGRESS_BYTES } from "../../features/queue/bounds.ts";
+import { LARGEST_QUEUE, MAX_ADDED_JOBS, MAX_LINE_LENGTH } from "../../features/queue/bounds.ts";
 import { finishOperation, JobBatch, toBatches, toBulkError } from "../../features/queue/caller/batches.ts";
 import { JOBS, STARTS, STARTS_AND_JOBS, type Subject } from "../../features/queue/caller/call-order.ts";
-import { encodeJson, encodeJsonData } from "../../features/queue/data.ts";
+import { encodeJsonData, limitData, limitProgress } from "../../features/queue/data.ts";
 import { isJobId } from "../../features/queue/machine/arguments.ts";
 import type { Pushed } from "../../features/queue/machine/deduplication.ts";
 import type { OperationStatus, SweepRequest } from "../../features/queue/machine/operation-records.ts";
 import type { Entry } from "../../features/queue/machine/producers.ts";
 import { LOG_IS_FULL } from "../../features/queue/worker/log.ts";
 import { isName } from "../../features/shared/checks.ts";
+import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import { MAX_TIME_MS } from "../../platform/limits.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
@@ -55,7 +56,7 @@ export abstract class Producer extends Getters {
   #shared: SharedPush | undefined;
 
   async addJob(job: JobJson, id: string): Promise<string> {
-    const entry = toLinkedEntry(job, id);
+    const entry = toLinkedEntry(this.link.queues, job, id);
     const { batch, added } = this.#addToBatch(entry);
     const index = batch.jobs.length - 1;
     try {
@@ -101,7 +102,7 @@ export abstract class Producer extends Getters {
     jobs: { job: JobJson; jobId: string }[],
     onAdded?: (index: number, id: string) => void,
   ): Promise<string[]> {
-    const batches = [...toBatches(jobs.map(({ job, jobId }) => toLinkedEntry(job, jobId)))];
+    const batches = [...toBatches(jobs.map(({ job, jobId }) => toLinkedEntry(this.link.queues, job, jobId)))];
     const all: Pushed[] = [];
     await this.link.sendInTurn(async (machine, release) => {
       for (const batch of batches) {
@@ -126,7 +127,7 @@ export abstract class Producer extends Getters {
       throw new ConclaveError("TOO_LARGE", `${problem} ${remedy}`);
     }
     const jobs = entries.map(({ jobData, jobId, parentKeyOpts, prefix, queueName }) => ({
-      ...toLinkedEntry(jobData, jobId, parentKeyOpts.addToWaitingChildren),
+      ...toLinkedEntry(this.link.queues, jobData, jobId, parentKeyOpts.addToWaitingChildren),
       queue: toQueueName(`${prefix}:${queueName}`),
     }));
     const [root] = jobs;
@@ -160,13 +161,13 @@ export abstract class Producer extends Getters {
   }
 
   async updateData<T, R, N extends string>({ id = "" }: MinimalJob<T, R, N>, value: T): Promise<void> {
-    const data = encodeJsonData(JSON.stringify(value) ?? "{}");
+    const data = limitData(this.link.queues, encodeJsonData(JSON.stringify(value) ?? "{}"));
     await this.#edit(id, "updateData", (machine) => machine.updateData({ queue: this.queue, id, data }, this.#ofJob));
   }
 
   async updateProgress(given: GivenId, value: JobProgress): Promise<void> {
     const id = String(given);
-    const progress = encodeJson("progress", JSON.stringify(value) ?? "0", MAX_PROGRESS_BYTES);
+    const progress = limitProgress(encodeValue(JSON.stringify(value) ?? "0"));
     await this.#edit(id, "updateProgress", (machine) =>
       machine.updateProgress({ queue: this.queue, id, progress }, this.#ofJob),
     );

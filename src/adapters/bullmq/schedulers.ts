@@ -127,7 +127,7 @@ export abstract class Schedulers extends Producer {
     // For a pattern, the worker computes the next time from `prevMillis`.
     const previous = options.prevMillis !== undefined && { prevMillis: timeMs };
     const opts = { ...options, ...previous, repeat, jobId, timestamp, delay: Math.max(0, timeMs - timestamp) };
-    const job = toEntry({ name, data, opts, timestamp, repeatJobKey: id }, jobId);
+    const job = toEntry(this.link.queues, { name, data, opts, timestamp, repeatJobKey: id }, jobId);
     return { queue: this.queue, id, timeMs, job: { ...job, id: jobId } };
   }
 

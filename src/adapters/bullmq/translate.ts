@@ -6,7 +6,7 @@
 import type { KeepJobs as BullKeepJobs, JobJson, JobsOptions, ParentKeys } from "bullmq";
 import { MAX_STACKS_LENGTH, STACK_SEPARATOR } from "../../features/queue/bounds.ts";
 import { toStack } from "../../features/queue/caller/reader.ts";
-import { decodeJson, encodeJsonData, readData } from "../../features/queue/data.ts";
+import { decodeJson, encodeJsonData, limitData, readData } from "../../features/queue/data.ts";
 import { MAX_REASON_LENGTH } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
 import type { Entry } from "../../features/queue/machine/producers.ts";
@@ -20,6 +20,7 @@ import {
   withoutUndefined,
 } from "../../features/queue/records.ts";
 import { shorten } from "../../platform/errors.ts";
+import type { Limits } from "../../platform/limits.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 
 export const DEFAULT_PREFIX = "bull";
@@ -77,7 +78,11 @@ type Metadata = Omit<JobsOptions, "jobId" | "repeatJobKey"> & {
 
 type NewJob = Pick<JobJson, "name" | "data" | "opts" | "timestamp" | "repeatJobKey">;
 
-export function toEntry({ name, data, opts, timestamp, repeatJobKey }: NewJob, id: string | undefined): Entry {
+export function toEntry(
+  limits: Pick<Limits, "maxValueBytes">,
+  { name, data, opts, timestamp, repeatJobKey }: NewJob,
+  id: string | undefined,
+): Entry {
   const options = opts as JobsOptions;
   const { priority, delay = 0, lifo, telemetry } = options;
   const attempts = Math.ceil(toBounded(options.attempts ?? 0));
@@ -90,7 +95,7 @@ export function toEntry({ name, data, opts, timestamp, repeatJobKey }: NewJob, i
   return withoutUndefined({
     id: id || undefined,
     name: String(name ?? "").toWellFormed(),
-    data: encodeJsonData(data),
+    data: limitData(limits, encodeJsonData(data)),
     createdAt: Math.floor(timestamp),
     at: dueAt && Math.max(0, dueAt - delayMs),
     delayMs,
@@ -112,10 +117,15 @@ function toBackoff(backoff: JobsOptions["backoff"]): Backoff | undefined {
   return { type: type as Backoff["type"], delayMs: toBounded(delay), ...(jitter && { jitter }) };
 }
 
-export function toLinkedEntry(job: JobJson, id: string | undefined, awaitsChildren?: boolean): Entry {
+export function toLinkedEntry(
+  limits: Pick<Limits, "maxValueBytes">,
+  job: JobJson,
+  id: string | undefined,
+  awaitsChildren?: boolean,
+): Entry {
   const { parent } = job;
   const { deduplication } = job.opts as JobsOptions;
-  const entry = toEntry(job, id);
+  const entry = toEntry(limits, job, id);
   if ((parent ?? deduplication ?? awaitsChildren) === undefined) return entry;
   return {
     ...entry,

@@ -4,7 +4,7 @@
  * example, positions can repeat.
  */
 
-import { MAX_DATA_BYTES } from "../../features/queue/bounds.ts";
+import { MAX_OUTBOX_DATA_BYTES } from "../../features/queue/bounds.ts";
 import type { JobRow, Outbox } from "../../features/queue/context.ts";
 import type { PushTarget } from "../../features/queue/machine/producers.ts";
 import { MAX_NAME_LENGTH } from "../../features/shared/checks.ts";
@@ -247,7 +247,7 @@ export const createOutbox = (s: string): string => `
     bytes int GENERATED ALWAYS AS (
       octet_length(id) + octet_length(options::text) + coalesce(octet_length(encoded), octet_length(data::text), 0)
     ) STORED CONSTRAINT job_is_at_most_1_mib CHECK (
-      coalesce(octet_length(encoded), octet_length(data::text), 0) <= ${MAX_DATA_BYTES + 16_384} AND bytes <= ${3 * MAX_DATA_BYTES}
+      coalesce(octet_length(encoded), octet_length(data::text), 0) <= ${MAX_OUTBOX_DATA_BYTES + 16_384} AND bytes <= ${3 * MAX_OUTBOX_DATA_BYTES}
     ),
     CONSTRAINT job_has_data_or_encoded CHECK (data IS NULL OR encoded IS NULL),
     CONSTRAINT job_is_unicode CHECK (

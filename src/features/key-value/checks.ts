@@ -3,7 +3,7 @@
 import type { ConnectOptions, Lease, ListOptions, WatchOptions } from "../../client/options.ts";
 import { ByteReader } from "../../platform/codec/bytes.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
-import { DEFAULT_LIMITS, type Limits, maxCommandBytes } from "../../platform/limits.ts";
+import { checkValueSize, DEFAULT_LIMITS, type Limits, maxCommandBytes } from "../../platform/limits.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import {
   type Command,
@@ -93,7 +93,7 @@ export class Checks {
         "A value must be a string without lone surrogates, or a Uint8Array. `settings` stores other values.",
       );
     }
-    if (value.length * 3 > this.maxValueBytes) checkSize("value", valueBytes(value), this.maxValueBytes);
+    if (value.length * 3 > this.maxValueBytes) checkValueSize("value", valueBytes(value), this.maxValueBytes);
   }
 
   revision(revision: number): void {
@@ -147,11 +147,11 @@ class SizeReader extends ByteReader {
   }
 
   override shortText(): string {
-    return this.#skip("key", this.count(), this.#limits.maxKeyBytes);
+    return this.#skip(checkSize, "key", this.count(), this.#limits.maxKeyBytes);
   }
 
   override text(): string {
-    return this.#skip("value", this.u32(), this.#limits.maxValueBytes);
+    return this.#skip(checkValueSize, "value", this.u32(), this.#limits.maxValueBytes);
   }
 
   override bytes(): Uint8Array {
@@ -159,8 +159,8 @@ class SizeReader extends ByteReader {
     return NO_BYTES;
   }
 
-  #skip(what: string, bytes: number, maxBytes: number): string {
-    checkSize(what, bytes, maxBytes);
+  #skip(check: typeof checkSize, what: string, bytes: number, maxBytes: number): string {
+    check(what, bytes, maxBytes);
     this.skip(bytes);
     return "";
   }
@@ -184,7 +184,7 @@ export function checkSizes(command: Uint8Array, settings: SizeLimits, space = ""
     return; // The state machine rejects invalid commands.
   }
   if ("maxValueBytes" in decoded && canAppend(decoded)) {
-    checkSize("value after an append", decoded.maxValueBytes, limits.maxValueBytes);
+    checkValueSize("value after an append", decoded.maxValueBytes, limits.maxValueBytes);
   }
 }
 

@@ -9,8 +9,10 @@ import { MIN_PAYLOAD_BYTES } from "../../platform/codec/payload.ts";
 export const MAX_ITEMS = 10_000_000;
 export const MAX_BYTES = Number.MAX_SAFE_INTEGER;
 export const LARGEST_QUEUE = { maxItems: MAX_ITEMS, maxBytes: MAX_BYTES };
-/** The largest size of a job's data, and of its result. */
-export const MAX_DATA_BYTES = 1024 * 1024;
+/** The largest data of a job that is added in a transaction of PostgreSQL. `maxValueBytes` limits all other data. */
+export const MAX_OUTBOX_DATA_BYTES = 1024 * 1024;
+/** The largest stored error of a step. */
+export const MAX_STEP_ERROR_BYTES = 64 * 1024;
 export const MAX_PROGRESS_BYTES = 64 * 1024;
 /** The longest line in the log of a job, and the longest `metadata`, in UTF-16 code units. */
 export const MAX_LINE_LENGTH = 16 * 1024;

@@ -27,7 +27,7 @@ import { type FlowNode, type JobInfo, JobReader, type ListedJob, notFound } from
 import { type QueueEvent, subscribe } from "./caller/subscription.ts";
 import type { StepInfo } from "./caller/timeline.ts";
 import type { QueueClientOptions } from "./context.ts";
-import { encodeJobData } from "./data.ts";
+import { encodeJobData, limitData } from "./data.ts";
 import { isJobId } from "./machine/arguments.ts";
 import type { queues } from "./machine/machine.ts";
 import type { OperationStatus, SweepRequest } from "./machine/operation-records.ts";
@@ -67,7 +67,7 @@ import {
   toSentOptions,
 } from "./options.ts";
 import type { Queue, Schedule } from "./queue.ts";
-import { DEFAULT_ATTEMPTS, type JobLimits, type OfJob, type QueueLimits } from "./records.ts";
+import { DEFAULT_ATTEMPTS, type JobData, type JobLimits, type OfJob, type QueueLimits } from "./records.ts";
 import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
 import type { Caller } from "./worker/consumer.ts";
 import type { Job } from "./worker/job.ts";
@@ -132,7 +132,7 @@ export class WorkQueue<T> implements Queue<T> {
       const reason = "because null and undefined stand for a timeout and for a sleep";
       throw invalidArgument(`The message "${name}" needs a value, ${reason}. If it has no content, send \`true\`.`);
     }
-    const value = encodeJobData(given, `message "${name}"`);
+    const value = this.#encode(given, `message "${name}"`);
     const request = {
       queue: this.name,
       id,
@@ -210,7 +210,7 @@ export class WorkQueue<T> implements Queue<T> {
     const repetition = toRepetition(options);
     const next = await parseRepetition(repetition);
     const jobOptions = toSentOptions("queue.schedule", options, this.#defaultJobOptions);
-    const job = { data: encodeJobData(data), ...jobOptions };
+    const job = { data: this.#encode(data), ...jobOptions };
     const { missed = "last", limit, endAt } = options;
     const end = {
       limit,
@@ -261,7 +261,7 @@ export class WorkQueue<T> implements Queue<T> {
 
   async updateData(id: string | number, data: T, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.updateData", options, CALL_OPTIONS);
-    const request = { queue: this.name, id: toId(id), data: encodeJobData(data) };
+    const request = { queue: this.name, id: toId(id), data: this.#encode(data) };
     return this.#inOrder(options, () => this.#machine.updateData(request, options), JOBS);
   }
 
@@ -359,6 +359,10 @@ export class WorkQueue<T> implements Queue<T> {
       return (await finishOperation(this.#machine, this.name, await first, options)).count;
     };
     return translateRejections(this.#client.callOrder.startSeveral(this.name, options, sweep));
+  }
+
+  #encode(value: unknown, name = "data"): JobData {
+    return limitData(this.#client, encodeJobData(value, name), name);
   }
 
   get #machine(): ClientOf<typeof queues> {

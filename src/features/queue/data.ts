@@ -9,41 +9,54 @@ import { isMissingPayload } from "../../platform/codec/payload.ts";
 import { toJsonOrBytes } from "../../platform/codec/program-values.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, messageOf } from "../../platform/errors.ts";
-import { MAX_DATA_BYTES, MAX_TEXT_LENGTH } from "./bounds.ts";
-import type { JobData, Stored } from "./records.ts";
+import { checkValueSize, type Limits } from "../../platform/limits.ts";
+import { MAX_PROGRESS_BYTES, MAX_TEXT_LENGTH } from "./bounds.ts";
+import { type JobData, type Stored, sumOfBytes } from "./records.ts";
 
 /** `JSON.parse` accepts any depth, but `JSON.stringify` and other recursive functions overflow the stack. */
 const MAX_DEPTH = 500;
 
 /**
- * Encodes a value as bytes.
+ * Encodes a value as bytes. The sender checks their size with `limitData` or `limitProgress`.
  *
  * @param name names the value in error messages, such as "data"
- * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`
+ * @throws ConclaveError `INVALID_ARGUMENT`
  */
-export const encodeData = (name: string, value: unknown, maxBytes = MAX_DATA_BYTES): Uint8Array =>
-  toBytes(name, toJobValue(name, value), maxBytes);
+export const encodeData = (name: string, value: unknown): Uint8Array => encodeValue(toJobValue(name, value));
 
 /** Like `encodeData`, but returns short JSON as text. */
-export function encodeJobData(value: unknown, name = "data", maxBytes = MAX_DATA_BYTES): JobData {
+export function encodeJobData(value: unknown, name = "data"): JobData {
   const encoded = toJobValue(name, value);
-  return typeof encoded === "string" && encoded.length <= MAX_TEXT_LENGTH ? encoded : toBytes(name, encoded, maxBytes);
+  return typeof encoded === "string" ? encodeJsonData(encoded) : encodeValue(encoded);
 }
 
 /** Encodes a result of `decodeData` again. */
 export function encodeAgain(data: unknown): Uint8Array {
   try {
-    return encodeData("data", data, Number.POSITIVE_INFINITY);
+    return encodeData("data", data);
   } catch {
     return encodeValue(JSON.stringify(data)); // The JSON of BullMQ or of plain SQL need not be a plain value.
   }
 }
 
-/** Like `encodeJobData` and `encodeData`, for a value that is JSON text already. */
-export const encodeJsonData = (json: string): JobData =>
-  json.length <= MAX_TEXT_LENGTH ? json : toBytes("data", json, MAX_DATA_BYTES);
-export const encodeJson = (name: string, json: string, maxBytes = MAX_DATA_BYTES): Uint8Array =>
-  toBytes(name, json, maxBytes);
+/** Like `encodeJobData`, for a value that is JSON text already. */
+export const encodeJsonData = (json: string): JobData => (json.length <= MAX_TEXT_LENGTH ? json : encodeValue(json));
+
+/** Returns encoded data if a client may send it. @throws ConclaveError `TOO_LARGE` */
+export function limitData<Data extends JobData | undefined>(
+  { maxValueBytes }: Pick<Limits, "maxValueBytes">,
+  data: Data,
+  name = "data",
+): Data {
+  checkValueSize(name, sumOfBytes(data), maxValueBytes);
+  return data;
+}
+
+/** Like `limitData`, for the progress of a job. */
+export function limitProgress(progress: Uint8Array): Uint8Array {
+  checkSize("progress", progress.byteLength, MAX_PROGRESS_BYTES);
+  return progress;
+}
 
 /**
  * Like `decodeData`, but returns JSON text. A part that JSON can't express becomes what `JSON.stringify` makes of it.
@@ -58,12 +71,6 @@ export function decodeJson(name: string, data: Stored<JobData> | undefined): str
 /** Leaves `undefined` as it is, so that a job without data has a null column in the outbox of PostgreSQL. */
 const toJobValue = (name: string, value: unknown): JobData | undefined =>
   value === undefined ? undefined : toJsonOrBytes(name, value);
-
-function toBytes(name: string, encoded: JobData | undefined, maxBytes: number): Uint8Array {
-  const bytes = encodeValue(encoded);
-  checkSize(name, bytes.byteLength, maxBytes);
-  return bytes;
-}
 
 /** The result of a job, or why it can't be stored. */
 export interface EncodedResult {

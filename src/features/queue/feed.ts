@@ -12,6 +12,8 @@ import { readWhenAvailable } from "./unavailable.ts";
 /** The part of a client with which the machine of queues is called. */
 export interface QueueAccess {
   readonly environment: ClientEnvironment;
+  /** The option of the client. */
+  readonly maxValueBytes: number;
   /** @param added options for all calls, see `ClientActor.machine` */
   machine(added?: object): ClientOf<typeof queues>;
 }

@@ -10,8 +10,8 @@ import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import type { Request } from "../../client/request-queue.ts";
 import { encodeProgramValue } from "../../platform/codec/program-values.ts";
 import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
-import { checkSize, invalidArgument } from "../../platform/errors.ts";
-import { DEFAULT_LIMITS, fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
+import { invalidArgument } from "../../platform/errors.ts";
+import { checkValueSize, fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { onAbort } from "../../platform/runtime/async/abort.ts";
 import { bindCallbacks } from "../../platform/runtime/async/async-context.ts";
@@ -87,7 +87,7 @@ export class Topics {
   #restoreTimer: Timer | null = null;
   #hasLeader = false;
 
-  constructor(options: LeaderAccess, maxValueBytes = DEFAULT_LIMITS.maxValueBytes) {
+  constructor(options: LeaderAccess, maxValueBytes: number) {
     this.#maxValueBytes = maxValueBytes;
     options.listeners.add(this);
     this.#options = options;
@@ -246,7 +246,7 @@ function checkTopic(topic: unknown): void {
 /** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
 function encodeMessage(message: unknown, maxBytes: number): Uint8Array {
   const bytes = encodeProgramValue("message", message);
-  checkSize("message", bytes.byteLength, maxBytes);
+  checkValueSize("message", bytes.byteLength, maxBytes);
   return bytes;
 }
 

@@ -10,7 +10,7 @@ import type { RevocationReader } from "../../machine/machine.ts";
 import { counter, gauge, type Metric } from "../../platform/codec/prometheus.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
-import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
+import { checkValueSize, fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
 import { Alarm } from "../../platform/runtime/async/alarm.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
 import type { Revocation } from "../../platform/security/rights.ts";
@@ -233,7 +233,7 @@ export class Topics implements SoftState {
     if (name === "" || !fitsWithSuffix(name, MAX_TOPIC_LENGTH)) {
       throw invalidArgument(`A topic has 1 to ${MAX_TOPIC_LENGTH} characters.`);
     }
-    if (isSending(type)) checkSize("value", value.byteLength, this.#host.limits.maxValueBytes);
+    if (isSending(type)) checkValueSize("message", value.byteLength, this.#host.limits.maxValueBytes);
     switch (type) {
       case "publish":
         return yield* this.#publish("message", name, value);

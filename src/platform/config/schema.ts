@@ -4,6 +4,7 @@ import * as v from "valibot";
 import {
   DEFAULT_LIMIT_SETTINGS,
   type LimitSettings,
+  MAX_VALUE_BYTES,
   MIN_LOG_BYTES,
   MIN_QUOTA_BYTES,
   minMessageBytes,
@@ -219,6 +220,10 @@ function findTimingProblem({ heartbeatMs, electionTimeoutMinMs, electionTimeoutM
 }
 
 function findLimitProblem({ limits }: Config): Problem | null {
+  if (limits.maxValueBytes > MAX_VALUE_BYTES) {
+    const message = `must be at most ${MAX_VALUE_BYTES}, not ${limits.maxValueBytes}: store larger content elsewhere`;
+    return { field: "limits.maxValueBytes", message };
+  }
   const rules = [
     { limit: "maxMessageBytes", min: minMessageBytes(limits), reason: "the largest command must fit into a message" },
     { limit: "maxLogBytes", min: MIN_LOG_BYTES, reason: "the log is compacted by removing whole files" },

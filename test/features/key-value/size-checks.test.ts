@@ -78,7 +78,7 @@ test("an invalid command is left to the state machine", () => {
 test("a leader rejects commands above its limits, and accepts the others that are sent with them", () =>
   withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     const { client: other } = await start("n1");
-    const client = await connect({ secret: SECRET, maxKeyBytes: 1_000_000, maxValueBytes: 4_000_000 });
+    const client = await connect({ secret: SECRET, maxKeyBytes: 1_000_000, maxValueBytes: 3_000_000 });
     await client.put("a", "1");
     const values = ["1", "2".repeat(1_100_000), "3"];
     const codes = await Promise.all(

@@ -40,7 +40,6 @@ test("data that can't be stored is rejected with the reason", () => {
   cycle.push({ cycle });
   assert.throws(() => stored(cycle), /\[0\]\.cycle: a cycle/);
   assert.throws(() => stored(() => {}), /a function/);
-  assert.throws(() => stored("x".repeat(1024 * 1024)), /limit is 1048576/);
   assert.throws(() => stored(new Set(Array(20_000).keys())), /at most 16384 numbers/);
 });
 

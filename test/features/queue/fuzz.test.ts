@@ -17,6 +17,7 @@ import { DEFAULT_RETENTION } from "../../../src/features/queue/options.ts";
 import { consumerOf, DEPENDENCY_RULES, JOB_STATES, type OfTakenJob } from "../../../src/features/queue/records.ts";
 import { MAX_NAME_LENGTH } from "../../../src/features/shared/checks.ts";
 import type { CommandEffects } from "../../../src/machine/typed/command-effects.ts";
+import { MAX_VALUE_BYTES } from "../../../src/platform/limits.ts";
 import { Prng } from "../../simulator/engine/prng.ts";
 import {
   IDS,
@@ -43,7 +44,7 @@ const LENGTHS: Readonly<Record<string, number>> = {
   line: bounds.MAX_LINE_LENGTH,
   metadata: bounds.MAX_METADATA_LENGTH,
 };
-const LARGEST_DATA = new Uint8Array(bounds.MAX_DATA_BYTES);
+const LARGEST_DATA = new Uint8Array(MAX_VALUE_BYTES);
 const LARGEST_PROGRESS = new Uint8Array(bounds.MAX_PROGRESS_BYTES);
 
 /** Gives each text and binary value its largest size. A number stays, because the machine has chosen that id. */

@@ -145,7 +145,7 @@ test("a call that is rejected adds nothing, and leaves the attempt running", () 
     const rejected: readonly (readonly [string, ChildJob[]])[] = [
       ["INVALID_ARGUMENT", [child("p")]],
       ["INVALID_ARGUMENT", [child("b", { priority: -1 })]],
-      ["TOO_LARGE", [child("b", { data: new Uint8Array(1_000_000) })]],
+      ["TOO_LARGE", [child("b", { data: new Uint8Array(600_000) }), child("y", { data: new Uint8Array(600_000) })]],
       ["BUSY", [child("b", { queue: client.queue("q", { maxItems: 1 }) })]],
       ["QUOTA_EXCEEDED", large(3_000)],
     ];

@@ -5,6 +5,7 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import type { AssignedJob } from "../../../src/features/queue/records.ts";
+import { MAX_VALUE_BYTES } from "../../../src/platform/limits.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { EMPTY, LIMITS, TAKE_OPTIONS, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
 
@@ -268,7 +269,7 @@ test("a queue rejects jobs above its limits, which do not include failed jobs, a
   assert.ok(push("c", small, { maxItems: 3, maxBytes: 33 })());
   machine.remove("x");
   assert.ok(push("d", small, { maxItems: 3, maxBytes: 33 })());
-  assert.throws(push("e", new Uint8Array(1024 * 1024 + 1)), /TOO_LARGE/);
+  assert.throws(push("e", new Uint8Array(MAX_VALUE_BYTES + 1)), /TOO_LARGE/);
   assert.throws(push("e", small, { delayMs: -1 }), /INVALID_ARGUMENT/);
   assert.throws(push("e", small, { maxItems: 0 }), /INVALID_ARGUMENT/);
   assert.throws(push("", small), /INVALID_ARGUMENT/);

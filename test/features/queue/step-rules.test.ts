@@ -175,7 +175,7 @@ test("a TypeError uses up the attempts of a job without steps", () =>
   }));
 
 const UNSTORABLE: readonly (readonly [RegExp, Run])[] = [
-  [/result of step "bad" .* return its key/, () => "x".repeat(2 ** 20)],
+  [/result of step "bad" .* `maxValueBytes`/, () => "x".repeat(2 ** 20)],
   [/Invalid result of step "bad"/, () => new URL("http://a")],
 ];
 

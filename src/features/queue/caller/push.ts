@@ -6,16 +6,25 @@ import type { CallOptions } from "../../../client/options.ts";
 import { validateArgs } from "../../../machine/typed/validate-args.ts";
 import { encodeValue } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, invalidArgument, messageOf } from "../../../platform/errors.ts";
+import { checkValueSize } from "../../../platform/limits.ts";
 import { checkOptions } from "../../../platform/options.ts";
 import { isAborted, sleep } from "../../../platform/runtime/async/abort.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
 import { delayOf, toTimeMs } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { withTimeout } from "../../shared/waiting.ts";
-import { LARGEST_QUEUE, MAX_BYTES, MAX_FLOW_DEPTH, MAX_FLOW_SIZE, MAX_ITEMS, TOO_DEEP } from "../bounds.ts";
+import {
+  LARGEST_QUEUE,
+  MAX_BYTES,
+  MAX_FLOW_DEPTH,
+  MAX_FLOW_SIZE,
+  MAX_ITEMS,
+  MAX_OUTBOX_DATA_BYTES,
+  TOO_DEEP,
+} from "../bounds.ts";
 import { checkBounds, isLackOfCapacity, mayWaitFor, type Origin, sendWhenItFits } from "../capacity.ts";
 import type { JobRow, QueueClientOptions } from "../context.ts";
-import { encodeJobData } from "../data.ts";
+import { encodeJobData, limitData } from "../data.ts";
 import { JOB_WITH_TARGET } from "../machine/arguments.ts";
 import type { Pushed } from "../machine/deduplication.ts";
 import type { Descendant } from "../machine/new-jobs.ts";
@@ -35,12 +44,13 @@ import {
   toId,
   toSentOptions,
 } from "../options.ts";
-import { depthOf, type SentOptions, type SimilarJob, withoutUndefined } from "../records.ts";
+import { depthOf, type SentOptions, type SimilarJob, sumOfBytes, withoutUndefined } from "../records.ts";
 import { toBatches, toBulkError } from "./batches.ts";
 import { STARTS, type Subject } from "./call-order.ts";
 
 /**
- * The maximum total size of all descendants of a job. Together with the job's own data, they must fit into one command.
+ * The maximum total size of all descendants of a job, unless `maxValueBytes` is higher. Together with the job's own data,
+ * they must fit into one command.
  */
 const MAX_FLOW_BYTES = 1_000_000;
 /**
@@ -184,7 +194,8 @@ export class Pusher {
     const descendants: Descendant[] = [];
     this.#addChildren(descendants, children, -1, parent, "children", nowMs);
     if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new ConclaveError("TOO_LARGE", TOO_DEEP);
-    checkSize("flow", encodeValue(descendants).byteLength, MAX_FLOW_BYTES);
+    const maxBytes = Math.max(this.#client.maxValueBytes, MAX_FLOW_BYTES);
+    checkValueSize("list of children", encodeValue(descendants).byteLength, maxBytes);
     return descendants;
   }
 
@@ -317,7 +328,7 @@ export class Pusher {
     const { random } = this.#client.environment;
     const id = options.id === undefined ? random.id().slice(-ID_LENGTH) : toId(options.id);
     const delayMs = delayOf(owner, options, nowMs) ?? 0;
-    return toNewJob(owner, { id, data: encodeJobData(data), delayMs }, options, defaults);
+    return toNewJob(owner, { id, data: limitData(this.#client, encodeJobData(data)), delayMs }, options, defaults);
   }
 }
 
@@ -400,6 +411,8 @@ const validateJob = (target: PushTarget, job: NewJob): unknown =>
  */
 export function checkForOutbox(target: PushTarget, job: NewJob): void {
   validateJob(target, job);
+  checkSize("data of a job in a transaction", sumOfBytes(job.data), MAX_OUTBOX_DATA_BYTES);
+  if (job.descendants) checkSize("flow in a transaction", encodeValue(job.descendants).byteLength, MAX_FLOW_BYTES);
   checkBounds(toFlow(target, job));
 }
 

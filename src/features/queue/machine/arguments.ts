@@ -2,6 +2,7 @@
 
 import * as v from "valibot";
 import { isObject, isPlainObject } from "../../../platform/codec/plain-value.ts";
+import { checkValueSize, MAX_VALUE_BYTES } from "../../../platform/limits.ts";
 import { MISSED_RUNS } from "../../schedule/last-runs.ts";
 import {
   args,
@@ -24,13 +25,13 @@ import { PAGE } from "../../shared/named-page.ts";
 import {
   MAX_ADDED_JOBS,
   MAX_BYTES,
-  MAX_DATA_BYTES,
   MAX_FLOW_SIZE,
   MAX_ITEMS,
   MAX_LINE_LENGTH,
   MAX_METADATA_LENGTH,
   MAX_PRIORITY,
   MAX_STACKS_LENGTH,
+  MAX_STEP_ERROR_BYTES,
   MAX_STEP_REASON_LENGTH,
   MAX_STEP_ROWS,
   MAX_STEPS,
@@ -48,6 +49,7 @@ import {
   type KeepJobs,
   SCHEDULED,
   type SimilarJob,
+  sumOfBytes,
 } from "../records.ts";
 
 /** The maximum length of the stored message of a failed attempt, in UTF-16 code units. */
@@ -331,7 +333,7 @@ export const createQueueArgs = () => ({
   addSchedulerJob: args({
     ...SCHEDULE,
     previous: v.nullable(fields({ job: NAME, isReplaced: BOOLEAN })),
-    template: v.optional(text(MAX_DATA_BYTES)),
+    template: v.optional(text(MAX_VALUE_BYTES)),
     timeMs: TIME,
     job: fields({ ...SENT_JOB, ...DATED }),
   }),
@@ -343,3 +345,19 @@ export const createQueueArgs = () => ({
   jobSchedulers: args({ queue: NAME, skip: COUNT, limit: COUNT, isReversed: BOOLEAN }),
   ends: args({ queue: NAME }),
 });
+
+/**
+ * Finds the data and results in the arguments of a command, and checks them against the leader's limit, which can be
+ * lower than the client's. Jobs from a transaction are committed already, and have their own limit.
+ */
+export function checkSizes(command: string, args: unknown, maxValueBytes: number): void {
+  const visit = (name: string, field: unknown): void => {
+    if (Array.isArray(field)) for (const item of field) visit(name, name === "similar" ? { data: item?.[1] } : item);
+    else if (typeof field === "string" || field instanceof Uint8Array) {
+      if (name === "data" || name === "result") checkValueSize(name, sumOfBytes(field), maxValueBytes);
+      // This is a message, or the result or the error of a step.
+      if (name === "value") checkValueSize(name, sumOfBytes(field), Math.max(maxValueBytes, MAX_STEP_ERROR_BYTES));
+    } else if (isObject(field)) for (const entry of Object.entries(field)) visit(...entry);
+  };
+  if (command !== "pushFromOutbox") visit("", args);
+}

@@ -1,7 +1,8 @@
 /** The changes of a job that several commands share. Each builds its next version, and passes that to `transition`. */
 
 import { Rejection } from "../../../machine/typed/definition.ts";
-import { MAX_DATA_BYTES, MAX_FLOW_DEPTH, TOO_DEEP } from "../bounds.ts";
+import { MAX_VALUE_BYTES } from "../../../platform/limits.ts";
+import { MAX_FLOW_DEPTH, TOO_DEEP } from "../bounds.ts";
 import {
   type Ack,
   byteLengthOf,
@@ -42,7 +43,7 @@ export interface AddedJob
   readonly isFirst?: boolean | undefined;
 }
 
-export function checkBytes(name: string, data: JobData = "", maxBytes = MAX_DATA_BYTES): void {
+export function checkBytes(name: string, data: JobData = "", maxBytes = MAX_VALUE_BYTES): void {
   const bytes = byteLengthOf(data);
   if (bytes <= maxBytes) return;
   throw new Rejection("TOO_LARGE", undefined, `The ${name} has ${bytes} bytes, and the limit is ${maxBytes}.`);

@@ -10,7 +10,7 @@
 import { type CommandKinds, defineChanges, defineMachine } from "../../../machine/typed/definition.ts";
 import type { OfJob } from "../records.ts";
 import type { QueueChange } from "../transitions.ts";
-import { createQueueArgs } from "./arguments.ts";
+import { checkSizes, createQueueArgs } from "./arguments.ts";
 import { consumerCommands, type WaitRequest, waitForChildren } from "./attempts.ts";
 import { bullmqCommands, bullmqQueries } from "./bullmq/commands.ts";
 import { releaseWaitingParents } from "./bullmq/dependencies.ts";
@@ -88,6 +88,7 @@ export const queues = defineMachine({
   // More changes would be most of the state of an empty queue, and would slow each snapshot and takeover.
   changes: defineChanges<QueueChange>({ maxCount: 16_384 }),
   metrics: metricsOf,
+  checkSizes,
   args: createQueueArgs(),
   kinds: createQueueKinds(),
   commands: settling(

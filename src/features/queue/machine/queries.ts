@@ -1,6 +1,7 @@
 /** The queries of the queue machine. */
 
 import type { QueryContext, QuotaReader } from "../../../machine/typed/definition.ts";
+import { MAX_VALUE_BYTES } from "../../../platform/limits.ts";
 import { type PageRequest, pageOf } from "../../shared/named-page.ts";
 import {
   byteLengthOf,
@@ -215,8 +216,10 @@ export const queueQueries = {
       if (isSelected) {
         const whole = viewOf(state, request.queue, job.id, job, quota);
         const view = request.isBrief === true ? withoutLargeData(whole) : whole;
-        jobs.push({ ...view, cursor });
         bytes += sizeOfView(view);
+        // The largest job with its result fits into a response only alone.
+        if (jobs.length > 0 && bytes > MAX_VALUE_BYTES) return { jobs, next: jobs.at(-1)?.cursor ?? null };
+        jobs.push({ ...view, cursor });
       }
       const isFull = jobs.length === request.limit || bytes >= MAX_PAGE_BYTES || ++visits === MAX_PAGE_VISITS;
       if (isFull) return { jobs, next: cursor };

@@ -21,11 +21,10 @@ import { beginMoment, type Moment } from "../../../platform/runtime/async/moment
 import type { Timer } from "../../../platform/runtime/environment.ts";
 import { delayOf, requireDelay } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
-import { MAX_PROGRESS_BYTES } from "../bounds.ts";
 import type { Pusher } from "../caller/push.ts";
 import { checkBounds, isLackOfCapacity, mayWaitFor, type Origin, type Stops, sendWhenItFits } from "../capacity.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
-import { type EncodedResult, encodeData, encodeJobData, readData } from "../data.ts";
+import { type EncodedResult, encodeData, encodeJobData, limitData, limitProgress, readData } from "../data.ts";
 import type { ReturnRequest } from "../machine/attempts.ts";
 import type { Recorded, SentStep } from "../machine/journal.ts";
 import type { Descendant } from "../machine/new-jobs.ts";
@@ -209,7 +208,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   async progress(value: unknown): Promise<void> {
-    const bytes = encodeData("progress", value, MAX_PROGRESS_BYTES);
+    const bytes = limitProgress(encodeData("progress", value));
     this.#progress ??= new ProgressSender({
       clock: this.#client.environment.clock,
       signal: this.ended,
@@ -438,6 +437,7 @@ export class TakenJob<T> implements Job<T>, Origin {
    * @param mayWait false if the call fails when the result does not fit
    */
   async complete(outcome: EncodedResult, send: (ack: Ack) => Promise<boolean>, mayWait = true): Promise<void> {
+    limitData(this.#client, outcome.result, "result");
     this.#signal.suspend();
     const reopen = this.#beginToEnd({ state: "completing" });
     try {
@@ -603,7 +603,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   async #updateData(data: T, options: CallOptions): Promise<void> {
     checkOptions("job.updateData", options, CALL_OPTIONS);
     const { queue, id, token } = this.#reservation.job;
-    const request = { queue, id, token, data: encodeJobData(data) };
+    const request = { queue, id, token, data: limitData(this.#client, encodeJobData(data)) };
     const isStored = !this.hasEnded && (await translateRejections(this.#client.machine().updateData(request, options)));
     if (!isStored) throw this.interruption ?? this.#error("LOST");
     this.data = data;

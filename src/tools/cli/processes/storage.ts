@@ -11,6 +11,7 @@ import { joinAsCommand } from "../../../join/one-host/join.ts";
 import { sharedConfigOf } from "../../../join/takeover/node.ts";
 import type { Config } from "../../../platform/config/index.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
+import { MAX_VALUE_BYTES } from "../../../platform/limits.ts";
 
 export interface StorageValues {
   readonly postgres?: string | undefined;
@@ -21,8 +22,9 @@ export interface StorageValues {
 /** Returns null if the options name no storage, and the default data directory does not exist. */
 export async function connectToStorage(values: StorageValues): Promise<{ client: Client; config: Config } | null> {
   const { postgres: url, schema, dataDir } = values;
-  const config = sharedConfigOf({});
-  const options = { command: true, thread: false } as const;
+  // The command does not know the limit of the program, and must not reject its values while it runs the node.
+  const options = { command: true, thread: false, maxValueBytes: MAX_VALUE_BYTES } as const;
+  const config = sharedConfigOf(options);
   if (url !== undefined) {
     const storage = postgres(url, { schema });
     return { client: (await storage.join({ storage, ...options })).client, config };

@@ -8,14 +8,14 @@ import type { Timer } from "../../../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../../../platform/runtime/process/tracing.ts";
 import { delayOf, type When } from "../../../../platform/when.ts";
 import { MAX_BYTES, MAX_ITEMS, MAX_STEPS_PER_COMMAND } from "../../bounds.ts";
-import { decodeData } from "../../data.ts";
+import { decodeData, limitData } from "../../data.ts";
 import type { QueueAccess } from "../../feed.ts";
 import { keyOfStep, type Message, readJournal, type Step, type StoredStep } from "../../journal.ts";
 import type { ReturnRequest } from "../../machine/attempts.ts";
 import type { Recorded, SentStep } from "../../machine/journal.ts";
 import type { Descendant } from "../../machine/new-jobs.ts";
 import type { CalledChild } from "../../options.ts";
-import { type JournalStatus, type OfTakenJob, sumOfBytes, withoutUndefined } from "../../records.ts";
+import { type JobData, type JournalStatus, type OfTakenJob, sumOfBytes, withoutUndefined } from "../../records.ts";
 import { readWhenAvailable } from "../../unavailable.ts";
 
 /** A step that has run for this time is stored as running, so that operators see it. */
@@ -130,6 +130,7 @@ export class JournalClient implements JournalAccess {
   }
 
   write({ step, until, child, isRunning }: StepWrite): Promise<Written> {
+    if (!step.hasFailed) limitData(this.#client, step.value as JobData | undefined, `result of step "${step.name}"`);
     const delayMs = until && Math.ceil(delayOf("a wait", until, this.#clock.timeMs()) ?? 0);
     const descendant =
       child && this.#owner.toDescendant({ ...child, data: decodeData("data", child.data as Uint8Array) });

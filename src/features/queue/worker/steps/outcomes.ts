@@ -4,8 +4,8 @@ import { isObject } from "../../../../platform/codec/plain-value.ts";
 import { ConclaveError, hasCode, isError, shorten } from "../../../../platform/errors.ts";
 import { decodeError, encodeError, type SentError } from "../../../../platform/runtime/thread/bridge.ts";
 import { describeThrown, SAFE_FIELDS } from "../../../../platform/stack.ts";
-import { MAX_STEP_REASON_LENGTH } from "../../bounds.ts";
-import { decodeData, encodeJobData } from "../../data.ts";
+import { MAX_STEP_ERROR_BYTES, MAX_STEP_REASON_LENGTH } from "../../bounds.ts";
+import { decodeData, encodeJobData, limitData } from "../../data.ts";
 import type { Message, Step } from "../../journal.ts";
 import type { JobData } from "../../records.ts";
 import { isUnrecoverable, markUnrecoverable, UnrecoverableError } from "../unrecoverable.ts";
@@ -39,20 +39,12 @@ export function isProgrammingError(error: unknown, causesLeft = MAX_CAUSES): boo
   }
 }
 
-const MAX_ERROR_BYTES = 64 * 1024;
-
 export const toStepReason = (error: unknown): string =>
   shorten(describeThrown(error), MAX_STEP_REASON_LENGTH - 1).toWellFormed();
 
-/** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
-export function encodeStepResult({ name }: Step, result: unknown): JobData | undefined {
-  try {
-    return result === undefined ? undefined : encodeJobData(result, `result of step "${name}"`);
-  } catch (error) {
-    if (!hasCode(error, "TOO_LARGE")) throw error;
-    throw new ConclaveError("TOO_LARGE", `${error.message} Store it elsewhere, and return its key.`);
-  }
-}
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export const encodeStepResult = ({ name }: Step, result: unknown): JobData | undefined =>
+  result === undefined ? undefined : encodeJobData(result, `result of step "${name}"`);
 
 /** Never throws, although the step might have thrown an object whose getters throw. */
 export function encodeStepError(error: unknown): JobData {
@@ -60,7 +52,7 @@ export function encodeStepError(error: unknown): JobData {
     const entries = SAFE_FIELDS.map((key) => [key, isObject(error) ? Reflect.get(error, key) : undefined]);
     const fields = Object.fromEntries(entries.filter(([, field]) => ["string", "number"].includes(typeof field)));
     const sent = isError(error) ? encodeError(error) : { name: "Error", message: describeThrown(error), stack: "" };
-    return encodeJobData({ ...sent, fields }, "error", MAX_ERROR_BYTES);
+    return limitData({ maxValueBytes: MAX_STEP_ERROR_BYTES }, encodeJobData({ ...sent, fields }));
   } catch {
     return encodeJobData({ name: "Error", message: toStepReason(error), stack: "" });
   }

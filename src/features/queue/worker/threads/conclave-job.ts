@@ -15,9 +15,8 @@ import { Bridge, encodeError } from "../../../../platform/runtime/thread/bridge.
 import { trackExitOwner } from "../../../../platform/runtime/thread/exit-owner.ts";
 import { describeThrown, formatStack } from "../../../../platform/stack.ts";
 import { requireDelay, toWhen } from "../../../../platform/when.ts";
-import { MAX_PROGRESS_BYTES } from "../../bounds.ts";
 import type { Origin, Stops } from "../../capacity.ts";
-import { decodeData, type EncodedResult, encodeData, encodeResult } from "../../data.ts";
+import { decodeData, type EncodedResult, encodeData, encodeResult, limitProgress } from "../../data.ts";
 import { type ChildJob, DELAY_OPTIONS } from "../../options.ts";
 import { toChildResult, toChildValue } from "../child-results.ts";
 import { type AckOptions, DISPOSED, type Job } from "../job.ts";
@@ -178,7 +177,7 @@ function runJob(sent: SentJob, signal: JobSignal, progress: Progress, stops: Sto
     ...{ queue, id, name, group, createdAt, attempt, maxAttempts, fencingToken, stops },
     signal: signal.signal,
     data: decodeData("data", sent.data),
-    progress: async (value) => progress.set(encodeData("progress", value, MAX_PROGRESS_BYTES)),
+    progress: async (value) => progress.set(limitProgress(encodeData("progress", value))),
     log: (line) => steps.track(log(line)),
     ack: (options) => end("ack", () => call("ack", options)),
     nack: (options) => end("nack", () => call("nack", options)),
