@@ -174,7 +174,10 @@ export class TestMachine<C extends Functions, Q extends Functions> {
       quota: this.quota,
       attachments,
       softStates: new Map([
-        [WAITS_ACTOR, { handleChange: (queue: string) => this.onQueueChange(queue), handleTake: () => {} }],
+        [
+          WAITS_ACTOR,
+          { handleChange: (queue: string) => this.onQueueChange(queue), handleTake() {}, handleDurations() {} },
+        ],
       ]),
     };
   }

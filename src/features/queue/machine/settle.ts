@@ -59,7 +59,7 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(
         reportEvictions(state, context);
         return result;
       } finally {
-        for (const queue of state.opened) queue.transitions.length = queue.emitted = 0;
+        for (const queue of state.opened) queue.transitions.length = queue.durationsMs.length = queue.emitted = 0;
         state.opened.clear();
         state.history.reset();
         state.garbage.hasNew = false;
@@ -111,6 +111,7 @@ function settle(queue: QueueState, context: Context): void {
   if (queue.transitions.length > 0 || state.queues.has(name)) {
     state.statistics.count(name, queue.transitions, 0, context.elapsedMs, state.queues);
   }
+  if (queue.durationsMs.length > 0) workerReportsOf(context)?.handleDurations(name, queue.durationsMs);
 }
 
 /** Reports the failed jobs that the history has deleted early. The command need not have opened their queues. */

@@ -270,6 +270,8 @@ export class QueueState {
   readonly transitions: Transition[] = [];
   /** How many of them were emitted already. */
   emitted = 0;
+  /** The duration of the last run of each job that the running command has finished. `settle.ts` reports them. */
+  readonly durationsMs: number[] = [];
   /** The number of waiting jobs for each priority above 0, and their sum. */
   readonly priorities = new Map<number, number>();
   prioritized = 0;

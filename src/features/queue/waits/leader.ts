@@ -13,6 +13,7 @@
 import type { RawMachine } from "../../../machine/index.ts";
 import type { Quota } from "../../../machine/quota.ts";
 import { MachineQuota } from "../../../machine/typed/machine-quota.ts";
+import type { Metric } from "../../../platform/codec/prometheus.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import type { SoftState, SoftStateHost, StartSoftState } from "../../../server/soft-state.ts";
@@ -20,6 +21,7 @@ import type { ActorContext, Behaviour, Peer, Responder } from "../../../transpor
 import { admit } from "../machine/admission.ts";
 import { queues } from "../machine/machine.ts";
 import type { State } from "../machine/state.ts";
+import { Durations } from "./durations.ts";
 import { type IdleWorkers, WAITS_ACTOR, type WorkerReports } from "./idle-workers.ts";
 import { type Share, type WaitMessage, type WaitRequest, waitsProtocol } from "./protocol.ts";
 
@@ -83,11 +85,13 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
   /** The waits whose workers were notified, and have not asked for their jobs yet. The oldest comes first. */
   readonly #notified = new Map<Wait, Notification>();
   readonly #alarm: Alarm;
+  readonly #durations: Durations;
 
   constructor(actor: ActorContext, host: SoftStateHost) {
     this.#actor = actor;
     this.#host = host;
     this.#alarm = new Alarm(host.timers, host.requestRun);
+    this.#durations = new Durations(host);
   }
 
   readonly behaviour: Behaviour<WaitMessage, Share> = (batch) => {
@@ -171,6 +175,14 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
     if (wait !== undefined && this.#notified.has(wait)) this.#remove(wait);
   }
 
+  handleDurations(name: string, durationsMs: readonly number[]): void {
+    this.#durations.observe(name, durationsMs);
+  }
+
+  metrics(): readonly Metric[] {
+    return [this.#durations.toMetric()];
+  }
+
   *queues(): Iterable<string> {
     for (const { name, waiting } of this.#queues.values()) if (waiting.size > 0) yield name;
   }
@@ -181,6 +193,7 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
 
   /** Sends the notifications that are due. */
   run(): void {
+    this.#durations.updateTerm();
     if (this.#heldBack.size > 0 && this.#checkedIndex < this.#host.replicated.appliedIndex) this.#checkHeldBack();
     if (this.#due.size + this.#notified.size === 0) return;
     this.#replaceLateWorkers();

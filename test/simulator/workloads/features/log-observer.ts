@@ -173,6 +173,7 @@ export class LogObserver {
         waits?.handleChange(queue);
       },
       handleTake: (...report) => waits?.handleTake(...report),
+      handleDurations: (...report) => waits?.handleDurations(...report),
     };
     return {
       ...context,
