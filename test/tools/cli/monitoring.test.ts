@@ -7,6 +7,7 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../../src/features/machines.ts";
+import { SOFT_STATES } from "../../../src/features/soft-states.ts";
 import { Machines } from "../../../src/machine/index.ts";
 import { PROJECT } from "../../end-to-end/cluster.ts";
 import { withNodes } from "../../support/nodes.ts";
@@ -30,6 +31,7 @@ test("the alert rules and the dashboard use only metrics that a node has", () =>
   withNodes({ nodes: 1 }, async (cluster) => {
     await cluster.startServer("n1", {
       machine: new Machines(new KeyValueMachine(), BUILT_IN_MACHINES),
+      softStates: SOFT_STATES,
     });
     const text = await (await fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/metrics`)).text();
     const known = new Set([...text.matchAll(/^# TYPE (\w+)/gm)].map(([, name]) => name));
@@ -89,6 +91,8 @@ const DONE = 'conclave_queue_completed_jobs_total{queue="mails",';
 const FAILED = 'conclave_queue_failed_jobs_total{queue="mails",cause="error",';
 const EVICTED = 'conclave_queue_evicted_jobs_total{queue="mails",';
 const BLOCKED = 'conclave_queue_blocked_jobs{queue="mails",';
+const OLDEST = 'conclave_queue_oldest_waiting_job_timestamp_seconds{queue="mails",';
+const PAUSED = 'conclave_queue_paused{queue="mails",';
 const both = (values: string): readonly [string, string] => [values, values];
 
 /** The time of Prometheus starts at 0. */
@@ -188,6 +192,25 @@ const SITUATIONS: readonly Situation[] = [
     firing: '{alertname="ConclaveJobsBlocked",queue="mails"}',
   },
   { name: "jobs that are blocked only during a deployment", series: { [BLOCKED]: both("0x12 9x3 0x5") }, at: "15m" },
+  {
+    name: "a job that no worker takes",
+    series: { [OLDEST]: both("60x20"), [PAUSED]: both("0x20") },
+    at: "18m",
+    firing: '{alertname="ConclaveJobsWaitingTooLong",queue="mails"}',
+  },
+  { name: "a busy queue whose jobs wait for a minute", series: { [OLDEST]: both("-60+60x20") }, at: "18m" },
+  {
+    name: "a job that waits in a paused queue",
+    series: { [OLDEST]: both("60x20"), [PAUSED]: both("1x20") },
+    at: "18m",
+  },
+  { name: "a job that waits only on a node that lags", series: { [OLDEST]: ["60x2", "60x20"] }, at: "18m" },
+  {
+    name: "a job that waits in one of the queues without a label, of which another is paused",
+    series: { [OLDEST.replace("mails", "(other)")]: both("60x20"), [PAUSED.replace("mails", "(other)")]: both("1x20") },
+    at: "18m",
+    firing: '{alertname="ConclaveJobsWaitingTooLong",queue="(other)"}',
+  },
   {
     name: "failed jobs that are evicted",
     series: { [EVICTED]: both("0x9 703x10") },

@@ -194,7 +194,8 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} jobs of the queue {{ $labels.queue }} have failed for good in 15 minutes"
           runbook: >-
-            In `npx --no-install conclave client`, `jobs QUEUE failed` shows the reasons. Fix the cause, and type `retry-jobs QUEUE`.
+            In `npx --no-install conclave client`, `jobs QUEUE failed` counts the reasons. Fix a cause, and type
+            `retry-jobs QUEUE --reason TEXT`.
 
       - alert: ConclaveFailedJobsEvicted
         expr: delta((max by (job, queue) (conclave_queue_evicted_jobs_total))[15m:1m]) > 0
@@ -204,6 +205,22 @@ groups:
           summary: "{{ $value | humanize }} failed jobs of the queue {{ $labels.queue }} were deleted early"
           runbook: >-
             The history of finished jobs is full. To keep failed jobs, add them with `removeOnFail: false`.
+
+      # The wait of a delayed job starts when its delay ends. Only the leader is asked, because another node can lag.
+      # A paused queue among those that share the label "(other)" must not hide the rest of them.
+      - alert: ConclaveJobsWaitingTooLong
+        expr: |
+          time() - max by (job, queue) (
+            conclave_queue_oldest_waiting_job_timestamp_seconds and on (job, instance) conclave_server_is_leader == 1
+          ) > 10 * 60
+            unless on (job, queue) conclave_queue_paused{queue!="(other)"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A job of the queue {{ $labels.queue }} has waited {{ $value | humanizeDuration }} to start"
+          runbook: >-
+            In `npx --no-install conclave client`, `jobs QUEUE` shows why jobs wait, and how long they run. Start workers, raise a
+            limit, or resume a paused group. If the queue has a backlog on purpose, leave it out of this rule.
 
       # During a deployment, an old worker can block a job until a new worker starts.
       - alert: ConclaveJobsBlocked
