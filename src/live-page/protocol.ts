@@ -84,8 +84,13 @@ export interface QueueRow {
   readonly figures: readonly { readonly label: string; readonly cell: Cell }[];
   /** Null if the queue has no statistics of its own. */
   readonly chart: Chart | null;
-  /** The reason of the most recent failed job, and how long ago the job has failed. */
-  readonly lastFailure: { readonly reason: Cell; readonly ago: string } | null;
+  /** Null if the queue has no failed jobs. */
+  readonly failures: {
+    /** The most frequent reasons, each with how long ago a job has last failed for that reason. */
+    readonly reasons: readonly { readonly count: string; readonly reason: Cell; readonly ago: string }[];
+    /** Says so if only some of the failed jobs were counted. */
+    readonly sample: string | null;
+  } | null;
   readonly buttons: readonly Button[];
 }
 

@@ -161,7 +161,7 @@ function adversarialResponses(value: unknown): Readonly<Record<string, object>> 
   const table = { title: MARKUP, columns: [MARKUP], rows: [{ cells, buttons }], note: MARKUP, next: [MARKUP] };
   const [name, cell] = cells;
   const queue = { name, status: cell, figures: [{ label: MARKUP, cell }], chart: [[1, 1, 1]], buttons: [] };
-  const queues = [{ ...queue, lastFailure: { reason: name, ago: MARKUP } }];
+  const queues = [{ ...queue, failures: { reasons: [{ count: MARKUP, reason: name, ago: MARKUP }], sample: MARKUP } }];
   const trouble = { title: MARKUP, details: MARKUP, link: { text: MARKUP, command: ["javascript:alert(1)"] } };
   const use = { text: MARKUP, state: "has-capacity" } as const;
   const quotas = { memory: use, disk: use };

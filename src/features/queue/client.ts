@@ -243,7 +243,7 @@ export class WorkQueue<T> implements Queue<T> {
 
   async retryAll(options: RetryAllOptions = {}): Promise<number> {
     checkOptions("queue.retryAll", options, RETRY_ALL_OPTIONS);
-    const filter = { group: toAffectedGroup("queue.retryAll", options), name: options.name };
+    const filter = { group: toAffectedGroup("queue.retryAll", options), name: options.name, reason: options.reason };
     return this.#sweep({ ...filter, action: "retry", states: ["failed"], isSelective: true }, callOptionsOf(options));
   }
 

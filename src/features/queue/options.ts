@@ -293,6 +293,8 @@ export interface GetJobsOptions extends ReadOptions {
   readonly isBrief?: boolean;
   /** @internal Lists only blocked jobs. */
   readonly isBlocked?: boolean;
+  /** @internal Lists only the jobs whose most recent error matches this text. */
+  readonly reason?: string;
   /** The maximum number of jobs to return. Default 100; `Infinity` returns all. */
   readonly limit?: number;
   /** Continues a list: pass the `cursor` of the last job of the previous page. */
@@ -306,6 +308,7 @@ export const GET_JOBS_OPTIONS: OptionTypes<GetJobsOptions> = {
   group: GROUP,
   isBrief: "boolean?",
   isBlocked: "boolean?",
+  reason: "string?",
   limit: "number?",
   after: "string?",
 };
@@ -361,9 +364,11 @@ export const DRAIN_OPTIONS: OptionTypes<DrainOptions> = { ...GROUP_OPTIONS, stat
 export interface RetryAllOptions extends GroupOptions {
   /** Retries only the jobs with this name. */
   readonly name?: string;
+  /** @internal Retries only the jobs whose most recent error matches this text. */
+  readonly reason?: string;
 }
 
-export const RETRY_ALL_OPTIONS: OptionTypes<RetryAllOptions> = { ...GROUP_OPTIONS, name: "string?" };
+export const RETRY_ALL_OPTIONS: OptionTypes<RetryAllOptions> = { ...GROUP_OPTIONS, name: "string?", reason: "string?" };
 
 /** Options of `pause`. */
 export interface PauseOptions extends GroupOptions {

@@ -86,7 +86,7 @@ function drawQueues({ queues, queueCount, others, period }: Overview, press: (bu
 }
 
 function drawQueue(queue: QueueRow, period: string, press: (button: Button) => void): TemplateResult {
-  const { name, status, figures, chart, lastFailure, buttons } = queue;
+  const { name, status, figures, chart, failures, buttons } = queue;
   const drawn = figures.map(({ label, cell }) => {
     const isNone = cell.text === "0" || cell.text === "–";
     return html`<div><dt>${label}</dt><dd class="${isNone ? "none" : ""}">${drawCell(cell)}</dd></div>`;
@@ -96,9 +96,15 @@ function drawQueue(queue: QueueRow, period: string, press: (button: Button) => v
     ${chart === null ? html`<p class="jobs minor">Only 100 queues have a chart.</p>` : drawChart(chart, period)}
     <dl>${drawn}</dl>
     <div class="actions">${drawButtons(buttons, press)}</div>
-    ${lastFailure === null ? nothing : html`<p class="failure minor">Last failure, ${lastFailure.ago}: ${drawCell(lastFailure.reason)}</p>`}
+    ${failures === null ? nothing : drawFailures(failures)}
   </li>`;
 }
+
+const drawFailures = ({ reasons, sample }: NonNullable<QueueRow["failures"]>): TemplateResult =>
+  html`<div class="failures minor">
+    ${reasons.map(({ count, reason, ago }) => html`<p class="reason">${count} × ${drawCell(reason)} (most recently ${ago})</p>`)}
+    ${sample === null ? nothing : html`<p>${sample}</p>`}
+  </div>`;
 
 const drawOthers = (chart: Chart, period: string): TemplateResult =>
   html`<li class="queue"><div class="name"><h3>All queues without a chart</h3></div>${drawChart(chart, period)}</li>`;

@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { sumOf } from "../../../src/features/queue/machine/overview.ts";
+import { patternOf } from "../../../src/features/queue/machine/reasons.ts";
 import { JOB_STATES } from "../../../src/features/queue/records.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";
@@ -125,6 +126,29 @@ test.virtual("a client reads the metrics of queues from the leader, also after t
   const text = await cluster.client.cluster.metrics();
   assert.match(text, /^conclave_server_is_leader 1$/m);
   assert.match(text, /^conclave_queue_jobs\{queue="mails",state="waiting"\} 2$/m);
+});
+
+test("a delayed job does not count as waiting, and its wait starts when its delay ends", () => {
+  const machine = new TestQueues();
+  machine.timeMs = 0;
+  machine.push("a", HOUR_MS);
+  assert.equal(metricsOf(machine, "oldest"), []);
+  machine.timeMs = HOUR_MS;
+  machine.advance(HOUR_MS);
+  assert.equal(metricsOf(machine, "oldest"), [HOUR_MS / 1_000]);
+});
+
+test("the pattern of a reason has neither ids nor numbers, but keeps a status of HTTP and the name of a property", () => {
+  const kept = ["Request failed with status code 503", "HTTP 404", "undefined (reading 'name')", "Größe 太大"];
+  assert.equal(kept.map(patternOf), kept);
+  const patterns = {
+    "Order 4ed322cb-6634-406b not found after 1.5 s.": "Order * not found after * s.",
+    "no mailbox for <ann@example.org>": "no mailbox for <*>",
+    "connect ECONNREFUSED 10.0.0.7:5432": "connect ECONNREFUSED *:*",
+    "invalid code 50312\n\tat line 3\n": "invalid code * at line *",
+    'the child job "abc" in the queue "q" has failed': 'the child job "*" in the queue "q" has failed',
+  };
+  assert.equal(Object.keys(patterns).map(patternOf), Object.values(patterns));
 });
 
 test.run();

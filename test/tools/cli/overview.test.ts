@@ -4,11 +4,12 @@ import * as assert from "uvu/assert";
 import type { Client } from "../../../src/client.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
+import { joinLine } from "../../../src/tools/cli/console/command.ts";
 import { readOverview } from "../../../src/tools/cli/page/overview.ts";
 import { eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { withPrompt } from "./console/prompt.ts";
+import { ESCAPES, withPrompt } from "./console/prompt.ts";
 
 const test = virtualSuite("cli: overview");
 
@@ -35,12 +36,31 @@ test(
       await sleep(300_000);
       const { trouble, period, failedCount, queues } = await read(client);
       assert.equal(
-        [trouble, period, failedCount, queues[0]?.lastFailure?.reason.text],
+        [trouble, period, failedCount, queues[0]?.failures?.reasons[0]?.reason.text],
         [null, "15 minutes", 2, "no mailbox"],
       );
     }),
   { timeoutMs: 600_000 },
 );
+
+test("the overview shows the three most frequent reasons, and the link of each selects exactly its jobs", () =>
+  withPrompt(async ({ client, run }) => {
+    const mails = client.queue("mails", { maxAttempts: 1 });
+    const long = `${ESCAPES}${"x".repeat(900)}`;
+    for (const reason of [long, long, "down", "down", "down", "down 1", "down 2", "down 3", "down 4", "rare"]) {
+      await mails.push(null);
+      await (await mails.take()).nack({ reason });
+    }
+    const reasons = (await read(client)).queues[0]?.failures?.reasons ?? [];
+    assert.equal(
+      reasons.map(({ count, reason }) => `${count} ${reason.text.replace(/x{100,}/, "xx")}`),
+      ["4 down *", "3 down", "2 ]*;x * xx…"],
+    );
+    for (const { count, reason } of reasons.toReversed()) {
+      const line = joinLine(["retry-jobs", "mails", ...(reason.link?.slice(-2) ?? [])]);
+      assert.match((await run(line))[0] ?? "", `retried ${count} jobs`);
+    }
+  }));
 
 test("the headline names a queue whose jobs have waited long for a worker, unless it is paused", () =>
   withPrompt(async ({ client }) => {

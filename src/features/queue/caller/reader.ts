@@ -131,8 +131,8 @@ export class JobReader<T> {
   }
 
   async getJobs(given: GetJobsOptions): Promise<ListedJob<T>[]> {
-    const { state, limit = 100, after, name, group, isBrief, isBlocked, ...options } = given;
-    const filter = { name, group: toSelectedGroup(group), isBrief, isBlocked };
+    const { state, limit = 100, after, name, group, reason, isBrief, isBlocked, ...options } = given;
+    const filter = { name, group: toSelectedGroup(group), reason, isBrief, isBlocked };
     const listed: ListedJob<T>[] = [];
     let cursor = after === undefined ? null : parseCursor(after);
     do {

@@ -192,6 +192,7 @@ const ENTRY = {
 const FILTER = {
   ...GROUP,
   name: v.optional(text(MAX_JOB_ID_LENGTH)),
+  reason: REASON,
   isPrioritized: FLAG,
   isBlocked: FLAG,
   until: AT,
@@ -326,6 +327,7 @@ export const createQueueArgs = () => ({
   schedules: args({ queue: NAME }),
   job: JOB_REQUEST,
   jobs: args({ ...SELECTION, limit: PAGE.limit, isBrief: FLAG }),
+  reasons: args(FILTER),
   throttle: args({ queue: NAME, durationMs: number(0, MAX_RATE_DURATION_MS) }),
   announce: args({ queue: NAME, text: text(MAX_ANNOUNCEMENT_LENGTH) }),
   detach: args({ ...JOB, parent: fields(JOB) }),

@@ -8,6 +8,8 @@ export interface JobFilter {
   /** "" selects the jobs without a group. */
   readonly group?: string | undefined;
   readonly name?: string | undefined;
+  /** Selects only the jobs whose most recent error matches this text, see `hasReason`. */
+  readonly reason?: string | undefined;
   /** Selects only the jobs with a priority above 0, or only the others. */
   readonly isPrioritized?: boolean | undefined;
   /** If true, selects only blocked jobs. */

@@ -13,8 +13,6 @@ export type Activity = Readonly<Record<keyof typeof SCALES, readonly Ends[]>>;
 export interface QueueOverview extends QueueSummary {
   /** Null if the queue has no statistics of its own. */
   readonly activity: Activity | null;
-  /** The most recent failed job, if it is still kept and was not cancelled. */
-  readonly lastFailure: { readonly id: string; readonly reason: string; readonly finishedAt: number } | null;
 }
 
 export interface QueuesOverview {
@@ -61,15 +59,10 @@ export function overview(state: State, { limit }: { readonly limit: number }, co
     blockedCount += state.queues.get(name)?.blocked ?? 0;
   }
   const first = ranks.flatMap((ofRank) => firstNames(ofRank, "", "", limit)).slice(0, limit);
-  const queues = first.map((name): QueueOverview => {
-    const job = lastFailureOf(state, name);
-    const lastFailure = job && { id: job.id, reason: job.reason ?? "", finishedAt: job.finishedAt };
-    return {
-      ...summaryOf(state, name, context),
-      activity: activityOf(statistics.get(labelOf(name)), nowMs),
-      lastFailure,
-    };
-  });
+  const queues = first.map((name) => ({
+    ...summaryOf(state, name, context),
+    activity: activityOf(statistics.get(labelOf(name)), nowMs),
+  }));
   return {
     queues,
     queueCount: names.size,

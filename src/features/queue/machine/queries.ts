@@ -34,6 +34,8 @@ import { ITEM_BYTES } from "./batch.ts";
 import { holderOf } from "./deduplication.ts";
 import { groupRow, limitOfGroup, limitsOf } from "./groups.ts";
 import { type Cursor, cursorOf } from "./job-list.ts";
+import type { JobFilter } from "./operation-records.ts";
+import { patternOf } from "./reasons.ts";
 import { hasEnded } from "./schedules.ts";
 import { type Selection, select } from "./selection.ts";
 import type { Pause, QueueState, State } from "./state.ts";
@@ -127,6 +129,15 @@ export interface JobsRequest extends Selection {
   readonly isBrief?: boolean | undefined;
 }
 
+/** The failed jobs whose reasons differ only in ids and numbers. */
+export interface ReasonCount {
+  readonly pattern: string;
+  count: number;
+  /** The reason itself, if all of these jobs have the same reason. */
+  reason: string | null;
+  readonly lastFailedAt: number;
+}
+
 const MAX_BRIEF_BYTES = 2 * 1024;
 export const MAX_PAGE_BYTES = 1024 * 1024;
 /**
@@ -134,6 +145,9 @@ export const MAX_PAGE_BYTES = 1024 * 1024;
  */
 export const MAX_PAGE_VISITS = 5_000;
 const MAX_METRIC_VISITS = 1_000;
+/** A query that reads the reasons of jobs visits fewer jobs, because each takes longer. */
+const MAX_REASON_VISITS = 1_000;
+const MAX_REASONS = 10;
 
 export const queueQueries = {
   status: (state: State, { queue }: OfQueue, context: QueryContext): QueueStatus => statusOf(state, queue, context),
@@ -210,6 +224,7 @@ export const queueQueries = {
   /** The jobs in a state after a cursor. `next` is the cursor of the next page; null if there is none. */
   jobs(state: State, request: JobsRequest, { quota }: QueryContext) {
     const jobs: (JobView & { readonly cursor: Cursor })[] = [];
+    const maxVisits = request.reason === undefined ? MAX_PAGE_VISITS : MAX_REASON_VISITS;
     let [bytes, visits] = [0, 0];
     for (const [job, isSelected] of select(state, request)) {
       const cursor = cursorOf(job);
@@ -221,10 +236,33 @@ export const queueQueries = {
         if (jobs.length > 0 && bytes > MAX_VALUE_BYTES) return { jobs, next: jobs.at(-1)?.cursor ?? null };
         jobs.push({ ...view, cursor });
       }
-      const isFull = jobs.length === request.limit || bytes >= MAX_PAGE_BYTES || ++visits === MAX_PAGE_VISITS;
+      const isFull = jobs.length === request.limit || bytes >= MAX_PAGE_BYTES || ++visits === maxVisits;
       if (isFull) return { jobs, next: cursor };
     }
     return { jobs, next: null };
+  },
+
+  /**
+   * The most frequent reasons of the selected jobs among the newest failed jobs. `sampled` is the number of those newest
+   * jobs, and `others` is the number of selected jobs with rarer reasons.
+   */
+  reasons(state: State, filter: OfQueue & JobFilter) {
+    const byPattern = new Map<string, ReasonCount>();
+    let sampled = 0;
+    for (const [job, isSelected] of select(state, { ...filter, state: "failed", cursor: null })) {
+      if (isSelected) {
+        const { reason = "", finishedAt } = job as FinishedJob;
+        const pattern = patternOf(reason);
+        const counted = byPattern.get(pattern) ?? { pattern, count: 0, reason, lastFailedAt: finishedAt };
+        byPattern.set(pattern, counted);
+        counted.count++;
+        if (counted.reason !== reason) counted.reason = null;
+      }
+      if (++sampled === MAX_REASON_VISITS) break;
+    }
+    const reasons = [...byPattern.values()].sort((a, b) => b.count - a.count);
+    const others = reasons.splice(MAX_REASONS).reduce((sum, { count }) => sum + count, 0);
+    return { reasons, others, sampled, failed: countsOf(state, filter.queue).failed };
   },
 };
 

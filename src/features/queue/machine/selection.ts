@@ -3,6 +3,7 @@
 import { createdAtOf, dueAtOf, groupOf, isFinished, type JobState, type OfJob, type StoredJob } from "../records.ts";
 import { type Cursor, type JobList, type SortKey, sortKeyOf, startOf } from "./job-list.ts";
 import type { JobFilter } from "./operation-records.ts";
+import { hasReason } from "./reasons.ts";
 import type { State } from "./state.ts";
 
 export interface Selection extends Pick<OfJob, "queue">, JobFilter {
@@ -39,10 +40,11 @@ export function* select(
 }
 
 export function matches(job: StoredJob, filter: JobFilter): boolean {
-  const { group, name, isPrioritized, isBlocked, until, dueUntil } = filter;
+  const { group, name, reason, isPrioritized, isBlocked, until, dueUntil } = filter;
   if (isBlocked && !job.journal?.isBlocked) return false;
   if ((group ?? groupOf(job)) !== groupOf(job) || (name ?? job.options.name) !== job.options.name) return false;
   if (isPrioritized !== undefined && isPrioritized !== Boolean(job.options.priority)) return false;
+  if (reason !== undefined && !hasReason(job, reason)) return false;
   if (isFinished(job)) return until === undefined || job.finishedAt <= until;
   if (until !== undefined && (job.processedAt ?? createdAtOf(job)) > until) return false;
   return dueUntil === undefined || dueAtOf(job) <= dueUntil;

@@ -7,6 +7,7 @@ import type { FailureCause, JobState, UndoState, WaitingFor } from "../../../fea
 import type { Button, Cell, Row, Table } from "../../../live-page/protocol.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";
+import { duration } from "../../../platform/units.ts";
 import type { ConsoleContext } from "./command.ts";
 import {
   agoText,
@@ -29,10 +30,14 @@ import {
   groupTable,
   isUnused,
   queueTable,
+  REASON_OPTION,
+  type ReasonFilter,
   readGroup,
   readQueue,
+  readReasons,
   STATES,
   UNBLOCK_CONSEQUENCE,
+  withReason,
 } from "./queue-listings.ts";
 import { describeWaits, readSteps, stepTable } from "./step-listings.ts";
 
@@ -107,6 +112,17 @@ const CAUSES: Readonly<Record<FailureCause, string>> = {
 function attemptsText({ state, attemptsMade, maxAttempts }: JobInfo<unknown>): string {
   const started = attemptsMade + Number(state === "active");
   return maxAttempts === null ? `${started}` : `${started} of ${maxAttempts}`;
+}
+
+/** Returns how long the last run of a job has taken, or null if the job is not running, and has not ended in a run. */
+function durationText(job: JobInfo<unknown>, { clock }: ConsoleContext): string | null {
+  const { state, processedAt, finishedAt, failureCause } = job;
+  if (processedAt === null) return null;
+  if (state === "active") return `${duration(clock.timeMs() - processedAt)} so far`;
+  // A child or `cancel` can end a job long after its last run.
+  if (finishedAt === null || (state === "failed" && (failureCause === "child" || failureCause === "cancelled")))
+    return null;
+  return duration(finishedAt - processedAt);
 }
 
 const CANCELLING = "cancelled, its worker has not stopped it yet";
@@ -225,6 +241,7 @@ function jobTable(
       groupCell(queue, group),
       attemptsText(job),
       agoText(job[field] ?? job.createdAt, context),
+      durationText(job, context) ?? NOTHING,
       state === "waiting" || waitingFor === "blocked" || isSuspended(job) ? waitText(job, summary) : NOTHING,
       textOf(job.process ?? NOTHING),
       note === null ? NOTHING : { text: note, isBad: true },
@@ -238,16 +255,53 @@ function jobTable(
     state === "waiting-children"
       ? "Jobs that wait for children"
       : `${state.replace(/^./, (first) => first.toUpperCase())} jobs`;
-  const columns = ["id", "name", "group", "attempts", time, "waits because", "process", "note", "data", "cause", last];
-  return withoutEmpty(["group", "waits because", "process", "note", "cause"], { title, columns, rows });
+  const columns = [
+    "id",
+    "name",
+    "group",
+    "attempts",
+    time,
+    "duration",
+    "waits because",
+    "process",
+    "note",
+    "data",
+    "cause",
+    last,
+  ];
+  return withoutEmpty(["group", "duration", "waits because", "process", "note", "cause"], { title, columns, rows });
+}
+
+function reasonTable(
+  summary: QueueSummary,
+  { group, reason }: ReasonFilter,
+  { reasons, others, sample }: Awaited<ReturnType<typeof readReasons>>,
+  context: ConsoleContext,
+): Table {
+  const rows = reasons.map(({ text, filter, count, lastFailedAt }) => {
+    const link = commandOf("jobs", [summary.name, "failed"], { "--group": group, "--reason": filter });
+    // In a filtered list, a row counts only some of the jobs that its own filter would retry.
+    const buttons = reason === undefined ? failedButtons(summary, { group, reason: filter }) : [];
+    return row([count, { text, link, isBad: true }, agoText(lastFailedAt, context)], buttons);
+  });
+  if (others > 0) rows.push(row([others, "other reasons", NOTHING]));
+  const hasIds = reasons.some(({ text }) => text.includes("*"));
+  const note = [sample, hasIds && "A * stands for an id or a number."].filter(Boolean).join(" ") || undefined;
+  return { title: "Most frequent reasons", columns: ["jobs", "reason", "last failure"], rows, note };
 }
 
 const jobs = listingCommand({
   name: "jobs",
-  usage: "jobs QUEUE [STATE] [--group ID] [--find ID-OR-NAME] [--blocked] [--limit N]",
+  usage: "jobs QUEUE [STATE] [--group ID] [--find ID-OR-NAME] [--reason TEXT] [--blocked] [--limit N]",
   help: `show jobs; STATE is ${STATES.slice(0, -1).join(", ")} or ${STATES.at(-1)}`,
   words: [1, 2],
-  options: { ...PAGE_OPTIONS, ...GROUP_OPTION, "--find": "the id or the name of a job", "--blocked": null },
+  options: {
+    ...PAGE_OPTIONS,
+    ...GROUP_OPTION,
+    ...REASON_OPTION,
+    "--find": "the id or the name of a job",
+    "--blocked": null,
+  },
   complete: async (words, context) => (words.length === 2 ? STATES : completeQueue(words, context)),
   read: async (args, context) => {
     const { client, signal } = context;
@@ -256,7 +310,8 @@ const jobs = listingCommand({
     const states = stateText === undefined ? STATES : [parseState(stateText, STATES, "To find a job, use --find.")];
     const [text, group, after] = [options.get("--find") || undefined, options.get("--group"), options.get("--after")];
     if (after !== undefined && stateText === undefined) throw invalidArgument("--after needs a STATE.");
-    const isBlocked = options.has("--blocked") || undefined;
+    const [reason, isBlocked] = [options.get("--reason") || undefined, options.has("--blocked") || undefined];
+    if (text !== undefined && reason !== undefined) throw invalidArgument("Give either --find or --reason.");
     const limit = stateText === undefined && !options.has("--limit") ? OVERVIEW_LIMIT : limitOf(args);
     const queue = client.queue(name);
     const summary = await readQueue(name, context);
@@ -269,9 +324,13 @@ const jobs = listingCommand({
       byId.name !== text &&
       (group === undefined || group === byId.group) &&
       (!isBlocked || byId.waitingFor === "blocked");
-    const filter = { ...(text && { name: text }), ...(group !== undefined && { group }), ...(after && { after }) };
+    const selection = { ...(group !== undefined && { group }), ...(reason && { reason }) };
+    const filter = { ...selection, ...(text && { name: text }), ...(after && { after }) };
     const tables = [queueTable(summary, context), ...(ofGroup ? [groupTable("Group", name, [ofGroup], context)] : [])];
-    const result = { jobs: [] as JobInfo<unknown>[], more: false };
+    const hasReasons = states.includes("failed") && counts.failed > 0 && (text ?? after ?? isBlocked) === undefined;
+    const reasons = hasReasons ? await readReasons(name, selection, context) : undefined;
+    if (reasons?.reasons.length) tables.push(reasonTable(summary, selection, reasons, context));
+    const result = { jobs: [] as JobInfo<unknown>[], more: false, ...(reasons && { failures: reasons }) };
     for (const state of states) {
       const request = { state, limit: limit + 1, isBrief: true, signal, ...filter, ...(isBlocked && { isBlocked }) };
       const isEmpty = counts[state] === 0 || (isBlocked && (summary.blocked === 0 || !(state in NO_OPEN_JOBS)));
@@ -281,22 +340,27 @@ const jobs = listingCommand({
       const rest = {
         "--group": group,
         "--find": text,
+        "--reason": reason,
         "--limit": options.get("--limit"),
         "--after": listed.at(-1)?.cursor,
         "--blocked": isBlocked,
       };
       const next = page.length > limit ? commandOf("jobs", [name, state], rest) : undefined;
-      const buttons = state === "failed" && text === undefined ? failedButtons(summary, group) : [];
+      const buttons = state === "failed" && text === undefined ? failedButtons(summary, selection) : [];
       if (found.length > 0) tables.push({ ...jobTable(summary, state, found, context), buttons, next });
       result.jobs.push(...found);
       result.more ||= next !== undefined;
     }
     const inGroup = group === undefined ? "" : ` in the group "${group}"`;
-    const none = `No ${isBlocked ? "blocked" : (stateText ?? "such")} jobs${inGroup}${text === undefined ? "" : ` with the id or name "${text}"`}.`;
+    const none = `No ${isBlocked ? "blocked" : (stateText ?? "such")} jobs${inGroup}${text === undefined ? "" : ` with the id or name "${text}"`}${withReason(reason)}.`;
     const note = isUnused(summary) ? 'The queue has no jobs and no workers. "queues" lists the others.' : none;
     if (result.jobs.length === 0) tables.push({ title: "Jobs", columns: [], rows: [], note });
-    const command = ["jobs", ...(group === undefined ? [] : ["--group", group]), "--find", null, "--", name];
-    return { tables, search: { label: "Id or name of a job", text: text ?? "", command }, result };
+    const start = ["jobs", ...(group === undefined ? [] : ["--group", group])];
+    const search =
+      reason !== undefined || (stateText === "failed" && text === undefined)
+        ? { label: "Part of a reason", text: reason ?? "", command: [...start, "--reason", null, "--", ...words] }
+        : { label: "Id or name of a job", text: text ?? "", command: [...start, "--find", null, "--", name] };
+    return { tables, search, result };
   },
 });
 
@@ -355,6 +419,7 @@ const job = listingCommand({
       ...time("due", found.dueAt),
       ...time("started", found.processedAt),
       ...time("finished", found.finishedAt),
+      ...field("duration", durationText(found, context), String),
       row(["progress", dataText(found.progress, MAX_DATA_LENGTH)]),
       row(["result", resultError === null ? dataText(found.result, MAX_DATA_LENGTH) : reasonCell(resultError)]),
       row(["data", dataText(found.data, MAX_DATA_LENGTH)]),

@@ -14,9 +14,11 @@ import {
   limitsText,
   nameOfJobs,
   OPEN_STATES,
+  REASON_OPTION,
   readGroup,
   readQueue,
   STATES,
+  withReason,
 } from "./queue-listings.ts";
 import { isAwaited } from "./step-listings.ts";
 
@@ -65,23 +67,28 @@ const retryJob = jobCommand({
 
 const retryJobs: ConsoleCommand = {
   name: "retry-jobs",
-  usage: "retry-jobs QUEUE [--name NAME] [--group ID]",
-  help: "retry the failed and blocked jobs of a queue, or those with this name or group",
+  usage: "retry-jobs QUEUE [--name NAME] [--group ID] [--reason TEXT]",
+  help: "retry the failed and blocked jobs of a queue, or those with this name, group or reason",
   words: [1, 1],
-  options: { "--name": "the name of jobs", ...GROUP_OPTION },
+  options: { "--name": "the name of jobs", ...GROUP_OPTION, ...REASON_OPTION },
   complete: completeQueue,
   run: async ({ words: [queue = ""], options }, context) => {
     const { client, signal, print } = context;
     const jobs = client.queue(queue);
-    const [name, group] = [options.get("--name"), options.get("--group")];
-    const filter = { ...(name !== undefined && { name }), ...(group !== undefined && { group }) };
+    const [name, group, reason] = [options.get("--name"), options.get("--group"), options.get("--reason")];
+    if (reason === "") throw invalidArgument("--reason is empty. To retry all jobs, leave it out.");
+    const filter = {
+      ...(name !== undefined && { name }),
+      ...(group !== undefined && { group }),
+      ...(reason && { reason }),
+    };
     const { counts, blocked } = await readQueue(queue, context);
     const retried = await jobs.retryAll({ ...filter, signal });
-    const hasSkipped = (name ?? group) === undefined && retried < counts.failed + blocked;
+    const hasSkipped = (name ?? group ?? reason) === undefined && retried < counts.failed + blocked;
     const rest = hasSkipped
       ? ", but no jobs that were cancelled, undone or replaced, or whose flow has lost a job"
       : "";
-    print(onOneLine(`retried ${jobsText(retried)} of ${nameOfJobs(queue, group)}${rest}`));
+    print(onOneLine(`retried ${jobsText(retried)} of ${nameOfJobs(queue, group)}${withReason(reason)}${rest}`));
     return { queue, retried };
   },
 };

@@ -2,9 +2,12 @@
 
 import { describeHold } from "../../../features/queue/capacity.ts";
 import { queues } from "../../../features/queue/machine/machine.ts";
+import type { JobFilter } from "../../../features/queue/machine/operation-records.ts";
 import type { GroupInfo, PauseStatus, QueueSummary } from "../../../features/queue/machine/queries.ts";
+import { filterOf, MAX_PATTERN_LENGTH } from "../../../features/queue/machine/reasons.ts";
 import type { JobState, QueueLimits } from "../../../features/queue/records.ts";
 import type { Button, Cell, CommandWords, Table } from "../../../live-page/protocol.ts";
+import { onOneLine } from "../../../platform/codec/escape.ts";
 import { byteSize, duration } from "../../../platform/units.ts";
 import type { Arguments, ConsoleContext } from "./command.ts";
 import {
@@ -18,6 +21,7 @@ import {
   readNames,
   row,
   startingWith,
+  textOf,
   timeText,
   withoutEmpty,
 } from "./listing.ts";
@@ -26,6 +30,7 @@ export const OPEN_STATES = ["active", "waiting", "delayed", "waiting-children"] 
 /** The most urgent first. */
 export const STATES: readonly JobState[] = ["failed", ...OPEN_STATES, "completed"];
 export const GROUP_OPTION = { "--group": "the id of a group" } as const;
+export const REASON_OPTION = { "--reason": "a part of an error message" } as const;
 
 const readQueues = (args: Arguments, context: ConsoleContext) =>
   readNames(args, {
@@ -100,23 +105,40 @@ const RETRY_CONSEQUENCE = "Each failed job runs again, with all of its attempts,
 const blockedConsequence = (blocked: number): string =>
   blocked === 0 ? "" : ` Blocked jobs run again too, and the queue has ${blocked}. ${UNBLOCK_CONSEQUENCE}`;
 
-/** Returns the buttons for all failed jobs of a queue or of a group. */
-export function failedButtons({ name: queue, blocked }: QueueSummary, group: string | undefined): Button[] {
-  const [jobs, options] = [`all failed jobs of ${nameOfJobs(queue, group)}`, { "--group": group }];
-  return [
-    {
-      label: "Retry all",
-      question: `Retry ${jobs}?`,
-      consequence: RETRY_CONSEQUENCE + blockedConsequence(blocked),
-      command: commandOf("retry-jobs", [queue], options),
-    },
-    {
-      label: "Remove all",
-      question: `Remove ${jobs}?`,
-      consequence: "They are deleted, and their flows can't be resumed. This can't be undone.",
-      command: commandOf("drain-queue", [queue, "failed"], options),
-    },
-  ];
+export type ReasonFilter = Pick<JobFilter, "group" | "reason">;
+
+export const withReason = (reason: string | undefined): string =>
+  reason === undefined ? "" : ` whose reason matches "${reason}"`;
+
+/** Returns the buttons for all failed jobs of a queue or of a group, or for those with a reason. */
+export function failedButtons({ name: queue, blocked }: QueueSummary, { group, reason }: ReasonFilter): Button[] {
+  const jobs = `all failed jobs of ${nameOfJobs(queue, group)}${withReason(reason)}`;
+  const retry = {
+    label: reason === undefined ? "Retry all" : "Retry these",
+    question: `Retry ${jobs}?`,
+    consequence: RETRY_CONSEQUENCE + blockedConsequence(blocked),
+    command: commandOf("retry-jobs", [queue], { "--group": group, "--reason": reason }),
+  };
+  const remove = {
+    label: "Remove all",
+    question: `Remove ${jobs}?`,
+    consequence: "They are deleted, and their flows can't be resumed. This can't be undone.",
+    command: commandOf("drain-queue", [queue, "failed"], { "--group": group }),
+  };
+  return reason === undefined ? [retry, remove] : [retry];
+}
+
+/** Reads the most frequent reasons of a queue's failed jobs. `sample` says so if it has counted only some jobs. */
+export async function readReasons(queue: string, filter: ReasonFilter, { client, signal }: ConsoleContext) {
+  const found = await client.machine(queues).reasons({ queue, ...filter }, { signal });
+  const [sampled, failed] = [found.sampled, found.failed].map((count) => count.toLocaleString("en"));
+  const reasons = found.reasons.map(({ pattern, reason, ...counted }) => {
+    // Shows the numbers that all jobs have in common, unless a user could not type the reason as it is shown.
+    const text = reason !== null && onOneLine(textOf(reason, MAX_PATTERN_LENGTH)) === reason ? reason : pattern;
+    return { ...counted, text: text || "no reason was given", filter: filterOf(text) };
+  });
+  const sample = sampled === failed ? null : `Counted in the newest ${sampled} of the queue's ${failed} failed jobs.`;
+  return { ...found, reasons, sample };
 }
 
 export function pauseButton(queue: string, isPaused: boolean, group?: string): Button {

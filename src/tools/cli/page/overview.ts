@@ -13,11 +13,17 @@ import { type Ends, OTHER_QUEUES } from "../../../features/queue/machine/statist
 import type { Cell, Chart, Overview, QueueRow, Trouble } from "../../../live-page/protocol.ts";
 import type { ConsoleContext } from "../console/command.ts";
 import { agoText, commandOf, textOf } from "../console/listing.ts";
-import { blockedJobsCommand, longestWaitText, pauseButton, retryButtons } from "../console/queue-listings.ts";
+import {
+  blockedJobsCommand,
+  longestWaitText,
+  pauseButton,
+  readReasons,
+  retryButtons,
+} from "../console/queue-listings.ts";
 
 const MAX_QUEUES = 12;
 const MAX_NAME_LENGTH = 40;
-const MAX_REASON_LENGTH = 200;
+const MAX_REASONS = 3;
 const TIMEOUT = { timeoutMs: 2_000 };
 /** Failed attempts of jobs that are retried are normal, unless they are this share of all attempts. */
 const MAX_RETRIED_SHARE = 0.1;
@@ -46,10 +52,13 @@ export async function readOverview(context: ConsoleContext): Promise<Overview> {
   return {
     trouble:
       findBlockedJobs(found) ?? findHeldBackQueue(found) ?? findFailures(found) ?? findMissingWorker(found, context),
-    queues: found.queues.map((queue) => ({
-      ...describeQueue(queue, context),
-      chart: queue.activity && toChart(queue.activity),
-    })),
+    queues: await Promise.all(
+      found.queues.map(async (queue) => ({
+        ...describeQueue(queue, context),
+        chart: queue.activity && toChart(queue.activity),
+        failures: queue.counts.failed === 0 ? null : await readFailures(queue.name, context),
+      })),
+    ),
     queueCount,
     failedCount,
     others: others !== null && endsIn(others.hour) > 0 ? toChart(others) : null,
@@ -147,8 +156,18 @@ function describeStatus(queue: QueueOverview, context: ConsoleContext): Cell {
   return { text: idleWorkers > 0 ? countText(idleWorkers, "idle worker") : "idle" };
 }
 
-function describeQueue(queue: QueueOverview, context: ConsoleContext): Omit<QueueRow, "chart"> {
-  const { name, counts, lastFailure, isPaused } = queue;
+async function readFailures(queue: string, context: ConsoleContext): Promise<QueueRow["failures"]> {
+  const { reasons, sample } = await readReasons(queue, {}, context);
+  const first = reasons.slice(0, MAX_REASONS).map(({ text, filter, count, lastFailedAt }) => ({
+    count: numberText(count),
+    reason: { text, link: commandOf("jobs", [queue, "failed"], { "--reason": filter }) },
+    ago: agoText(lastFailedAt, context),
+  }));
+  return { reasons: first, sample };
+}
+
+function describeQueue(queue: QueueOverview, context: ConsoleContext): Omit<QueueRow, "chart" | "failures"> {
+  const { name, counts, isPaused } = queue;
   const figures = (["active", "waiting", "delayed", "failed"] as const).map((state) => {
     const text = numberText(counts[state]);
     const link = commandOf("jobs", [name, state]);
@@ -161,13 +180,6 @@ function describeQueue(queue: QueueOverview, context: ConsoleContext): Omit<Queu
     status:
       parents === 0 ? status : { ...status, text: `${status.text}, ${countText(parents, "job")} waiting for children` },
     figures: [...figures, { label: "longest wait", cell: { text: longestWaitText(queue, context) } }],
-    lastFailure: lastFailure && {
-      reason: {
-        text: textOf(lastFailure.reason || "no reason was given", MAX_REASON_LENGTH),
-        link: commandOf("job", [name, lastFailure.id]),
-      },
-      ago: agoText(lastFailure.finishedAt, context),
-    },
     buttons: [...retryButtons(queue), pauseButton(name, isPaused)],
   };
 }

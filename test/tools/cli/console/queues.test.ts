@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import type { ChildJob, Queue } from "../../../../src/client.ts";
-import { codeOf } from "../../../support/network.ts";
+import { codeOf, eventually } from "../../../support/network.ts";
 import { secretFor } from "../../../support/secrets.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";
@@ -16,9 +16,9 @@ const QUEUE_COLUMNS =
 const FOR_WORKER = "it needs its turn and a free worker";
 const NO_WORKER = "no worker takes jobs from the queue";
 
-/** The size of an active job depends on the name of this process. */
+/** The size of an active job depends on the name of this process, and short durations depend on the seed. */
 const withoutSizes = (lines: readonly string[]): string[] =>
-  lines.map((line) => line.replace(/[1-9]\.\d KiB/g, "SIZE"));
+  lines.map((line) => line.replace(/[1-9]\.\d KiB/g, "SIZE").replace(/[\d.]+ ms/, "MS"));
 
 /** Adds jobs to an empty queue, and lets them fail. */
 async function fail(queue: Queue<unknown>, ids: readonly string[], name = "welcome"): Promise<void> {
@@ -44,23 +44,24 @@ test("queues and jobs show the jobs in each state, and job shows one of them", (
       withoutSizes(await run("jobs mails")).filter((line) => line !== "" && !line.endsWith(" jobs")),
       [
         ...["Queue", ...summary],
-        "id | name | attempts | finished | data | cause | reason",
-        "ann | welcome | 1 of 1 | 5 s ago | { to: 'ann' } | error | no mailbox",
+        ...["Most frequent reasons", "jobs | reason | last failure", "1 | no mailbox | 5 s ago"],
+        "id | name | attempts | finished | duration | data | cause | reason",
+        "ann | welcome | 1 of 1 | 5 s ago | MS | { to: 'ann' } | error | no mailbox",
         ...[
-          "id | name | attempts | started | process | data | progress",
-          "cem | – | 1 of 5 | 5 s ago | PROCESS | c | 40",
+          "id | name | attempts | started | duration | process | data | progress",
+          "cem | – | 1 of 5 | 5 s ago | 5 s so far | PROCESS | c | 40",
         ],
         ...[
           "id | name | attempts | created | waits because | data | reason",
           `dan | – | 0 | 5 s ago | ${FOR_WORKER} | d | –`,
         ],
         ...["id | name | attempts | due | data | reason", "eve | – | 0 | in 1 min 0 s | e | –"],
-        ...["id | name | attempts | finished | data | result", "bob | – | 1 | 5 s ago | b | 250"],
+        ...["id | name | attempts | finished | duration | data | result", "bob | – | 1 | 5 s ago | MS | b | 250"],
       ],
     );
     assert.ok((await run("job mails cem")).includes("process | PROCESS"));
     assert.equal(
-      (await run("job mails ann")).map((line) => line.replace(/\S+Z /, "")),
+      withoutSizes(await run("job mails ann")).map((line) => line.replace(/\S+Z /, "")),
       [
         ...["queue | mails", "name | welcome", "state | failed", "attempts | 1 of 1"],
         ...[
@@ -68,7 +69,7 @@ test("queues and jobs show the jobs in each state, and job shows one of them", (
           "reason | no mailbox",
           "priority | 0",
         ],
-        ...["created | (5 s ago)", "started | (5 s ago)", "finished | (5 s ago)"],
+        ...["created | (5 s ago)", "started | (5 s ago)", "finished | (5 s ago)", "duration | MS"],
         ...["progress | –", "result | –", "data | { to: 'ann' }"],
       ],
     );
@@ -164,6 +165,68 @@ test("retry-jobs retries each failed job once, the oldest first, although they f
     await sleep(5_000);
     await worker.close();
     assert.equal(started, ids);
+  }));
+
+/** Lets one job fail for each reason. Its id is the index of the reason. */
+async function failWith(queue: Queue<unknown>, reasons: readonly string[]): Promise<void> {
+  await queue.pushBulk(reasons.map((_, id) => ({ data: null, id, attempts: 1 })));
+  for (const reason of reasons) await (await queue.take()).nack({ reason });
+}
+
+test("jobs counts the reasons of failures, and --reason lists and retries only the jobs with a reason", () =>
+  withPrompt(async ({ client, run, json }, connect) => {
+    const mails = client.queue("mails");
+    const noUsers = ["no user 7", "no user ann@example.org", "no user 8f-c1"];
+    await failWith(mails, [...noUsers, "timeout", "timeout", "timeout at 10.0.0.1"]);
+    assert.equal((await run("jobs mails failed")).slice(4, 10), [
+      ...["Most frequent reasons", "jobs | reason | last failure"],
+      ...["3 | no user * | now", "2 | timeout | now", "1 | timeout at 10.0.0.1 | now"],
+      "A * stands for an id or a number.",
+    ]);
+    const ids = async (options: string) =>
+      ((await json(`jobs mails ${options}`)) as { jobs: { id: string }[] }).jobs.map(({ id }) => id).join("");
+    assert.equal(
+      await Promise.all(["'no user *'", "ann@", "timeout", "^timeout$", ".*"].map((text) => ids(`--reason ${text}`))),
+      ["210", "1", "543", "43", ""],
+    );
+    assert.is(await ids((await run("jobs mails --reason user --limit 2")).at(-1)?.split("mails")[1] ?? ""), "0");
+
+    const reader = await connect({ secret: secretFor({ right: "read" }) });
+    assert.ok((await reader.run("jobs mails --reason user")).includes("3 | no user * | now"));
+    assert.match((await reader.run("retry-jobs mails --reason user"))[0] ?? "", "FORBIDDEN");
+    assert.match((await run('retry-jobs mails --reason ""'))[0] ?? "", "INVALID_ARGUMENT --reason is empty");
+    assert.equal(await run("retry-jobs mails --reason 'no user *'"), [
+      'retried 3 jobs of mails whose reason matches "no user *"',
+    ]);
+    assert.equal([await ids("waiting"), await ids("failed")], ["012", "543"]);
+  }));
+
+test("counts of the newest jobs say so, and --reason retries all older jobs once, although they fail again", () =>
+  withPrompt(async ({ client, run }) => {
+    const mails = client.queue<number>("mails", { maxAttempts: 1 });
+    const fail = (data: number) => Promise.reject(new Error(`${data < 2_100 ? "old" : "new"} ${data}`));
+    mails.work(({ data }) => fail(data), { concurrency: 100, onError() {} });
+    await mails.pushBulk(Array.from({ length: 3_200 }, (_, data) => ({ data })));
+    await eventually("all jobs have failed", async () => (await mails.getJobCounts()).failed === 3_200);
+    const lines = await run("jobs mails failed");
+    assert.match(lines[6] ?? "", "1000 | new *");
+    assert.match(lines[7] ?? "", "Counted in the newest 1,000 of the queue's 3,200 failed jobs.");
+    assert.match((await run("jobs mails --reason 'old 2099'")).at(-1) ?? "", "| error | old 2099");
+    assert.match((await run("retry-jobs mails --reason old"))[0] ?? "", "retried 2100 jobs");
+  }));
+
+test("a job has the duration of its last run, unless it was cancelled long after that run", () =>
+  withPrompt(async ({ client, run }) => {
+    const mails = client.queue("mails");
+    await mails.pushBulk(["slow", "cancelled"].map((id) => ({ id, data: null })));
+    await sleep(20_000);
+    const slow = await mails.take();
+    await (await mails.take()).nack({ delayMs: 60_000 });
+    await sleep(3_000);
+    await slow.ack();
+    await mails.cancel("cancelled");
+    const durationOf = async (id: string) => (await run(`job mails ${id}`)).find((line) => line.startsWith("duration"));
+    assert.equal([await durationOf("slow"), await durationOf("cancelled")], ["duration | 3 s", undefined]);
   }));
 
 test("job says why a job is not running", () =>
