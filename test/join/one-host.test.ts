@@ -503,6 +503,19 @@ const CLEAN_UPS = {
   "the folder was replaced by a copy": "mv one-host old && cp -a old one-host",
 };
 
+test("join takes maxValueBytes and timeoutMs, and warns if a later call in the process has other values", async () => {
+  const dataDir = createFolder();
+  await using first = await load(dataDir, { maxValueBytes: 2_000_000, timeoutMs: 60_000 });
+  await using other = await joinSeparately(dataDir, { timeoutMs: 0 });
+  await first.client.queue("mails").push("x".repeat(1_500_000));
+  assert.match(await errorOf(other.client.queue("mails").push("x".repeat(1_500_000))), /^TOO_LARGE .*maxValueBytes/);
+  assert.match(await errorOf(other.client.get("a")), /^TIMEOUT .* 0 ms/);
+  await using _third = await load(dataDir);
+  await using _fourth = await load(dataDir, { maxValueBytes: 3_000_000 });
+  await until(() => warnings.some((text) => text.startsWith('"maxValueBytes" of this join has no effect')));
+  assert.not(warnings.some((text) => text.startsWith('"timeoutMs"')));
+});
+
 for (const [name, script] of Object.entries(CLEAN_UPS)) {
   for (const thread of [false, true]) {
     test.skipIf(NO_SIGNALS).slow(`after ${name}, two processes share one node (thread: ${thread})`, async () => {

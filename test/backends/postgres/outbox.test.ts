@@ -385,6 +385,20 @@ slow("push rejects what the cluster would reject, inserts nothing, and leaves th
   });
 });
 
+slow("jobs in a transaction keep their limit, whatever maxValueBytes is", async () => {
+  const large = "x".repeat(2_000_000);
+  const high = await start({ maxValueBytes: 3_000_000 });
+  const queue = high.client.queue("mails");
+  assert.ok((await queue.getJob(await queue.push(large)))?.data === large);
+  await high.transact(async (transaction) => {
+    assert.is(await codeOf(queue.push(large, { transaction })), "TOO_LARGE");
+    assert.is(await codeOf(queue.push(1, { transaction, children: [{ data: large }] })), "TOO_LARGE");
+  });
+  const low = await start({ maxValueBytes: 100 });
+  await low.sql("INSERT INTO conclave.outbox (queue, data) VALUES ('mails', to_json(repeat('x', 1000)))");
+  await low.whenLeft("");
+});
+
 slow("a user needs only the right to insert, and other errors of the database keep their codes", async () => {
   const { client, schema, sql, transact } = await start();
   const pushAfter = (statement: string) =>
