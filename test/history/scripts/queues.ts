@@ -97,6 +97,7 @@ export const QUEUE_SCRIPTS: Scripts = {
     await log.snapshot();
     retrySteps(log);
     blockJobs(log);
+    retryByReason(log);
     callChildren(log);
     await undoSteps(log);
     for (const ms of [1_100, DAY_MS, 30 * DAY_MS]) log.tick(ms);
@@ -345,6 +346,25 @@ function holdBack(log: ScriptedLog): void {
       else call("giveBack", { queue, consumer: job.consumer, suspension: { waits: [wait.index], messageCount: 0 } });
     }
     if (round > 14) log.tick(200);
+  }
+}
+
+/** A filter matches a part of a reason, or of its pattern, in which ids and numbers are `*`. */
+function retryByReason(log: ScriptedLog): void {
+  const { queue, call, push, take } = openQueue(log, "reasons");
+  const reasons = [
+    "user 17 is unknown",
+    "ann@example.org\n is unknown",
+    "status 503",
+    'the child job "a" has failed',
+    "",
+  ];
+  for (const reason of ["17", "user * is", "^* is unknown$", "^status *$", "status 503", 'job "*"', "^$", "Unknown"]) {
+    push(...reasons.map(() => ({})));
+    for (const [i, job] of take(reasons.length).entries())
+      call("nack", { ...job, delayMs: 0, reason: reasons[i], isUnrecoverable: true });
+    call("sweep", { queue, action: "retry", states: ["failed"], isSelective: true, reason });
+    call("sweep", { queue, action: "drain", states: ["waiting", "failed"] });
   }
 }
 
