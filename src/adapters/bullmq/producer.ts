@@ -24,6 +24,8 @@ import { checkReportedVersion } from "./version.ts";
 
 type FlowEntries = Parameters<IQueueBackend["addFlow"]>[0];
 
+const REPEAT_IGNORED =
+  "A job runs only once, because BullMQ 6 ignores the option `repeat` of `add`. Use `queue.upsertJobScheduler`.";
 /** The errors with which one job can make the cluster reject the others of its command. */
 const REJECTIONS = ["INVALID_ARGUMENT", "TOO_LARGE", "QUOTA_EXCEEDED"] as const;
 /** BullMQ's default for `streams.events.maxLen`. */
@@ -56,6 +58,9 @@ export abstract class Producer extends Getters {
   #shared: SharedPush | undefined;
 
   async addJob(job: JobJson, id: string): Promise<string> {
+    // The options of a scheduler's job have `repeat` too, with a `count`. Dashboards add copies of such jobs.
+    const { repeat } = job.opts as { readonly repeat?: { readonly count?: number } };
+    if (repeat && repeat.count === undefined) this.link.warn("repeat-ignored", REPEAT_IGNORED);
     const entry = toLinkedEntry(this.link.queues, job, id);
     const { batch, added } = this.#addToBatch(entry);
     const index = batch.jobs.length - 1;

@@ -163,4 +163,15 @@ test("queues of one name cause a warning only if their connections name differen
   }
 });
 
+test("add warns of the option repeat of BullMQ 5, but not for a copy of a scheduler's job", async () => {
+  const warnings = collectWarningsStartingWith('Queue "repeated": ');
+  const queue = new Queue("repeated", OPTIONS, createBackend((await prepare()).start));
+  const { opts } = await queue.upsertJobScheduler("daily", { every: 86_400_000 });
+  await queue.add("copy", {}, { ...opts, jobId: "copy" });
+  assert.equal(warnings, []);
+  await queue.add("old", {}, { repeat: { every: 1_000 } } as object);
+  await queue.close();
+  assert.match(warnings.join(), /upsertJobScheduler/);
+});
+
 test.run();
