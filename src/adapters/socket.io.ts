@@ -13,18 +13,17 @@
  * ```
  */
 
+import { DEFAULT_TIMEOUT_MS } from "../client/call.ts";
 import type { Client } from "../client.ts";
 import { checkOptions } from "../platform/options.ts";
 import { extendAdapter, findLocalAdapter, type Namespace } from "./socket.io/cluster-adapter.ts";
 import { ServerGroup, type ServerGroupOptions } from "./socket.io/server-group.ts";
 
-const TIMEOUT_MS = 5_000;
-
 /** The options of `createAdapter`. */
 export interface AdapterOptions {
   /** Servers with the same name share their clients. Default "socket.io". */
   readonly name?: string;
-  /** How long to wait for the other servers to respond to `fetchSockets` and `serverSideEmit`. Default 5,000 ms. */
+  /** How long to wait for the other servers to respond to `fetchSockets` and `serverSideEmit`. Default 30,000 ms. */
   readonly timeoutMs?: number;
 }
 
@@ -52,7 +51,7 @@ export interface AdapterOptions {
 export function createAdapter(client: Client, options: AdapterOptions = {}): (namespace: object) => never {
   checkOptions("createAdapter", options, { name: "string?", timeoutMs: "number?" });
   void client.subscribe; // Makes a client of etcd throw `NOT_SUPPORTED` now, and not when the first socket connects.
-  const { name = "socket.io", timeoutMs = TIMEOUT_MS } = options;
+  const { name = "socket.io", timeoutMs = DEFAULT_TIMEOUT_MS } = options;
   const groups = new WeakMap<object, ServerGroup>();
   let ClusterAdapter: ReturnType<typeof extendAdapter> | undefined;
   /** Socket.IO calls this with `new`, so it can't be an arrow function. */
