@@ -12,19 +12,18 @@
  * then decides too.
  */
 
-import { Buffer } from "node:buffer";
 import { execFile } from "node:child_process";
 import * as fsp from "node:fs/promises";
 import * as net from "node:net";
 import * as os from "node:os";
 import * as path from "node:path";
-import { nanoid } from "nanoid";
 import { hasSystemCode } from "../../errors.ts";
 import { onAbort, sleep } from "../async/abort.ts";
 import { standardClock } from "../clock.ts";
 import { getPidNamespace, readBootId, readSystemFile } from "../process/host.ts";
 import { isPermitted, requirePermissions } from "../process/permissions.ts";
 import { warn } from "../process/warning.ts";
+import { createSocket, withSocketAddress } from "./socket-file.ts";
 
 /** The process that holds the lock, as the lock file describes it. */
 export interface Owner {
@@ -68,8 +67,6 @@ const LOCAL_TYPES: ReadonlySet<number> = new Set([
 const CHECK_MS = 100;
 /** The major device number of disks on macOS, where the types of file systems have no fixed numbers. */
 const MACOS_DISK = 1;
-/** The longest address of a Unix socket. The system would truncate a longer path. */
-const MAX_ADDRESS_BYTES = process.platform === "linux" ? 107 : 103;
 
 let ownStart: Promise<string> | undefined;
 
@@ -108,8 +105,14 @@ export async function claimOwnership(
 ): Promise<{ readonly owner: Owner; end(keepsFile?: boolean): Promise<void> }> {
   requireLockPermissions();
   ownStart ??= processStart(process.pid);
-  const waiting = new Set<net.Socket>();
-  const server = await createSocket(folder, socket, waiting).catch((error: unknown) => {
+  const waiting = new Set<net.Socket>(); // See `waitForOwner`.
+  const keepOpen = (connection: net.Socket): void => {
+    waiting.add(connection);
+    connection.once("close", () => waiting.delete(connection));
+    connection.on("error", () => {}).resume();
+    connection.unref();
+  };
+  const server = await createSocket(folder, socket, keepOpen).catch((error: unknown) => {
     // A full disk does not mean that the file system has no sockets.
     if (hasSystemCode(error, ["ENOSPC", "EDQUOT"])) throw error;
     return null;
@@ -141,23 +144,6 @@ export async function claimOwnership(
     if (!keepsFile) await fsp.rm(path.join(folder, socket), { force: true }).catch(() => {});
   };
   return { owner, end };
-}
-
-/**
- * Listens under another name, and then renames the socket. Otherwise the runtime would delete the file when the process
- * or worker thread ends, and that file is the proof of the end.
- */
-async function createSocket(folder: string, name: string, waiting: Set<net.Socket>): Promise<net.Server> {
-  // Both names have the same length, so either both fit into an address, or neither.
-  const draft = process.platform === "win32" ? name : name.replace(/socket$/, "listen");
-  const server = await withSocketAddress(folder, draft, (address) => listen(address, waiting));
-  try {
-    if (draft !== name) await fsp.rename(path.join(folder, draft), path.join(folder, name));
-    return server;
-  } catch (error) {
-    server.close();
-    throw error;
-  }
 }
 
 /**
@@ -239,59 +225,6 @@ async function isLocal(folder: string): Promise<boolean> {
     () => false,
   );
 }
-
-/**
- * Calls `use` with the address of a socket in a folder. If the path is too long for an address, uses a shorter path to
- * the same file.
- */
-async function withSocketAddress<T>(folder: string, name: string, use: (address: string) => Promise<T>): Promise<T> {
-  if (process.platform === "win32") return use(`\\\\.\\pipe\\conclave-${name}`);
-  const file = path.join(folder, name);
-  if (Buffer.byteLength(file) <= MAX_ADDRESS_BYTES) return use(file);
-  if ("Deno" in globalThis) {
-    // Try a relative path first, because the methods below need far more permissions on Deno.
-    const relative = path.relative(process.cwd(), file);
-    if (Buffer.byteLength(relative) <= MAX_ADDRESS_BYTES) return use(relative);
-  }
-  if (process.platform !== "linux") {
-    // The path of `os.tmpdir` is long on macOS. With a template here, @vercel/nft would deploy all files that match it.
-    const link = ["/tmp/conclave", nanoid()].join("-");
-    await fsp.symlink(path.resolve(folder), link);
-    try {
-      return await use(`${link}/${name}`);
-    } finally {
-      await fsp.unlink(link).catch(() => {});
-    }
-  }
-  // Deno permits this only with --allow-all.
-  const handle = await fsp.open(folder, "r");
-  try {
-    return await use(`/proc/self/fd/${handle.fd}/${name}`);
-  } finally {
-    await handle.close();
-  }
-}
-
-/** @param waiting gets the open connections, see `waitForOwner` */
-const listen = (address: string, waiting: Set<net.Socket>): Promise<net.Server> =>
-  new Promise((resolve, reject) => {
-    const server = net.createServer((connection) => {
-      waiting.add(connection);
-      connection.once("close", () => waiting.delete(connection));
-      connection.on("error", () => {}).resume();
-      connection.unref();
-    });
-    server.once("error", reject);
-    // Without `exclusive`, a worker of `node:cluster` would let the primary process listen, which might outlive the
-    // worker.
-    server.listen({ path: address, exclusive: true }, () => {
-      server.off("error", reject);
-      // Errors of `accept` do not matter, because the other process only needs to connect.
-      server.on("error", () => {});
-      server.unref();
-      resolve(server);
-    });
-  });
 
 /** The state of the owner for each error of a connection. */
 const STATES: Readonly<Record<string, State | "refused">> = {
