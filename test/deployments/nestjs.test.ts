@@ -1,15 +1,18 @@
-/** The CommonJS programs of the guide to BullMQ: a script, and NestJS as process 1 of a container and under Jest. */
+/** The application of the guide to NestJS, NestJS as process 1 of a container, and a CommonJS script with BullMQ. */
 
 // @full-tier @node-only
 
 import { spawnSync } from "node:child_process";
 import { readFileSync, rmSync } from "node:fs";
 import * as path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { io } from "socket.io-client";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
+import { POLL_MS } from "../end-to-end/cluster.ts";
 import { PROJECT } from "../package/packed.ts";
 import { PostgresServer } from "../support/postgres.ts";
-import { suite } from "../support/suite.ts";
+import { afterTest, suite } from "../support/suite.ts";
 import { binOf, programOf, start } from "./guide.ts";
 import { installProject, removeAll, run, writeFiles } from "./project.ts";
 
@@ -18,61 +21,125 @@ const NEST = ["bullmq", "common", "core", "platform-express"].map((name) => `@ne
 const SHARED = [...NEST, "@types/node", "bullmq", "pg", "reflect-metadata", "rxjs"];
 const PACKAGES = {
   ...Object.fromEntries(SHARED.map((name) => [name, devDependencies[name]])),
+  "@nestjs/cache-manager": "12.0.5",
+  "@nestjs/platform-socket.io": "12.8.0",
   "@nestjs/testing": "12.6.3",
+  "@nestjs/throttler": "6.8.0",
+  "@nestjs/websockets": "12.8.0",
   "@types/jest": "30.0.0",
+  "cache-manager": "7.2.9",
+  keyv: "5.6.0",
   jest: "30.5.2",
 };
 const LONG = { timeoutMs: 300_000 };
 
-const OF_GUIDE = ["backend.cjs", "app.module.ts", "health.controller.ts", "app.spec.ts"];
+const MODULES = ["conclave.module.ts", "app.module.ts", "throttler.storage.ts", "health.controller.ts", "main.ts"];
+const ofGuide = (file: string): string => programOf(file, "move-a-nestjs-application");
 const FILES = {
-  ...Object.fromEntries(OF_GUIDE.map((file) => [file, programOf(file, "replace-bullmq")])),
-  "join.spec.ts": programOf("app.spec.ts", "replace-bullmq").replace(/^setDefaultBackendFactory.*/m, ""),
+  ...Object.fromEntries([...MODULES, "app.spec.ts"].map((file) => [file, ofGuide(file)])),
+  "backend.cjs": programOf("backend.cjs", "replace-bullmq"),
+  "join.spec.ts": ofGuide("app.spec.ts").replace(/^ *\.overrideProvider.*/m, ""),
   "package.json": "{}",
   "tsconfig.json": JSON.stringify({
     compilerOptions: {
       module: "nodenext",
       outDir: "dist",
+      strict: true,
+      isolatedModules: true,
       types: ["node", "jest"],
       skipLibCheck: true,
       experimentalDecorators: true,
       emitDecoratorMetadata: true,
     },
   }),
-  "mail.processor.ts": `
+  "shop.module.ts": `
     import { once } from "node:events";
-    import { OnWorkerEvent, Processor, WorkerHost } from "@nestjs/bullmq";
-    import { Job } from "bullmq";
+    import { BullModule, InjectQueue, OnWorkerEvent, Processor, WorkerHost } from "@nestjs/bullmq";
+    import { type Cache, CACHE_MANAGER } from "@nestjs/cache-manager";
+    import { Controller, Get, Inject, Module, Param } from "@nestjs/common";
+    import { Throttle } from "@nestjs/throttler";
+    import { WebSocketGateway, WebSocketServer } from "@nestjs/websockets";
+    import { Job, Queue } from "bullmq";
+    import { Server, Socket } from "socket.io";
+
+    @WebSocketGateway()
+    class Gateway {
+      @WebSocketServer() server!: Server;
+      async handleConnection(socket: Socket) {
+        await socket.join(String(socket.handshake.query.room));
+        socket.emit("joined");
+      }
+    }
 
     @Processor("mails")
-    export class MailProcessor extends WorkerHost {
+    class MailProcessor extends WorkerHost {
+      constructor(private gateway: Gateway, @Inject(CACHE_MANAGER) private cache: Cache) { super(); }
+
       async process({ name, data }: Job) {
         if (name === "long") await Promise.all([once(this.worker, "closing"), console.log("started")]);
+        await this.cache.set("last", name);
+        this.gateway.server.to(data.to).emit("sent", name);
         return "sent to " + data.to;
       }
 
       @OnWorkerEvent("completed")
       report() { console.log("completed"); }
-    }`,
+    }
+
+    @Controller()
+    class ShopController {
+      constructor(@InjectQueue("mails") private mails: Queue, @Inject(CACHE_MANAGER) private cache: Cache) {}
+
+      @Get("add/:name")
+      async add(@Param("name") name: string) { return (await this.mails.add(name, { to: "ann" })).id; }
+
+      @Get("cached/:key/:value")
+      read(@Param("key") key: string, @Param("value") value: string) { return this.cache.wrap(key, () => value); }
+
+      @Get("clear")
+      clear() { return this.cache.clear(); }
+
+      @Get("login")
+      @Throttle({ default: { limit: 3, ttl: 600_000, blockDuration: 9_000_000 } })
+      login() {}
+
+      @Get("search")
+      @Throttle({ default: { limit: 1, ttl: 600_000, blockDuration: 0 } })
+      search() {}
+    }
+
+    @Module({
+      imports: [BullModule.registerQueue({ name: "mails" }), BullModule.registerFlowProducer({ name: "flows" })],
+      controllers: [ShopController],
+      providers: [Gateway, MailProcessor],
+    })
+    export class ShopModule {}`,
 };
 
-/** @param source replaces the guide's argument of `createBackend` */
-const mainOf = (source?: string): string => `
+/** Returns an application without the guide's module, whose backend gets its client from `source`. */
+const mainOf = (source: string): string => `
   const { BullModule } = require("@nestjs/bullmq");
+  const { Worker, setDefaultBackendFactory } = require("bullmq");
   const { join } = require("conclave");
-  const { createBackend } = require("conclave/adapters/bullmq");
-  const imports = [require("./dist/app.module.js").AppModule, BullModule.registerFlowProducer({ name: "flows" })];
   const url = process.env.NODE_URL;
-  ${source === undefined ? "" : `require("bullmq").setDefaultBackendFactory(createBackend(${source}));`}
-  require("@nestjs/core").NestFactory.create({ module: class Root {}, imports }).then(async (app) => {
-    await app.enableShutdownHooks().listen(process.env.PORT, "127.0.0.1");
+  setDefaultBackendFactory(require("conclave/adapters/bullmq").createBackend(${source}));
+  const imports = [
+    BullModule.forRoot({ connection: {} }),
+    BullModule.registerQueue({ name: "mails" }),
+    BullModule.registerFlowProducer({ name: "flows" }),
+  ];
+  const run = () => new Promise((resolve) => worker.once("closing", resolve) && console.log("started"));
+  const worker = new Worker("mails", run, { connection: {} }).on("completed", () => console.log("completed"));
+  class Root { onApplicationShutdown() { return worker.close(); } }
+  require("@nestjs/core").NestFactory.create({ module: Root, imports }).then(async (app) => {
+    await app.enableShutdownHooks().listen(0, "127.0.0.1");
     await app.get("BullQueue_mails").add("long", {}).catch(({ code }) => console.log(code));
   });`;
 
 const UNSHARE = [...(process.getuid?.() === 0 ? [] : ["--map-root-user"]), "--pid", "--kill-child", "--mount-proc"];
 const NO_UNSHARE = spawnSync("unshare", [...UNSHARE, "true"]).status === 0 ? null : "unshare can't start a process 1";
 
-const test = suite("deployments: BullMQ with NestJS");
+const test = suite("deployments: NestJS");
 test.after(removeAll);
 let installed: Promise<string> | undefined;
 
@@ -86,24 +153,83 @@ async function resetProject(): Promise<string> {
   return project;
 }
 
+/** Starts a process of the guide's application. */
+async function startApplication(project: string) {
+  const [port] = await freePorts(1);
+  const running = start(process.execPath, ["dist/main.js"], project, { NODE_ENV: "production", PORT: `${port}` });
+  const url = `http://127.0.0.1:${port}`;
+  const get = (route: string): Promise<Response> => fetch(`${url}/${route}`);
+  await running.text(/successfully started/);
+  // NestJS logs that line before it listens.
+  while (!(await get("health").catch(() => null))) await sleep(POLL_MS);
+  return { running, url, get, read: async (route: string) => (await get(route)).text() };
+}
+
+/** Joins a room. @returns a function that waits for the next event "sent" */
+async function joinRoom(url: string, room: string): Promise<() => Promise<unknown>> {
+  const socket = io(url, { query: { room }, forceNew: true, reconnection: false });
+  afterTest(() => void socket.close());
+  const next = (event: string) => new Promise((resolve) => socket.once(event, resolve));
+  await next("joined");
+  return () => next("sent");
+}
+
+test.slow(
+  "two processes of the guide's application share the cache and the limits",
+  async () => {
+    const project = await resetProject();
+    const [one, other] = [await startApplication(project), await startApplication(project)];
+    assert.equal([await one.read("cached/a/first"), await other.read("cached/a/second")], ["first", "first"]);
+    await other.get("clear");
+    assert.is(await one.read("cached/a/third"), "third");
+
+    const logins = await Promise.all([one, other, one, other, one, other].map(({ get }) => get("login")));
+    assert.equal(logins.map(({ status }) => status).sort(), [200, 200, 200, 429, 429, 429]);
+    const waitOf = (response: Response): number => Number(response.headers.get("retry-after"));
+    assert.ok(waitOf(await one.get("login")) > 600, "the block lasts longer than the window");
+    assert.is((await one.get("search")).status, 200);
+    const rejected = await other.get("search");
+    assert.equal([rejected.status, waitOf(rejected) > 0 && waitOf(rejected) <= 600], [429, true]);
+  },
+  LONG,
+);
+
+test.slow(
+  "a stopped process of the guide's application finishes its job, which reaches a room in the process that continues",
+  async () => {
+    const project = await resetProject();
+    const stopped = await startApplication(project);
+    await stopped.get("add/long");
+    await stopped.running.text(/^started$/m);
+    const other = await startApplication(project);
+    const nextMail = await joinRoom(other.url, "ann");
+    assert.is((await Promise.all([nextMail(), stopped.running.kill("SIGTERM")]))[0], "long");
+    assert.match(stopped.running.output, /^completed$/m);
+    assert.is(await other.read("cached/last/none"), "long");
+    assert.equal(await Promise.all([nextMail(), other.read("add/short")]), ["short", "2"]);
+    assert.is((await other.get("health")).status, 200);
+    await other.running.kill("SIGTERM");
+    for (const { running } of [stopped, other]) assert.not(/error/i.test(running.errors), running.errors);
+  },
+  LONG,
+);
+
 async function startAsProcessOne(main: string) {
   const project = await resetProject();
   writeFiles(project, { "main.js": main });
-  const [port, nodePort] = await freePorts(2);
-  const env = { NODE_ENV: "production", PORT: `${port}`, NODE_URL: `ws://127.0.0.1:${nodePort}` };
+  const [nodePort] = await freePorts(1);
+  const env = { NODE_ENV: "production", NODE_URL: `ws://127.0.0.1:${nodePort}` };
   const running = start("unshare", [...UNSHARE, process.execPath, "main.js"], project, env);
   const { pid } = running;
   return {
     running,
-    readHealth: async () => (await fetch(`http://127.0.0.1:${port}/health`)).status,
     terminate: () => process.kill(Number.parseInt(readFileSync(`/proc/${pid}/task/${pid}/children`, "utf8"), 10)),
   };
 }
 
-async function checkStop(source?: string, code = 0): Promise<void> {
-  const { running, readHealth, terminate } = await startAsProcessOne(mainOf(source));
+async function checkStop(source: string, code = 0): Promise<void> {
+  const { running, terminate } = await startAsProcessOne(mainOf(source));
   await running.text(/^started$/m);
-  assert.is(await readHealth(), 200);
   terminate();
   assert.is((await running.exited).code, code, running.errors);
   assert.match(running.output, /^completed$/m);
@@ -115,7 +241,7 @@ const asProcessOne = (name: string, body: () => Promise<void>): void =>
 const STOPS = "NestJS finishes its job and ends at SIGTERM";
 const PEERS = 'join({ id: "a", peers: { a: url }, dataDir: ".conclave" })';
 
-asProcessOne(`${STOPS}, on one host`, () => checkStop());
+asProcessOne(`${STOPS}, on one host`, () => checkStop("() => join({ oneHost: true })"));
 asProcessOne(`${STOPS}, with peers`, () => checkStop(`() => ${PEERS}`));
 asProcessOne(`${STOPS}, as a replica`, () =>
   checkStop('() => join({ discover: [url], url, dataDir: ".conclave", claim: () => true })'),
@@ -141,10 +267,9 @@ asProcessOne("a program without a listener ignores SIGTERM, as it does without a
   assert.is((await running.exited).code, 0, running.errors);
 });
 
-asProcessOne("NestJS is unhealthy while join fails, and still ends at SIGTERM", async () => {
-  const { running, readHealth, terminate } = await startAsProcessOne(mainOf("() => join()"));
+asProcessOne("NestJS ends at SIGTERM while the backend's join fails", async () => {
+  const { running, terminate } = await startAsProcessOne(mainOf("() => join()"));
   await running.text(/^CONFIG_INVALID$/m);
-  assert.is(await readHealth(), 503);
   terminate();
   assert.is((await running.exited).code, 0, running.errors);
 });
