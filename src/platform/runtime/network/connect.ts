@@ -1,6 +1,7 @@
 /** Opens WebSocket connections on Node, Deno and Bun, encrypted as the secrets of the process require. */
 
 import type { ClientRequest } from "node:http";
+import type { Duplex } from "node:stream";
 import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import { WebSocket } from "#ws";
 import { LOOPBACK } from "../../security/admission.ts";
@@ -59,10 +60,16 @@ export function toTlsUrl(url: string): string {
   return protocol === "wss:" ? url : `wss://${hostname}:${port || 80}${pathname}${search}`;
 }
 
-export function connect(url: string, options: SocketOptions, handlers: SocketHandlers): Socket {
+/** @param dial opens a connection that does not leave this host, in place of one to the URL. It needs no TLS */
+export function connect(
+  url: string,
+  options: SocketOptions,
+  handlers: SocketHandlers,
+  dial?: (done: (error: Error | null, connection?: Duplex) => void) => void,
+): Socket {
   const { security, maxMessageBytes } = ownFields(options);
   const encryption = security?.encryption;
-  const left = [...protectionsOf(url, security)];
+  const left = dial ? [] : [...protectionsOf(url, security)];
   let certificate: string | undefined;
   let current: Socket;
   let cancelUpgrade = (): void => {};
@@ -80,8 +87,9 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
       const request = requestTls(url, tls, done);
       cancelUpgrade = () => void request.destroy();
     };
+    const local = dial && ((_options: unknown, done: Parameters<typeof dial>[0]): void => dial(done));
     // The types of `ws` lack the form of `createConnection` that has a callback.
-    const route: object = { agent: undefined, createConnection: protection === "upgrade" ? upgrade : undefined };
+    const route: object = { agent: undefined, createConnection: protection === "upgrade" ? upgrade : local };
     const settings = { ...SOCKET_OPTIONS, ...mask, ...tls, ...route, maxPayload: maxMessageBytes };
     const socket = new WebSocket(address, LINK_PROTOCOL, { ...settings, finishRequest });
     let hasOpened = false;

@@ -26,6 +26,12 @@ const FORWARDING_HEADERS = [
   "via",
 ];
 
+/**
+ * The connections to a socket that Conclave has created (`unix-socket.ts`). Other Unix sockets do not count as local,
+ * because a program's server usually has a proxy in front of its socket.
+ */
+export const localConnections = new WeakSet<Socket>();
+
 export function channelOf(request: IncomingMessage, security: Security | undefined): Channel {
   const { socket } = request;
   const address = addressOf(socket);
@@ -33,7 +39,7 @@ export function channelOf(request: IncomingMessage, security: Security | undefin
   const isFromProxy = address !== null && isProxy?.(address) === true;
   return {
     address: isFromProxy ? findVisitor(address, headerOf(request, "x-forwarded-for") ?? "", isProxy) : address,
-    isLoopback: address !== null && LOOPBACK.test(address),
+    isLoopback: address === null ? localConnections.has(socket) : LOOPBACK.test(address),
     isFromProxy,
     isForwarded: FORWARDING_HEADERS.some((name) => headerOf(request, name) !== null),
     tls: tlsOf(socket),

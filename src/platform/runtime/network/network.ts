@@ -9,14 +9,19 @@ import { GlobalMap } from "../collections/global-map.ts";
 import type { AcceptedSocket, Listener, ListenOptions, Network } from "../environment.ts";
 import { Acceptor } from "./acceptor.ts";
 import { connect } from "./connect.ts";
-import { findExposure } from "./exposure.ts";
+import { findExposure, localConnections } from "./exposure.ts";
 import { guardPages } from "./pages.ts";
 import { createHttpServer } from "./requests.ts";
 import { Router } from "./router.ts";
 import { withTls } from "./tls-front.ts";
 
+interface PortListener extends Listener {
+  /** Serves a connection that has not arrived at the port, and does not leave this host. It needs no TLS. */
+  serveLocal(connection: Socket): void;
+}
+
 /** Listens on a port of its own. Accepts WebSockets at every path, because a proxy might change the path. */
-async function listen(given: ListenOptions, accept: (socket: AcceptedSocket) => void): Promise<Listener> {
+export async function listen(given: ListenOptions, accept: (socket: AcceptedSocket) => void): Promise<PortListener> {
   const options = ownFields(given);
   if (mayHaveSecret(options.host)) throw new ConclaveError("LISTEN_FAILED", `Invalid host ${REDACTED}. ${OTHER_HOST}`);
   const encryption = options.security?.encryption;
@@ -33,13 +38,15 @@ async function listen(given: ListenOptions, accept: (socket: AcceptedSocket) => 
     if (request.url?.startsWith("/")) sockets.onUpgrade(request, stream, head);
     else stream.destroy(); // Otherwise nothing would handle its errors.
   });
-  const serve = encryption?.certificate ? withTls(http, encryption) : (plain: Socket) => http.emit("connection", plain);
-  // The HTTP server does not listen itself, because Bun would not report its connections.
-  const server = createServer({ noDelay: true }, (connection) => {
+  const servePlain = (connection: Socket): void => void http.emit("connection", connection);
+  const serve = encryption?.certificate ? withTls(http, encryption) : servePlain;
+  const track = (connection: Socket): Socket => {
     connection.on("error", () => {}); // `close` follows.
     sockets.unauthenticated.add(connection);
-    serve(connection);
-  });
+    return connection;
+  };
+  // The HTTP server does not listen itself, because Bun would not report its connections.
+  const server = createServer({ noDelay: true }, (connection) => serve(track(connection)));
   await new Promise<void>((resolve, reject) => {
     server.once("listening", resolve);
     server.once("error", (error) => reject(listenError(error, options)));
@@ -54,6 +61,10 @@ async function listen(given: ListenOptions, accept: (socket: AcceptedSocket) => 
   server.on("error", () => {});
   return {
     port,
+    serveLocal: (connection) => {
+      localConnections.add(connection);
+      servePlain(track(connection));
+    },
     close: async () => {
       ownPorts.delete(port);
       await Promise.all([new Promise((resolve) => void server.close(resolve)), sockets.close()]);
