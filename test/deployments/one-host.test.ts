@@ -1,8 +1,7 @@
-/** `join` on one host, in the workers of pm2 and `node:cluster`, in threads and in containers. */
+/** `join` on one host, in the workers of pm2 and `node:cluster` and in threads. */
 
 // @full-tier @node-only @alone
 
-import { spawnSync } from "node:child_process";
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { request } from "node:http";
 import * as path from "node:path";
@@ -132,7 +131,7 @@ const ONCE = `
 
   const node = await join({ oneHost: true }).catch((error) => void console.log(error.code, error.message));
   console.log("count", await node?.client.counter("a").add(1, { timeoutMs: 60_000 }));
-  if (process.argv[2] !== "stay") await node?.close();`;
+  await node?.close();`;
 
 let installed: Promise<string> | undefined;
 
@@ -305,22 +304,6 @@ test.slow("a reloaded package runs the new code, and the old code is collected",
   const { project, cwd } = await prepare();
   const output = await run(process.execPath, ["--expose-gc", path.join(project, "reloads.js")], cwd);
   assert.is(output, [1, 2, 3, 4].map((n) => `${n} ${n} load ${n}\n`).join(""));
-});
-
-const CONTAINER = ["--map-current-user", "--net", "--pid", "--fork", "--kill-child"];
-const NO_CONTAINERS = spawnSync("unshare", [...CONTAINER, "true"]).status === 0 ? null : "unshare is not permitted";
-
-test.skipIf(NO_CONTAINERS).slow("a process in another container is rejected while the folder is in use", async () => {
-  const { project, cwd } = await prepare();
-  const once = path.join(project, "once.js");
-  const holder = new Running(process.execPath, [once, "stay"], {}, cwd);
-  try {
-    await holder.text(/^count 1$/m);
-    const output = await run("unshare", [...CONTAINER, process.execPath, once], cwd);
-    assert.match(output, new RegExp(`^DATA_LOCKED .* process ${holder.pid} .* in another container`));
-  } finally {
-    await holder.kill("SIGKILL");
-  }
 });
 
 test.run();

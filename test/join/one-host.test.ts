@@ -10,6 +10,7 @@ import * as path from "node:path";
 import { setImmediate } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
+import { Client } from "../../src/features/client.ts";
 import {
   type ClusterNode,
   ConclaveError,
@@ -23,6 +24,9 @@ import { offerSecret, requestSecret } from "../../src/join/one-host/secret-excha
 import { Takeover } from "../../src/join/takeover/takeover.ts";
 import { PageGateway } from "../../src/pages/gateway/gateway.ts";
 import { findOwner, lockFolder } from "../../src/platform/runtime/disk/data-lock.ts";
+import { claimOwnership } from "../../src/platform/runtime/disk/data-lock-owner.ts";
+import type { Network } from "../../src/platform/runtime/environment.ts";
+import { connectToPortOrSocket, toSocketUrl } from "../../src/platform/runtime/network/unix-socket.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { createSecret, hasSecretPrefix } from "../../src/platform/security/secret.ts";
 import { connectByOptions } from "../../src/tools/cli/processes/connect.ts";
@@ -271,16 +275,92 @@ test("the address of an earlier holder gets no connection", async () => {
   assert.is(connections, 0);
 });
 
-test.skipIf(process.platform === "linux" ? null : "only Linux has network namespaces")(
-  "join rejects a folder that a process in another container uses",
-  async () => {
-    const dataDir = createFolder();
-    await using _holder = await joinSeparately(dataDir);
-    const file = path.join(dataDir, "one-host", "address");
-    fs.writeFileSync(file, fs.readFileSync(file, "utf8").replace(/net:\[\d+\]/, "net:[1]"));
-    assert.match(await errorOf(joinSeparately(dataDir)), /^DATA_LOCKED .* process \d+ .* in another container/);
-  },
-);
+const NO_CONTAINERS = process.platform === "linux" ? null : "only Linux has network namespaces";
+
+function changeJson(file: string, change: (content: Record<string, object>) => object): void {
+  const content = JSON.parse(fs.readFileSync(file, "utf8"));
+  fs.writeFileSync(file, JSON.stringify({ ...content, ...change(content) }));
+}
+
+/** Makes the holder seem to run in another container, whose ports are at `url` in this container. */
+const moveToOtherContainer = (folder: string, url = "ws://127.0.0.1:1"): void =>
+  changeJson(path.join(folder, "address"), ({ offer }) => ({
+    networkNamespace: "net:[1]",
+    url,
+    offer: { ...offer, url },
+  }));
+
+const listSockets = (folder: string): string[] =>
+  fs
+    .readdirSync(folder)
+    .flatMap((name) => (/^(auth|node)\./.test(name) ? path.join(folder, name) : []))
+    .sort();
+
+test.skipIf(NO_CONTAINERS)("a process in another container connects to no port, also with a long path", async () => {
+  const dataDir = path.join(createFolder(), "long ?#%:".repeat(15));
+  const folder = path.join(dataDir, "one-host");
+  let connections = 0;
+  const squatter = createServer((socket) => socket.destroy() && connections++);
+  afterTest(() => void squatter.close());
+  await once(squatter.listen(0, "127.0.0.1"), "listening");
+  fs.mkdirSync(folder, { recursive: true });
+  fs.writeFileSync(path.join(folder, "node.of-a-killed-process.socket"), "");
+  const holder = await joinSeparately(dataDir);
+  moveToOtherContainer(folder, `ws://127.0.0.1:${(squatter.address() as AddressInfo).port}`);
+  const other = await joinSeparately(dataDir);
+  await other.client.put("a", "1", LONG_TIMEOUT);
+  assert.equal([(await holder.client.get("a", LONG_TIMEOUT))?.value, connections], ["1", 0]);
+  await other.close();
+  await holder.close();
+  assert.equal(listSockets(folder), []);
+});
+
+test.skipIf(NO_CONTAINERS)("the socket of the node requires the secret", async () => {
+  const dataDir = createFolder();
+  await using _holder = await joinSeparately(dataDir);
+  const [, file = ""] = listSockets(path.join(dataDir, "one-host"));
+  const connect: Network["connect"] = (_url, ...rest) => connectToPortOrSocket(toSocketUrl(file), ...rest);
+  const environment = { ...realEnvironment, security: undefined, network: { ...realEnvironment.network, connect } };
+  await using unauthenticated = new Client({ nodes: ["ws://127.0.0.1:1"] }, environment);
+  assert.match(await errorOf(unauthenticated.get("a", LONG_TIMEOUT)), /^SECRET_REQUIRED/);
+});
+
+test.skipIf(NO_CONTAINERS).slow("the node creates its deleted sockets again, and keeps their connections", async () => {
+  const dataDir = createFolder();
+  const folder = path.join(dataDir, "one-host");
+  await using _holder = await joinSeparately(dataDir);
+  moveToOtherContainer(folder);
+  await using early = await joinSeparately(dataDir);
+  let losses = 0;
+  early.client.on("leader", (leader) => leader === null && losses++);
+  for (const file of listSockets(folder)) fs.rmSync(file);
+  await using late = await joinSeparately(dataDir);
+  await late.client.put("a", "1", LONG_TIMEOUT);
+  assert.equal([(await early.client.get("a", LONG_TIMEOUT))?.value, losses], ["1", 0]);
+});
+
+test.skipIf(NO_CONTAINERS)("without sockets, join rejects a folder that another container uses", async () => {
+  const dataDir = createFolder();
+  const folder = path.join(dataDir, "one-host");
+  await using _holder = await joinSeparately(dataDir);
+  const { pid, started, pidScope } = (await findOwner(folder)) ?? {};
+  changeJson(path.join(folder, "lock"), () => ({ socket: null, scope: pidScope }));
+  changeJson(path.join(folder, "address"), () => ({ owner: `${pid} ${started}` }));
+  moveToOtherContainer(folder);
+  assert.match(await errorOf(joinSeparately(dataDir)), /^DATA_LOCKED .* process \d+ .* in another container/);
+});
+
+test.skipIf(NO_CONTAINERS)("join rejects a folder on a network volume that another host uses", async () => {
+  const dataDir = createFolder();
+  const folder = path.join(dataDir, "one-host");
+  await (await joinSeparately(dataDir)).close();
+  // A socket of another host refuses connections, although its process runs.
+  const { owner, end } = await claimOwnership(folder, "lock.other.socket");
+  await end(true);
+  const elsewhere = { host: "elsewhere", bootId: "other", scope: "other", pidScope: "other", isLocal: false };
+  fs.writeFileSync(path.join(folder, "lock"), JSON.stringify({ ...owner, ...elsewhere }));
+  assert.match(await errorOf(joinSeparately(dataDir)), /^DATA_LOCKED .* on elsewhere, .* Two hosts can't share/);
+});
 
 test("after a reload, the new singleton, worker and actor replace the old ones", async () => {
   const dataDir = createFolder();

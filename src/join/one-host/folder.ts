@@ -5,6 +5,7 @@
  *     id             a random id, by which a process notices that the folder was replaced
  *     lock, lock.*   the lock of the process that runs the node
  *     address        the URL of that node, and the owner of the lock for which it is valid
+ *     node.*, auth.* the sockets of that node, for processes in other containers (`sockets.ts`)
  *     live.*         the processes that use the node, so that it sees their end (`processes.ts`)
  *     proof.*        the requests for the secret, which is in no file (`secret-exchange.ts`)
  *     local/         the data of the node, with a lock of its own
@@ -18,6 +19,7 @@ import { describeOwner, findOwner, lockFolder } from "../../platform/runtime/dis
 import { type Owner, requireLockPermissions, waitForOwner } from "../../platform/runtime/disk/data-lock-owner.ts";
 import { retryWhileInUse } from "../../platform/runtime/disk/folders.ts";
 import type { Environment } from "../../platform/runtime/environment.ts";
+import { connectToPortOrSocket, toSocketUrl } from "../../platform/runtime/network/unix-socket.ts";
 import { getNetworkNamespace, getUserId } from "../../platform/runtime/process/host.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
@@ -31,6 +33,7 @@ import { gatewaySecurityOf } from "../gateway.ts";
 import type { HeldNodeLock, Holder, NodeLock } from "../takeover/takeover.ts";
 import { registerProcess } from "./processes.ts";
 import { isOffered, requestSecret, type SecretOffer } from "./secret-exchange.ts";
+import { type HolderSockets, removeOldSockets, socketsOf } from "./sockets.ts";
 
 const FOLDER = "one-host";
 /** The interval at which a process polls the file `address` while the holder of the lock starts its node. */
@@ -47,6 +50,8 @@ interface Address {
 export interface HeldFolder extends HeldNodeLock {
   /** The secret that the node must use, and must offer to the other processes. */
   readonly secret: string;
+  /** The sockets on which the node must listen, in addition to its ports. */
+  readonly sockets: HolderSockets | null;
   /** Sets the offer of the secret that `publish` writes into the file `address`, so call it first. */
   onOffer(offer: SecretOffer): void;
 }
@@ -112,6 +117,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
   get environment(): Environment {
     this.#environment ??= {
       ...environmentOf({ secret: "none" }),
+      network: { ...realEnvironment.network, connect: connectToPortOrSocket },
       security: this.createSecurity({}),
       processId: this.#processId,
     };
@@ -147,10 +153,10 @@ export class HostFolder implements NodeLock<HeldFolder> {
       const name = describeOwner(owner);
       const address = await this.#readAddress(owner);
       if (address === null) return { name, url: null, waitForChange: (signal) => this.#waitForAddress(owner, signal) };
-      await this.#checkReachable(name, address);
-      return isOffered(this.#secret, address.offer)
-        ? { name, url: address.url, waitForChange: (signal) => waitForOwner(this.path, owner, signal) }
-        : { name, url: null, waitForChange: (signal) => this.#adoptSecret(address.offer, signal) };
+      const { url, offer } = await this.#findRoute(owner, address);
+      return isOffered(this.#secret, offer)
+        ? { name, url, waitForChange: (signal) => waitForOwner(this.path, owner, signal) }
+        : { name, url: null, waitForChange: (signal) => this.#adoptSecret(offer, signal) };
     });
   }
 
@@ -164,6 +170,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
       });
       if (lock === null) return null;
       await this.#register();
+      await removeOldSockets(this.path);
       let offer: SecretOffer;
       const publish = async (url: string): Promise<void> => {
         const address: Address = { url, offer, owner: idOf(lock.owner), networkNamespace: await getNetworkNamespace() };
@@ -172,6 +179,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
       };
       return {
         secret: this.#secret,
+        sockets: socketsOf(this.path, lock.owner),
         onOffer: (given) => {
           offer = given;
         },
@@ -222,13 +230,22 @@ export class HostFolder implements NodeLock<HeldFolder> {
     await ended;
   }
 
-  async #checkReachable(holder: string, { networkNamespace }: Address): Promise<void> {
-    const own = await getNetworkNamespace();
-    if (own === undefined || networkNamespace === undefined || own === networkNamespace) return;
+  /**
+   * Returns the URLs at which this process reaches the holder. It prefers the sockets unless it is certain to share the
+   * holder's loopback interface, because in another container, an unrelated program might listen on the same ports.
+   */
+  async #findRoute(owner: Owner, address: Address): Promise<Pick<Address, "url" | "offer">> {
+    const [own, other] = [await getNetworkNamespace(), address.networkNamespace];
+    if (own !== undefined && own === other) return address;
+    const sockets = socketsOf(this.path, owner);
+    if (sockets !== null) {
+      return { url: toSocketUrl(sockets.node), offer: { ...address.offer, url: toSocketUrl(sockets.auth) } };
+    }
+    if (own === undefined || other === undefined) return address;
     throw new ConclaveError(
       "DATA_LOCKED",
-      `The folder ${this.path} is used by ${holder}, in another container, whose node this process can't reach. Stop ` +
-        "that container first, or run a node in each container, with `discover` or `peers`.",
+      `The folder ${this.path} is used by ${describeOwner(owner)}, in another container, which could not create a Unix ` +
+        "socket there. Use a volume on a local disk, or run a node in each container, with `discover` or `peers`.",
     );
   }
 }

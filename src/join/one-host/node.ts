@@ -1,7 +1,9 @@
-/** The node of one host: a cluster with one voter, which listens on a port that the system chooses. */
+/** The node of one host: a cluster with one voter, which listens on a free port, and on a Unix socket. */
 
 import { type ConclaveError, hasCode } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
+import type { Network } from "../../platform/runtime/environment.ts";
+import { listenOnPortAndSocket } from "../../platform/runtime/network/unix-socket.ts";
 import type { NodeEvent } from "../../server/index.ts";
 import { toDiskError } from "../../storage/index.ts";
 import { startEmbeddedNode, startOnThisThread } from "../embedded-node.ts";
@@ -23,8 +25,7 @@ import { offerSecret, type SecretOffer } from "./secret-exchange.ts";
 const LOCK_ATTEMPTS = 50;
 const LOCK_RETRY_MS = 20;
 
-interface OfferOptions {
-  readonly secret: string;
+interface OfferOptions extends Pick<HeldFolder, "secret" | "sockets"> {
   onOffer(offer: SecretOffer): unknown;
 }
 
@@ -35,11 +36,15 @@ interface OfferOptions {
 export const ONE_HOST: Shape<OfferOptions> = {
   threadFile: "join/one-host/conclave-host-thread.ts",
   async start(given, loopback, onTurn) {
-    const { dataDir, secret, onOffer } = given.options;
+    const { dataDir, secret, sockets, onOffer } = given.options;
+    const { network } = given.environment;
+    const withSocket = (file: string | undefined): Network =>
+      file === undefined ? network : { ...network, listen: listenOnPortAndSocket(file) };
+    const environment = { ...given.environment, network: withSocket(sockets?.node) };
     const hooks = { ...given.hooks, processes: new FolderProcesses(dataDir) };
-    const node = await startOnThisThread({ ...given, hooks }, loopback, onTurn);
+    const node = await startOnThisThread({ ...given, hooks, environment }, loopback, onTurn);
     try {
-      const { offer, close } = await offerSecret(dataDir, secret);
+      const { offer, close } = await offerSecret(dataDir, secret, withSocket(sockets?.auth));
       await onOffer(offer);
       return { ...node, close: () => close().finally(node.close) };
     } catch (error) {
@@ -51,7 +56,7 @@ export const ONE_HOST: Shape<OfferOptions> = {
 
 export const nodeStarter =
   (folder: HostFolder, given: OneHostOptions): StartNode<HeldFolder> =>
-  async (report, { secret, onOffer }) => {
+  async (report, { secret, sockets, onOffer }) => {
     const remedy = `Stop all processes, move ${folder.path} aside, and pass a backup as the option \`restore\` of join.`;
     const onFatal = (error: ConclaveError): void => report(withRemedy(error, remedy));
     // The node has a secret of its own. Only gateways check the clients of the program.
@@ -63,7 +68,7 @@ export const nodeStarter =
       if (event.type === "listening") onListening(event.url);
       log(event);
     };
-    const options = { ...rest, id: NODE_ID, dataDir: folder.path, secret, onOffer, onEvent };
+    const options = { ...rest, id: NODE_ID, dataDir: folder.path, secret, sockets, onOffer, onEvent };
     const config = sharedConfigOf(given);
     const environment = environmentOf(options);
     const hooks = {

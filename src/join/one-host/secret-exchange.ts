@@ -12,6 +12,7 @@ import * as fsp from "node:fs/promises";
 import * as path from "node:path";
 import { onAbort } from "../../platform/runtime/async/abort.ts";
 import { retryWhileInUse } from "../../platform/runtime/disk/folders.ts";
+import { connectToPortOrSocket } from "../../platform/runtime/network/unix-socket.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 
 const HOST = "127.0.0.1";
@@ -50,11 +51,12 @@ export const isOffered = (secret: string, offer: SecretOffer): boolean =>
 export async function offerSecret(
   folder: string,
   secret: string,
+  network = realEnvironment.network,
 ): Promise<{ readonly offer: SecretOffer; close(): Promise<void> }> {
   // A process that is killed during its request leaves its file behind.
   for (const name of await fsp.readdir(folder))
     if (name.startsWith(PROOF_PREFIX)) await remove(path.join(folder, name));
-  const { network, clock, random } = realEnvironment;
+  const { clock, random } = realEnvironment;
   const salt = random.id();
   // Nothing marks these connections as authenticated, so the limits for unauthenticated peers apply to them instead of
   // `maxConnections`.
@@ -89,7 +91,7 @@ export async function requestSecret(folder: string, offer: SecretOffer, signal: 
 
 /** Returns "" if no response arrives. */
 function ask(url: string, nonce: Uint8Array, signal: AbortSignal): Promise<string> {
-  const { network, clock } = realEnvironment;
+  const { clock } = realEnvironment;
   const options = { maxMessageBytes: MAX_BYTES };
   return new Promise((resolve) => {
     const end = (response = ""): void => {
@@ -98,7 +100,7 @@ function ask(url: string, nonce: Uint8Array, signal: AbortSignal): Promise<strin
       removeListener();
       socket.terminate();
     };
-    const socket = network.connect(url, options, {
+    const socket = connectToPortOrSocket(url, options, {
       onOpen: () => socket.send(nonce),
       onMessage: (response) => end(new TextDecoder().decode(response)),
       onText: () => end(),

@@ -284,7 +284,7 @@ function locked(folder: string, file: string, { pid, host }: Owner, state: "runn
   const message =
     state === "unknown"
       ? `The data directory ${folder} was locked by ${owner}, and this host can't determine whether that still runs. Make ` +
-        `sure that it does not, then delete ${file}.`
+        `sure that it does not, then delete ${file}. Two hosts can't share a data directory.`
       : isThisProcess
         ? `This process (${pid}) already uses the data directory ${folder}. Close the node that uses it before you start ` +
           "another one, also when your program reloads its modules."
