@@ -1,5 +1,5 @@
 /**
- * An adapter for the package `keyv`: a replicated store, which deletes expired values.
+ * An adapter for the package `keyv`, 5 or 6: a replicated store, which deletes expired values.
  *
  * @example
  * ```ts
@@ -23,7 +23,7 @@ import { checkOptions } from "../platform/options.ts";
 
 /** The options of `keyvStore`. */
 export interface KeyvStoreOptions {
-  /** Stores with the same space share their keys. Default "keyv". */
+  /** Stores with the same space and namespace share their keys. Default "keyv". */
   readonly space?: string;
 }
 
@@ -43,16 +43,17 @@ export type { KeyvStore };
  * A store for Keyv, as `keyvStore` returns it. Values are strings, because Keyv serializes them. The cluster deletes a
  * value when it expires. When the cluster's memory quota is full, it also evicts the least recently written values.
  * etcd evicts nothing.
+ *
+ * Keyv 6 uses this store through its bridge for the interface of Keyv 5, so both versions pass a relative `ttl`.
  */
 class KeyvStore {
-  readonly opts: Readonly<Record<string, unknown>>;
+  /** Keyv sets this. Each namespace has its own keys. So does a store without a namespace. */
+  namespace: string | undefined = undefined;
   readonly #store: KeySpace;
-  /** The prefix of this store's keys in the key space that all caches share. */
-  readonly #prefix: string;
-  #namespace: string | undefined;
-  /** The number of Keyv instances that use this store: each of them adds a listener. */
-  #instanceCount = 0;
-  #hasSeveralNamespaces = false;
+  /** The prefix of the keys of all namespaces, in the key space that all caches share. */
+  readonly #spacePrefix: string;
+  #isInUse = false;
+  #isKeyv5 = false;
 
   static {
     nameCallers(KeyvStore.prototype);
@@ -63,19 +64,22 @@ class KeyvStore {
     checkOptions("keyvStore", options, { space: "string?" });
     const { space = "keyv" } = options;
     this.#store = client.space(CACHES);
-    this.#prefix = prefixOf(space);
-    // Keyv offers `iterator` only if the store's URL contains the name of a store that Keyv knows, such as etcd.
-    this.opts = { dialect: "conclave", url: "conclave:etcd", space };
+    this.#spacePrefix = prefixOf(space);
   }
 
-  /** The namespace of the Keyv instance that uses this store. Keyv sets it, and puts it in front of the keys. */
-  get namespace(): string | undefined {
-    return this.#namespace;
+  /** Keyv 5 reads this in its constructor. Keyv 6 never does, which tells the two versions apart. */
+  get opts(): Readonly<Record<string, unknown>> {
+    this.#isKeyv5 = true;
+    // Keyv 5 offers `iterator` only if the store's URL contains the name of a store that it knows, such as etcd.
+    return { dialect: "conclave", url: "conclave:etcd" };
   }
 
-  set namespace(namespace: string | undefined) {
-    if (this.#instanceCount > 1 && namespace !== this.#namespace) this.#hasSeveralNamespaces = true;
-    this.#namespace = namespace;
+  /**
+   * The store applies the namespace, because Keyv 6 leaves that to it, and so does Keyv 5 without `useKeyPrefix`. The
+   * namespace is encoded, so that "a" does not contain "a:b".
+   */
+  get #prefix(): string {
+    return `${this.#spacePrefix}${encodeURIComponent(this.namespace ?? "")}:`;
   }
 
   async get<Value>(key: string): Promise<Value | undefined> {
@@ -95,7 +99,7 @@ class KeyvStore {
   }
 
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    await this.#store.put(this.#prefix + key, String(value), { ttlMs: ttlMsOf(ttl) });
+    await this.#store.put(this.#prefix + key, textOf(value), { ttlMs: ttlMsOf(ttl) });
     return true;
   }
 
@@ -108,7 +112,7 @@ class KeyvStore {
     let length = 0;
     // A transaction can change a key only once.
     for (const { key, value, ttl } of new Map(entries.map((entry) => [entry.key, entry])).values()) {
-      const put = { put: this.#prefix + key, value: String(value), ttlMs: ttlMsOf(ttl) };
+      const put = { put: this.#prefix + key, value: textOf(value), ttlMs: ttlMsOf(ttl) };
       const last = transactions.at(-1);
       const added = put.put.length + put.value.length;
       const fits = last !== undefined && last.length < MAX_TRANSACTION_LENGTH && length + added <= MAX_TRANSACTION_TEXT;
@@ -123,31 +127,23 @@ class KeyvStore {
     return (await this.#store.delete(this.#prefix + key)).existed;
   }
 
-  async deleteMany(keys: readonly string[]): Promise<boolean> {
-    return (await mapInGroups(keys, (key) => this.delete(key))).includes(true);
+  /** Returns for each key whether it existed. For Keyv 5, returns whether any key existed. */
+  async deleteMany(keys: readonly string[]): Promise<boolean[] & boolean> {
+    const existed = await mapInGroups(keys, (key) => this.delete(key));
+    return (this.#isKeyv5 ? existed.includes(true) : existed) as never;
   }
 
-  /**
-   * Deletes all keys in the namespace, or all keys if there is none.
-   *
-   * @throws ConclaveError `INVALID_ARGUMENT` if Keyv instances with different namespaces share this store: Keyv does
-   * not say which of them calls this
-   */
+  /** Deletes all keys of the namespace. */
   async clear(): Promise<void> {
-    if (this.#hasSeveralNamespaces) {
-      const message =
-        "Can't clear a store that several namespaces share. Create one with keyvStore for each namespace.";
-      throw invalidArgument(message);
-    }
-    await this.#store.clear(this.#prefixOf(this.namespace));
+    await this.#store.clear(this.#prefix);
   }
 
-  /** Yields all keys of a namespace with their values. */
-  async *iterator<Value>(namespace?: string): AsyncGenerator<[string, Value], void, undefined> {
-    const prefix = this.#prefixOf(namespace);
+  /** Yields all keys of the namespace with their values. */
+  async *iterator<Value>(): AsyncGenerator<[string, Value], void, undefined> {
+    const prefix = this.#prefix;
     for (let after = "", limit = FIRST_PAGE_LIMIT; ; ) {
       const { entries, more } = await this.#store.list(prefix, { after, limit });
-      for (const { key, value } of entries) yield [key.slice(this.#prefix.length), value as Value];
+      for (const { key, value } of entries) yield [key.slice(prefix.length), value as Value];
       const last = entries.at(-1);
       if (last === undefined || !more) return;
       after = last.key;
@@ -155,15 +151,25 @@ class KeyvStore {
     }
   }
 
-  /** Called by each Keyv instance. The listener is never called, because the methods reject with their errors. */
+  /**
+   * Called once by the constructor of Keyv. The listener is never called, because the methods reject with their errors.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT` at the second call. Keyv does not say which instance calls a store, so two
+   * instances would read each other's values
+   */
   on(_event: "error", _listener: ErrorListener): this {
-    this.#instanceCount++;
+    if (this.#isInUse) {
+      const remedy = "Call keyvStore for each instance, and add listeners to the instance instead of its store.";
+      throw invalidArgument(`A store can serve only one instance of Keyv, because it has one namespace. ${remedy}`);
+    }
+    this.#isInUse = true;
     return this;
   }
+}
 
-  #prefixOf(namespace: string | undefined): string {
-    return namespace === undefined || namespace === "" ? this.#prefix : `${this.#prefix}${namespace}:`;
-  }
+function textOf(value: unknown): string {
+  if (typeof value === "string") return value;
+  throw invalidArgument("The store for Keyv accepts only strings. Give Keyv a serializer that returns a string.");
 }
 
 /** Keyv also uses 0 for values that do not expire. */
@@ -181,7 +187,7 @@ async function mapInGroups<Item, Result>(
 }
 
 /**
- * Returns a store for Keyv. Each namespace needs a store of its own, so that `clear` deletes only its keys.
+ * Returns a store for Keyv. Each instance of Keyv needs a store of its own.
  *
  * @example
  * ```ts

@@ -9,35 +9,16 @@ import { testCluster } from "../../src/tools/testing/index.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
+import { KEYV_TESTS } from "./keyv-behaviour.ts";
 
 const test = virtualSuite("adapters");
 
-test("Keyv's clear fails, and deletes nothing, if the store is shared with another namespace", async () => {
-  await using cluster = await testCluster({ nodes: 1 });
-  const store = keyvStore(cluster.client);
-  const users = new Keyv({ store, namespace: "users", throwOnErrors: true });
-  const pages = new Keyv({ store, namespace: "pages", throwOnErrors: true });
-  const errors: unknown[] = [];
-  for (const keyv of [users, pages]) keyv.on("error", (error) => errors.push(error));
-  await users.set("ann", 1);
-  await pages.set("start", 2);
-  assert.is(await codeOf(users.clear()), "INVALID_ARGUMENT");
-  assert.is(await codeOf(pages.clear()), "INVALID_ARGUMENT");
-  assert.equal([await users.get("ann"), await pages.get("start")], [1, 2]);
-  assert.is(errors.length, 2);
-});
-
-test("Keyv's clear deletes the current namespace after a change of the namespace", async () => {
-  await using cluster = await testCluster({ nodes: 1 });
-  const keyv = new Keyv({ store: keyvStore(cluster.client), namespace: "old", throwOnErrors: true });
-  await keyv.set("key", 1);
-  keyv.namespace = "new";
-  await keyv.set("key", 2);
-  await keyv.clear();
-  assert.is(await keyv.get("key"), undefined);
-  keyv.namespace = "old";
-  assert.is(await keyv.get("key"), 1);
-});
+for (const [name, body] of Object.entries(KEYV_TESTS)) {
+  test(`Keyv: ${name}`, async () => {
+    await using cluster = await testCluster({ nodes: 1 });
+    await body(Keyv, cluster.client);
+  });
+}
 
 test("Keyv reads values that are too large for one response in several parts", async () => {
   await using cluster = await testCluster({ nodes: 1 });

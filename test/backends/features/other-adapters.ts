@@ -40,8 +40,8 @@ export const keyv: Feature = {
         { key: "y", value: 2 },
       ]);
       const seen: unknown[] = [];
-      for await (const [key] of keyvStore(other).iterator("a")) seen.push(key);
-      assert.equal(seen, ["a:key", "a:x", "a:y"]);
+      for await (const [key] of same.iterator?.(undefined) ?? []) seen.push(key);
+      assert.equal(seen, ["key", "x", "y"]);
       assert.is(await same.get("x"), 1);
       assert.is(await keyv.delete("x"), true);
       assert.is(await keyv.delete("x"), false);
@@ -59,9 +59,9 @@ export const keyv: Feature = {
       await keyv.set("renewed", "lived", 60_000);
       for (;;) {
         const keys: unknown[] = [];
-        for await (const [key] of store.iterator()) keys.push(key);
-        if (!keys.includes("keyv:short")) {
-          assert.equal(keys, ["keyv:long", "keyv:renewed"]);
+        for await (const [key] of store.iterator()) keys.push(key.replace("keyv:", "")); // Keyv 5 adds this prefix.
+        if (!keys.includes("short")) {
+          assert.equal(keys, ["long", "renewed"]);
           return;
         }
         await sleep(10);

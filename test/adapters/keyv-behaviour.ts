@@ -1,0 +1,94 @@
+/** Tests that must pass with every supported version of Keyv. */
+
+import type KeyvClass from "keyv";
+import * as assert from "uvu/assert";
+import { keyvStore } from "../../src/adapters/keyv.ts";
+import type { Client } from "../../src/index.ts";
+import { sleep } from "../support/virtual-time.ts";
+
+async function entriesOf(keyv: KeyvClass): Promise<unknown[]> {
+  const entries: unknown[] = [];
+  for await (const entry of keyv.iterator?.(undefined) ?? []) entries.push(entry);
+  return entries;
+}
+
+export const KEYV_TESTS: Readonly<Record<string, (Keyv: typeof KeyvClass, client: Client) => Promise<void>>> = {
+  "no method reads or deletes the values of another namespace": async (Keyv, client) => {
+    // Keyv 5 puts the namespace in front of each key, unless `useKeyPrefix` is false. Keyv 6 never does.
+    for (const useKeyPrefix of [true, false]) {
+      const namespaces = [undefined, "a", "ab", ...(useKeyPrefix ? [] : ["a:b"])];
+      const all = namespaces.map((namespace) => {
+        const options = { store: keyvStore(client), namespace, useKeyPrefix: useKeyPrefix && namespace !== undefined };
+        return new Keyv(options as never);
+      });
+      for (const [i, keyv] of all.entries()) {
+        await keyv.set("one", i);
+        await keyv.setMany([{ key: "two", value: i }]);
+      }
+      for (const [i, keyv] of all.entries()) {
+        assert.equal([await keyv.get("one"), await keyv.getMany(["two", "b:one"])], [i, [i, undefined]]);
+        assert.equal(await keyv.hasMany(["one", "ab:one", "ab:ab:one"]), [true, false, false]);
+        assert.equal(await entriesOf(keyv), Object.entries({ one: i, two: i }));
+        assert.is(await keyv.delete("one"), true);
+        await keyv.clear();
+        assert.equal([await keyv.has("two"), await entriesOf(keyv)], [false, []]);
+      }
+    }
+  },
+
+  "a second instance can't use the same store, and the first keeps its values": async (Keyv, client) => {
+    for (const [first, second] of [
+      [{ namespace: "a" }, { namespace: "b" }],
+      [{ namespace: "a" }],
+      [{}, { namespace: "b" }],
+    ]) {
+      const store = keyvStore(client);
+      const keyv = new Keyv({ store, ...first });
+      await keyv.set("key", 1);
+      assert.throws(() => new Keyv({ store, ...second }), /Call keyvStore for each instance/);
+      assert.is(await keyv.get("key"), 1);
+    }
+  },
+
+  "clear deletes the current namespace after a change of the namespace": async (Keyv, client) => {
+    const keyv = new Keyv({ store: keyvStore(client), namespace: "old" });
+    await keyv.set("key", 1);
+    keyv.namespace = "new";
+    await keyv.set("key", 2);
+    await keyv.clear();
+    assert.is(await keyv.get("key"), undefined);
+    keyv.namespace = "old";
+    assert.is(await keyv.get("key"), 1);
+  },
+
+  "the cluster deletes the values of set and setMany after their time to live": async (Keyv, client) => {
+    const store = keyvStore(client);
+    const keyv = new Keyv({ store, ttl: 200 });
+    await keyv.set("long", 1, 600_000);
+    await keyv.set("short", 1);
+    await keyv.setMany([{ key: "brief", value: 1 }]);
+    const count = async (): Promise<number> => {
+      let entries = 0;
+      for await (const _ of store.iterator()) entries++;
+      return entries;
+    };
+    while ((await count()) > 1) await sleep(10);
+    assert.is(await keyv.get("long"), 1);
+  },
+
+  "deleteMany returns the result that this version of Keyv declares": async (Keyv, client) => {
+    const keyv = new Keyv({ store: keyvStore(client) });
+    await keyv.set("a", 1);
+    const isKeyv5 = "opts" in keyv;
+    assert.equal(await keyv.deleteMany(["a", "none"]), isKeyv5 ? true : [true, false]);
+    assert.equal(await keyv.deleteMany(["none"]), isKeyv5 ? false : [false]);
+  },
+
+  "a value that Keyv has not serialized causes an error, and is not stored": async (Keyv, client) => {
+    const keyv = new Keyv({ store: keyvStore(client), serialize: undefined, serialization: false } as never);
+    const codes: unknown[] = [];
+    keyv.on("error", ({ code }) => codes.push(code));
+    assert.equal([await keyv.set("key", {}), await keyv.setMany([{ key: "key", value: {} }])], [false, [false]]);
+    assert.equal([codes, await keyv.has("key")], [["INVALID_ARGUMENT", "INVALID_ARGUMENT"], false]);
+  },
+};
