@@ -38,6 +38,7 @@ export async function parseCron(expression: string, timeZone: string): Promise<(
   // Accepts steps such as "0/10", and treats "0 2,3 * * *" like "0 2 * * *" when the clocks change.
   const options = { mode: "5-or-6-parts", sloppyRanges: true, fixedTimeRule: "no-wildcard" } as const;
   const pattern = convertArgument(invalid, () => new CronPattern(expression, undefined, options));
+  pattern.year = [...pattern.year]; // From 11.2.2 on, the patterns of `croner` share one frozen array.
   const nextLocal = (afterMs: number): number | null => {
     const date = new CronDate(toDate(afterMs), 0);
     // Without a last year, `croner` searches 400 years for a date that never comes.
