@@ -10,6 +10,7 @@ import * as path from "node:path";
 import { Cron } from "croner";
 import pg from "pg";
 import * as assert from "uvu/assert";
+import jsr from "../../jsr.json" with { type: "json" };
 import { createBackend } from "../../src/adapters/bullmq.ts";
 import { runInOneProcess } from "../../src/adapters/croner.ts";
 import { rateLimitStore } from "../../src/adapters/fastify-rate-limit.ts";
@@ -21,6 +22,7 @@ import { openDriver } from "../../src/backends/postgres/driver.ts";
 import type { Client } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { afterTest, virtualSuite } from "../support/suite.ts";
+import { PEERS } from "../support/tested-versions.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";
 
 const test = virtualSuite("adapters: versions of packages");
@@ -53,6 +55,9 @@ const outcomeOf = (run: () => unknown): Promise<string> =>
       ({ code, message }) => `${code} ${message}`,
     );
 
+/** Returns the package with its lowest version by the table, as an error names them. */
+const lowestOf = (name: string): string => `${name} ${PEERS.find((peer) => peer.name === name)?.lowest}`;
+
 class Registry {
   doesExist(): boolean {
     return false;
@@ -75,12 +80,13 @@ const ADAPTERS: readonly [name: string, old: string, suitable: string, start: (c
   ],
 ];
 
-test("each adapter rejects an old version of its package, and names that version", async () => {
+test("each adapter rejects an old version of its package, and names that version and the lowest in the table", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const install = enterProject();
   for (const [name, old, suitable, start] of ADAPTERS) {
     install(name, old);
-    assert.match(await outcomeOf(() => start(cluster.client)), new RegExp(`^NOT_SUPPORTED .*${name} .* is ${old}`));
+    const expected = new RegExp(`^NOT_SUPPORTED .*${lowestOf(name)} .* is ${old}`);
+    assert.match(await outcomeOf(() => start(cluster.client)), expected);
     install(name, suitable);
     assert.is(await outcomeOf(() => start(cluster.client)), "accepted");
   }
@@ -93,9 +99,12 @@ test("without node_modules, adapters recognize an old BullMQ, croner and Socket.
   const factory = createBackend(client);
   assert.throws(() => Reflect.construct(factory, [{}, {}]), /needs bullmq 6/);
   const job = Object.assign(new Cron("0 3 * * *"), { name: "a", previousRuns: undefined as never });
-  assert.throws(() => runInOneProcess(client, job, () => {}), /needs croner 10/);
+  assert.throws(() => runInOneProcess(client, job, () => {}), new RegExp(`needs ${lowestOf("croner")} `));
   const server = { of: () => ({ adapter: { broadcast() {} } }) };
-  assert.throws(() => createAdapter(client)({ server, _onServerSideEmit() {} }), /needs socket.io 4.7.5/);
+  assert.throws(
+    () => createAdapter(client)({ server, _onServerSideEmit() {} }),
+    new RegExp(`needs ${lowestOf("socket.io")} `),
+  );
 });
 
 test("the next major version of BullMQ is rejected, and an untested minor version causes one warning", async () => {
@@ -125,11 +134,25 @@ test.real("the storage in PostgreSQL rejects an old version of pg", async () => 
   const { Client } = pg;
   afterTest(() => Object.assign(pg, { Client }));
   Object.assign(pg, { Client: class {} });
-  assert.match(await outcomeOf(() => openDriver("postgres://localhost/shop")), /^NOT_SUPPORTED .*pg 8.7/);
+  assert.match(
+    await outcomeOf(() => openDriver("postgres://localhost/shop")),
+    new RegExp(`^NOT_SUPPORTED .*${lowestOf("pg")} `),
+  );
 });
 
 test("the peer dependencies accept any version, so that they never stop an installation", () => {
   assert.equal(new Set(Object.values(MANIFEST.peerDependencies)), new Set(["*"]));
+});
+
+test("the table of versions has each adapter and the installed version of its package", () => {
+  const adapters = Object.keys(jsr.exports).filter((entry) => /adapters|postgres/.test(entry));
+  assert.equal(
+    [...new Set(PEERS.map(({ entryPoint }) => entryPoint.replace("conclave", ".")))].sort(),
+    adapters.sort(),
+  );
+  const installed = { ...MANIFEST.dependencies, ...MANIFEST.devDependencies };
+  // The tests that need another package or version install the version that the table names.
+  for (const { name, tested } of PEERS) assert.is(tested[0], installed[name] ?? tested[0], name);
 });
 
 test.run();

@@ -13,28 +13,33 @@ import { POLL_MS } from "../end-to-end/cluster.ts";
 import { PROJECT } from "../package/packed.ts";
 import { PostgresServer } from "../support/postgres.ts";
 import { afterTest, suite } from "../support/suite.ts";
-import { binOf, programOf, start } from "./guide.ts";
+import { testedVersionsOf } from "../support/tested-versions.ts";
+import { binOf, programOf, quote, readGuide, start } from "./guide.ts";
 import { installProject, removeAll, run, writeFiles } from "./project.ts";
 
 const { devDependencies } = JSON.parse(readFileSync(path.join(PROJECT, "package.json"), "utf8"));
+const GUIDE = "move-a-nestjs-application";
 const NEST = ["bullmq", "common", "core", "platform-express"].map((name) => `@nestjs/${name}`);
 const SHARED = [...NEST, "@types/node", "bullmq", "pg", "reflect-metadata", "rxjs"];
-const PACKAGES = {
+const OF_TABLE = ["@nestjs/cache-manager", "@nestjs/throttler", "cache-manager"];
+const PINNED = {
   ...Object.fromEntries(SHARED.map((name) => [name, devDependencies[name]])),
-  "@nestjs/cache-manager": "12.0.5",
+  ...Object.fromEntries(OF_TABLE.map((name) => [name, testedVersionsOf(name)[0]])),
   "@nestjs/platform-socket.io": "12.8.0",
   "@nestjs/testing": "12.6.3",
-  "@nestjs/throttler": "6.8.0",
   "@nestjs/websockets": "12.8.0",
   "@types/jest": "30.0.0",
-  "cache-manager": "7.2.9",
-  keyv: "5.6.0",
   jest: "30.5.2",
 };
+const PACKAGES = process.env["CONCLAVE_TEST_NEWEST"]
+  ? Object.fromEntries(Object.keys(PINNED).map((name) => [name, "latest"]))
+  : PINNED;
+/** The guide keeps Keyv at a version that `cache-manager` supports. */
+const [, KEYV = ""] = quote("npm install keyv@", "\n", readGuide(GUIDE)).split("@");
 const LONG = { timeoutMs: 300_000 };
 
 const MODULES = ["conclave.module.ts", "app.module.ts", "throttler.storage.ts", "health.controller.ts", "main.ts"];
-const ofGuide = (file: string): string => programOf(file, "move-a-nestjs-application");
+const ofGuide = (file: string): string => programOf(file, GUIDE);
 const FILES = {
   ...Object.fromEntries([...MODULES, "app.spec.ts"].map((file) => [file, ofGuide(file)])),
   "backend.cjs": programOf("backend.cjs", "replace-bullmq"),
@@ -144,10 +149,12 @@ test.after(removeAll);
 let installed: Promise<string> | undefined;
 
 async function resetProject(): Promise<string> {
-  installed ??= installProject("nestjs", { packages: PACKAGES, files: FILES }).then(async (project) => {
-    await run(binOf(PROJECT, "tsc"), [], project);
-    return project;
-  });
+  installed ??= installProject("nestjs", { packages: { ...PACKAGES, keyv: KEYV }, files: FILES }).then(
+    async (project) => {
+      await run(binOf(PROJECT, "tsc"), [], project);
+      return project;
+    },
+  );
   const project = await installed;
   rmSync(path.join(project, ".conclave"), { recursive: true, force: true });
   return project;
