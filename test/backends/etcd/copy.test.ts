@@ -208,7 +208,7 @@ test.virtual("a copy names the values that are too large for the target, and kee
   const copy = await startCopy(source.client, target.client, { replace: true, leaveBehind: true });
   await source.client.put("grows", large);
   const { keys, cacheEntries, leftBehind } = await copy.finish();
-  const names = leftBehind.map((line) => line.split(":")[0]);
+  const names = leftBehind.map((line) => line.split(": ")[0]);
   assert.equal([keys, cacheEntries, names], [1, 0, ['key "grows"', 'entry of Keyv "keyv\\u0000:page"']]);
   assert.equal(await contentOf(target.client), [["small", "v"]]);
 });

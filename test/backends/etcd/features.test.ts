@@ -209,7 +209,7 @@ add("a list passes many keys that have expired with few requests", async ({ clie
     return null;
   };
   const page = await client.space(CACHES).list("", { limit: 2 });
-  assert.equal([page.entries.map(({ key }) => key), page.more], [["keyv\x001190", "keyv\x001191"], true]);
+  assert.equal([page.entries.map(({ key }) => key), page.more], [["keyv\x00:1190", "keyv\x00:1191"], true]);
   assert.ok(requests < 10, `${requests} requests`);
 });
 
