@@ -35,6 +35,9 @@ const MAX_CALLS = 1_000;
  */
 const MAX_TRANSACTION_TEXT = 100_000;
 
+const IS_SHARED =
+  "Several namespaces share this store, and Keyv does not say which of them calls. Call keyvStore for each instance.";
+
 type ErrorListener = (error: ConclaveError) => void;
 
 export type { KeyvStore };
@@ -52,7 +55,9 @@ class KeyvStore {
   readonly #store: KeySpace;
   /** The prefix of the keys of all namespaces, in the key space that all caches share. */
   readonly #spacePrefix: string;
-  #isInUse = false;
+  /** The number of instances of Keyv that use this store, and the namespaces of all but the most recent one. */
+  #instanceCount = 0;
+  readonly #earlierNamespaces = new Set<string>();
   #isKeyv5 = false;
 
   static {
@@ -75,15 +80,22 @@ class KeyvStore {
   }
 
   /**
-   * The store applies the namespace, because Keyv 6 leaves that to it, and so does Keyv 5 without `useKeyPrefix`. The
-   * namespace is encoded, so that "a" does not contain "a:b".
+   * Returns the prefix of the caller's namespace. The store applies it, because Keyv 6 leaves that to the store, and so
+   * does Keyv 5 without `useKeyPrefix`. The namespace is encoded, so that "a" does not contain "a:b".
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT` if several namespaces share this store, and the key does not begin with one
    */
-  get #prefix(): string {
-    return `${this.#spacePrefix}${encodeURIComponent(this.namespace ?? "")}:`;
+  #prefixOf(key = ""): string {
+    const { namespace = "" } = this;
+    const others = [...this.#earlierNamespaces].filter((one) => one !== namespace);
+    const isOfKey = (one: string): boolean => this.#isKeyv5 && key.startsWith(`${one}:`);
+    const found = others.length === 0 ? namespace : [...others, namespace].find(isOfKey);
+    if (found === undefined) throw invalidArgument(IS_SHARED);
+    return `${this.#spacePrefix}${encodeURIComponent(found)}:`;
   }
 
   async get<Value>(key: string): Promise<Value | undefined> {
-    return (await this.#store.get(this.#prefix + key))?.value as Value | undefined;
+    return (await this.#store.get(this.#prefixOf(key) + key))?.value as Value | undefined;
   }
 
   getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]> {
@@ -99,7 +111,7 @@ class KeyvStore {
   }
 
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    await this.#store.put(this.#prefix + key, textOf(value), { ttlMs: ttlMsOf(ttl) });
+    await this.#store.put(this.#prefixOf(key) + key, textOf(value), { ttlMs: ttlMsOf(ttl) });
     return true;
   }
 
@@ -112,7 +124,7 @@ class KeyvStore {
     let length = 0;
     // A transaction can change a key only once.
     for (const { key, value, ttl } of new Map(entries.map((entry) => [entry.key, entry])).values()) {
-      const put = { put: this.#prefix + key, value: textOf(value), ttlMs: ttlMsOf(ttl) };
+      const put = { put: this.#prefixOf(key) + key, value: textOf(value), ttlMs: ttlMsOf(ttl) };
       const last = transactions.at(-1);
       const added = put.put.length + put.value.length;
       const fits = last !== undefined && last.length < MAX_TRANSACTION_LENGTH && length + added <= MAX_TRANSACTION_TEXT;
@@ -124,7 +136,7 @@ class KeyvStore {
   }
 
   async delete(key: string): Promise<boolean> {
-    return (await this.#store.delete(this.#prefix + key)).existed;
+    return (await this.#store.delete(this.#prefixOf(key) + key)).existed;
   }
 
   /** Returns for each key whether it existed. For Keyv 5, returns whether any key existed. */
@@ -135,12 +147,21 @@ class KeyvStore {
 
   /** Deletes all keys of the namespace. */
   async clear(): Promise<void> {
-    await this.#store.clear(this.#prefix);
+    await this.#store.clear(this.#prefixOf());
   }
 
-  /** Yields all keys of the namespace with their values. */
-  async *iterator<Value>(): AsyncGenerator<[string, Value], void, undefined> {
-    const prefix = this.#prefix;
+  /**
+   * Yields all keys of the namespace with their values. Keyv 5 reads this property in its constructor, which lets the
+   * most recent of several instances iterate.
+   */
+  get iterator(): <Value>() => AsyncGenerator<[string, Value], void, undefined> {
+    const count = this.#instanceCount;
+    const getKeyPrefix = (): string => (count === this.#instanceCount ? `${this.namespace}:` : "");
+    return nameCallers({ iterate: <Value>() => this.#iterate<Value>(getKeyPrefix()) }).iterate;
+  }
+
+  async *#iterate<Value>(keyPrefix: string): AsyncGenerator<[string, Value], void, undefined> {
+    const prefix = this.#prefixOf(keyPrefix);
     for (let after = "", limit = FIRST_PAGE_LIMIT; ; ) {
       const { entries, more } = await this.#store.list(prefix, { after, limit });
       for (const { key, value } of entries) yield [key.slice(prefix.length), value as Value];
@@ -152,17 +173,11 @@ class KeyvStore {
   }
 
   /**
-   * Called once by the constructor of Keyv. The listener is never called, because the methods reject with their errors.
-   *
-   * @throws ConclaveError `INVALID_ARGUMENT` at the second call. Keyv does not say which instance calls a store, so two
-   * instances would read each other's values
+   * Each instance of Keyv calls this before it sets `namespace`. The listener is never called, because the methods reject
+   * with their errors.
    */
   on(_event: "error", _listener: ErrorListener): this {
-    if (this.#isInUse) {
-      const remedy = "Call keyvStore for each instance, and add listeners to the instance instead of its store.";
-      throw invalidArgument(`A store can serve only one instance of Keyv, because it has one namespace. ${remedy}`);
-    }
-    this.#isInUse = true;
+    if (this.#instanceCount++ > 0) this.#earlierNamespaces.add(this.namespace ?? "");
     return this;
   }
 }

@@ -36,18 +36,35 @@ export const KEYV_TESTS: Readonly<Record<string, (Keyv: typeof KeyvClass, client
     }
   },
 
-  "a second instance can't use the same store, and the first keeps its values": async (Keyv, client) => {
-    for (const [first, second] of [
+  "instances that share a store get their own values or an error": async (Keyv, client) => {
+    for (const [i, [first, second]] of [
       [{ namespace: "a" }, { namespace: "b" }],
-      [{ namespace: "a" }],
       [{}, { namespace: "b" }],
-    ]) {
-      const store = keyvStore(client);
-      const keyv = new Keyv({ store, ...first });
-      await keyv.set("key", 1);
-      assert.throws(() => new Keyv({ store, ...second }), /Call keyvStore for each instance/);
-      assert.is(await keyv.get("key"), 1);
+      [
+        { namespace: "a", useKeyPrefix: false },
+        { namespace: "b", useKeyPrefix: false },
+      ],
+    ].entries()) {
+      const store = keyvStore(client, { space: `shared ${i}` });
+      const all = [first, second].map((options) => new Keyv({ store, ...options }));
+      const errors: string[] = [];
+      for (const keyv of all) keyv.on("error", ({ message }) => errors.push(message));
+      for (const [value, keyv] of all.entries()) await keyv.set("key", value);
+      const hasKeyPrefix = "opts" in (all[0] as object) && i < 2;
+      assert.is(errors.length, hasKeyPrefix ? 0 : 2);
+      for (const keyv of all) await keyv.clear();
+      assert.match(errors.at(-1) ?? "", /Call keyvStore for each instance/);
+      const values = await Promise.all(all.map((keyv) => keyv.get("key").catch(() => undefined)));
+      assert.equal(values, hasKeyPrefix ? [0, 1] : [undefined, undefined]);
+      assert.equal(await entriesOf(all[0] as KeyvClass).catch(() => []), []);
     }
+  },
+
+  "instances with the same namespace can share a store": async (Keyv, client) => {
+    const store = keyvStore(client);
+    const [first, second] = [new Keyv({ store, namespace: "a" }), new Keyv({ store, namespace: "a" })];
+    await first.set("key", 1);
+    assert.equal([await second.get("key"), await entriesOf(first)], [1, [["key", 1]]]);
   },
 
   "clear deletes the current namespace after a change of the namespace": async (Keyv, client) => {

@@ -65,7 +65,7 @@ type Tests = (runner: Runner, keyv: typeof Keyv, store: () => KeyvStore) => void
 const loadKeyv = (project: string): typeof Keyv => createRequire(path.join(project, "main.js"))("keyv").Keyv;
 
 const test = suite("adapters: Keyv's own tests");
-const TITLE = "the store passes the package @keyv/test-suite, except where two instances share it";
+const TITLE = "the store passes the package @keyv/test-suite";
 if (SKIP_REASON !== null) test.skip(TITLE, SKIP_REASON);
 else {
   test(
@@ -87,9 +87,7 @@ else {
         count += runner.count;
       }
       assert.ok(count >= 39, "the tests were found");
-      assert.equal(failures.length, 1, failures.join("\n"));
-      // That test shares a store, with which the iterator of the first instance would yield the values of the second.
-      assert.match(failures[0] ?? "", /^iterator.* other namespaces: .*only one instance of Keyv/);
+      assert.equal(failures, []);
     },
     { timeoutMs: 200_000 },
   );
