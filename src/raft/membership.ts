@@ -48,7 +48,8 @@ export function handleChange(
   const { role, term } = raft;
   if (role.name !== "leader") effects.changes.push({ ticket, rejection: "not-leader" });
   else if (role.transfer !== null) effects.changes.push({ ticket, rejection: "transferring" });
-  else if (!canChangeMembers(raft, role)) {
+  // A leader whose removal was committed in this step is about to step down, and could not complete another change.
+  else if (!canChangeMembers(raft, role) || !isVoter(getConfiguration(raft), raft.config.id)) {
     const reason = hasCommittedInTerm(raft, role) ? "in-progress" : "not-ready";
     effects.changes.push({ ticket, rejection: { reason } });
   } else {

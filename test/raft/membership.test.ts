@@ -422,6 +422,19 @@ test("a removed leader leads until the new configuration is committed, and does 
   assert.is(ofType(sent, "timeout-now").length, 1, "it asks another server to take over");
 });
 
+test("a leader rejects a change in the step that commits its own removal, and steps down", () => {
+  const a = leaderA();
+  a.change(remove("a"));
+  for (const peer of ["b", "c"]) a.receive(peer, appendEntriesAccepted(1, 2));
+  a.receive("b", appendEntriesAccepted(1, 3));
+  a.step(
+    { type: "message", from: "c", message: appendEntriesAccepted(1, 3) },
+    { type: "change", ticket: 1, changes: [remove("b")] },
+  );
+  assert.equal(a.changes.at(-1), { ticket: 1, rejection: { reason: "in-progress" } });
+  assert.equal([a.role, membersOf(a)], ["follower", "b,c"]);
+});
+
 test("a removed leader asks the reachable voter with the most complete log to take over", () => {
   for (const isCut of [false, true]) {
     const a = leaderA();

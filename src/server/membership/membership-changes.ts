@@ -11,6 +11,7 @@ import {
   type ConfigurationChange,
   findMember,
   getConfiguration,
+  getConfigurationAt,
   getConfigurationEntry,
   isJoint,
   logIndex,
@@ -119,8 +120,7 @@ export class MembershipChanges {
   settle(): void {
     if (this.#appended.length === 0) return;
     const { commitIndex, role, log } = this.#context.raft;
-    const { index: newest, configuration } = getConfigurationEntry(this.#context.raft);
-    const isComplete = newest <= commitIndex && !isJoint(configuration);
+    const isComplete = !isJoint(getConfigurationAt(this.#context.raft, commitIndex));
     const appended = this.#appended;
     this.#appended = [];
     for (const change of appended) {
