@@ -4,6 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { hasCode } from "../../src/index.ts";
+import { outcomeOf } from "../../src/platform/retry.ts";
 import type { ClientEnvironment, Disk, DiskFile, Network, Socket } from "../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { encodeEntryData, encodeList } from "../../src/transport/protocol/entry.ts";
@@ -189,6 +190,28 @@ test("a member with a new address finds the others through the directory, althou
     await cluster.startServer("n1", { members, url });
     while ((await client.cluster.members()).find(({ id }) => id === "n1")?.url !== url) await sleep(10);
     assert.is((await client.get("k", { node: "n1" }))?.value, "1");
+  }));
+
+test("a change that is on its way to a leader that has removed itself and closes goes to the next leader", () =>
+  withNodes({}, async (nodes) => {
+    await nodes.found(["a", "b", "c"]);
+    const [leader, follower, other] = await nodes.byRole();
+    const leave = async (id: string): Promise<void> => {
+      await nodes.node(id).client.cluster.change([{ type: "remove", id }]);
+      await nodes.stop(id);
+    };
+    await Promise.all([leave(leader), sleep(0.6).then(() => leave(follower))]);
+    assert.is((await nodes.node(other).client.cluster.members()).map(({ id }) => id).join(), other);
+  }));
+
+test("a node that has stopped by itself rejects a change as not done, so that it can go to the next leader", () =>
+  withNodes({ nodes: 3 }, async (cluster) => {
+    await cluster.startServers();
+    const id = await cluster.leader();
+    await (await cluster.connect()).cluster.change([{ type: "remove", id }]);
+    await cluster.fatal.first(1);
+    const response = cluster.ref(cluster.system(), id).ask({ type: "change", changes: [] }, ASK);
+    assert.is(await response.catch(outcomeOf), "not-done");
   }));
 
 test("a leader records the incarnation of a node that was connected before it became a member", () =>

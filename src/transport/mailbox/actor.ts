@@ -20,7 +20,7 @@ export interface ActorRef<M, A> {
    *
    * @throws ConclaveError `TIMEOUT`, `ABORTED`, `UNREACHABLE`, `BUSY`, `CLOSED`, `TOO_LARGE`, `UNKNOWN_ACTOR`, or the
    * code with which the actor responds. For the first three codes, `details.isSent` is false if the message will
-   * certainly never arrive
+   * certainly never be handled
    */
   ask(message: M, options: AskOptions): Promise<A>;
 }

@@ -37,6 +37,10 @@ export class OpenAsk<A> {
     this.#start = start;
   }
 
+  get correlation(): number {
+    return this.#start.correlation;
+  }
+
   /** See `AskOptions.timeoutMs`. */
   get deadlineMs(): number {
     const { carrier } = this;
@@ -106,6 +110,8 @@ export class Asks {
   readonly #clock: Clock;
   readonly #alarm: Alarm;
   readonly #open: OpenAsks = new ShortLivedMap();
+  /** By link: the correlation of its `goAway` frame. */
+  readonly #highestRead = new WeakMap<object, number>();
   #lastCorrelation = 0;
   #isClosed = false;
 
@@ -165,10 +171,16 @@ export class Asks {
     }
   }
 
+  /** See `Kind.goAway`. The requests stay open until the link is lost, because responses might follow that frame. */
+  handleGoAway(correlation: number, link: object): void {
+    this.#highestRead.set(link, correlation);
+  }
+
   /** A link or endpoint was lost: fails its requests with `UNREACHABLE`. */
   lost(carrier: object, reason: string, isSent = true): void {
+    const highestRead = this.#highestRead.get(carrier) ?? MAX_CORRELATION;
     for (const request of [...this.#open.values()]) {
-      if (request.carrier === carrier) request.fail(unreachable(reason, isSent));
+      if (request.carrier === carrier) request.fail(unreachable(reason, isSent && request.correlation <= highestRead));
     }
   }
 
@@ -198,7 +210,7 @@ export class Asks {
   }
 }
 
-/** @param isSent whether the request might have arrived */
+/** @param isSent whether the request might have reached its actor */
 export const unreachable = (reason: string, isSent: boolean): ConclaveError =>
   new ConclaveError("UNREACHABLE", reason, { details: { isSent } });
 

@@ -1,6 +1,7 @@
 /** Actors: named mailboxes that are reached the same way in this process and in others. */
 
 export type * from "./actor.ts";
+export { unreachable } from "./asks.ts";
 export { routeTo } from "./links.ts";
 export { type Codec, isUrl, NO_RESPONSE, normalUrl, type Protocol, packed, variants } from "./protocol.ts";
 export { encodeTell } from "./remote.ts";

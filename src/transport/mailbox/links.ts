@@ -111,7 +111,7 @@ const NO_ROUTE: LinkAdmission = {
   code: CloseCode.goingAway,
   reason: "the relay has no link to a member with this URL",
 };
-const STOPPING = "the process is stopping";
+export const STOPPING = "the process is stopping";
 
 export class Links {
   readonly #options: LinksOptions;
@@ -170,6 +170,10 @@ export class Links {
       throw new ConclaveError("CLOSED", "The actor system was closed.");
     }
     return this.#listener.port;
+  }
+
+  get open(): Iterable<Link> {
+    return this.#openLinks.keys();
   }
 
   get openCount(): number {

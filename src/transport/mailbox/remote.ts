@@ -21,6 +21,11 @@ export const Kind = {
   ask: FIRST_FREE_KIND + 1,
   response: FIRST_FREE_KIND + 2,
   error: FIRST_FREE_KIND + 3,
+  /**
+   * The sender closes, and has read no request with a higher correlation than that of this frame. Such requests can be
+   * sent to another process, even if they are not idempotent (as after a GOAWAY of HTTP/2).
+   */
+  goAway: FIRST_FREE_KIND + 4,
 } as const;
 
 /** The largest responses of each traffic class. A response has the class of its request, unless it is larger. */

@@ -7,6 +7,7 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { ownField } from "../../platform/security/own-fields.ts";
 import { findMissingRight, nameOf, type Revocation } from "../../platform/security/rights.ts";
 import {
+  beginFrame,
   CLUSTER_VERSIONS,
   CloseCode,
   type Closing,
@@ -14,6 +15,7 @@ import {
   DEFAULT_LINK_LIMITS,
   decodeHello,
   encodeHello,
+  endFrame,
   type Frame,
   type Hello,
   type Link,
@@ -21,11 +23,12 @@ import {
   type LinkRejection,
   type RedialDelays,
   type Routes,
+  TrafficClass,
 } from "../link/index.ts";
 import type { ActorContext, ActorRef, Behaviour, Delivery, Peer, Responder, Sender } from "./actor.ts";
-import { Asks } from "./asks.ts";
+import { Asks, unreachable } from "./asks.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
-import { type FindRelay, type LinkEvent, Links, type ListenAt } from "./links.ts";
+import { type FindRelay, type LinkEvent, Links, type ListenAt, STOPPING } from "./links.ts";
 import { Mailbox } from "./mailbox.ts";
 import { type Envelope, normalUrl, type Protocol, parseAddress, readEnvelope } from "./protocol.ts";
 import { Kind, LinkPeer, RemoteRef, type Route, responderOver, sendError } from "./remote.ts";
@@ -120,6 +123,8 @@ export class ActorSystem {
   readonly #routes: Omit<Route, "send">;
   /** How many messages of each peer were rejected because of missing rights. */
   readonly #denials = new WeakMap<Peer, number>();
+  /** By link: the highest correlation of the requests that have arrived. */
+  readonly #highestRead = new WeakMap<Link, number>();
   #closing: Promise<void> | null = null;
 
   /** @throws ConclaveError `INVALID_ARGUMENT` if a name or the URL is not valid */
@@ -267,6 +272,9 @@ export class ActorSystem {
   async #end(): Promise<void> {
     this.#asks.closeAll();
     for (const actor of this.#actors.values()) actor.close();
+    for (const link of this.#links.open) {
+      link.send(endFrame(beginFrame(Kind.goAway, this.#highestRead.get(link) ?? 0), TrafficClass.control));
+    }
     await this.#links.close();
   }
 
@@ -296,7 +304,11 @@ export class ActorSystem {
       },
       local: (message, sender, responder) => put(message as M, sender, responder),
       link: (up, url, peer) => mailbox.putOwn({ type: "link", up, url, peer }),
-      close: () => mailbox.close(),
+      close: () => {
+        for (const delivery of mailbox.close()) {
+          if (delivery.type === "message") delivery.responder?.fail(unreachable(STOPPING, false));
+        }
+      },
     };
   }
 
@@ -373,6 +385,9 @@ export class ActorSystem {
         case Kind.error:
           this.#asks.failed(frame.correlation, link, frame.body);
           break;
+        case Kind.goAway:
+          this.#asks.handleGoAway(frame.correlation, link);
+          break;
         default:
           link.close(CloseCode.protocolError, `frames of kind ${frame.kind} are unknown`);
           return;
@@ -390,6 +405,7 @@ export class ActorSystem {
       link.close(CloseCode.protocolError, `a message has no valid envelope: ${messageOf(error)}`);
       return false;
     }
+    if (frame.correlation > (this.#highestRead.get(link) ?? 0)) this.#highestRead.set(link, frame.correlation);
     const actor = this.#actors.get(envelope.to);
     if (actor !== undefined) actor.remote(reader.raw(reader.remaining), { name: envelope.from, peer }, link, frame);
     else if (frame.kind === Kind.ask) sendError(link, frame, unknownActor(envelope.to));

@@ -1,13 +1,14 @@
 import { spawn } from "node:child_process";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { outcomeOf } from "../../../src/platform/retry.ts";
 import { network } from "../../../src/platform/runtime/network/network.ts";
 import { LinkKind } from "../../../src/transport/link/frame.ts";
 import { closeServers, codeOf, connect, Events, RawSocket, serve, turns } from "../../support/network.ts";
 import { frame, helloMessage, helloOf } from "../../support/peers.ts";
 import { RUNTIME_ARGUMENTS } from "../../support/runtime.ts";
 import { virtualSuite } from "../../support/suite.ts";
-import { ASK, echo, protocol, testActor, withSystems } from "../../support/systems.ts";
+import { ASK, echo, protocol, type TestRequest, testActor, withSystems } from "../../support/systems.ts";
 
 const test = virtualSuite("actor: closing");
 
@@ -33,6 +34,22 @@ test("closing fails open and later requests with CLOSED", () =>
     assert.equal([await codeOf(remote), await codeOf(local)], ["CLOSED", "CLOSED"]);
     assert.equal([await codeOf(ref.ask(echo(3), ASK)), await codeOf(own.ref.ask(echo(4), ASK))], ["CLOSED", "CLOSED"]);
     await closing;
+  }));
+
+test("of the requests to a closing system, only those that its actors have got count as possibly handled", () =>
+  withSystems(async (start) => {
+    const [home, caller] = [await start("home"), await start("caller")];
+    const [actor, other] = [testActor(home.system), testActor(home.system, "other")];
+    const ref = caller.system.ref(`${home.url}/actor`, protocol);
+    const ask = (request: TestRequest) => ref.ask(request, ASK).catch(outcomeOf);
+    const handled = ask({ do: "wait", value: 1 });
+    await actor.received.first(1);
+    const inMailbox = ask(echo(2));
+    await caller.system.ref(`${home.url}/other`, protocol).ask(echo(0), ASK);
+    const onItsWay = ask(echo(3));
+    await home.system.close();
+    assert.equal(await Promise.all([handled, inMailbox, onItsWay]), ["unknown", "not-done", "not-done"]);
+    assert.equal([actor.received.all.length, other.received.all.length], [1, 1]);
   }));
 
 test("a system with several links closes at once, and the other sides report the loss", () =>
