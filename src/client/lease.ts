@@ -30,6 +30,10 @@ const BLOCKED =
   "The event loop was blocked, or the process suspended, for so long that it can lose its locks, singletons and " +
   "actors. Move long work to a worker thread, or set `ttlMs` to five times the longest block. Set it in " +
   "`join` or `connect`, and in each call that passes its own `ttlMs`.";
+const SLOW_COMMITS =
+  "Leases expire before the cluster has confirmed them, because its commits take longer than `ttlMs`. This process " +
+  "gets no new lock, singleton or actor while that lasts. Raise `ttlMs` above the time of the slowest write, write " +
+  "less data at once, or give the nodes faster links and disks.";
 
 /** Shortens a time to live by the allowed clock drift. The client relies only on this shorter time. */
 export const safeTtlMs = (ttlMs: number): number => ttlMs * (1 - MAX_CLOCK_DRIFT);
@@ -186,11 +190,17 @@ export class SharedLease {
       void this.end(() => error);
     }
     if (this.#endReason !== null) return;
-    if (environment.clock.nowMs() - sentMs < this.ttlMs / 2) this.#extend(sentMs);
+    const tookMs = environment.clock.nowMs() - sentMs;
+    if (tookMs < this.ttlMs / 2) this.#extend(sentMs);
     else {
       // The response was so slow that half of the time to live is gone. Renews first, so that the holder gets enough
       // time.
-      this.#setTimer(safeTtlMs(this.ttlMs), () => void this.end(expired));
+      const { warn: report = warn } = environment;
+      this.#setTimer(safeTtlMs(this.ttlMs), () => {
+        // Warns only after this second slow response, because a change of the leader can explain the first one.
+        report("commits-slow", SLOW_COMMITS, `Opening a lease of ${this.ttlMs} ms took ${Math.round(tookMs)} ms.`);
+        void this.end(expired);
+      });
       await this.#renew();
     }
     this.#keepAlive();

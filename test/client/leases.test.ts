@@ -7,9 +7,11 @@ import type { TestCluster } from "../../src/tools/testing/index.ts";
 import { countEntries, whenAborted } from "../features/clients.ts";
 import { clusterWithMachines } from "../support/machines.ts";
 import { codeOf, eventually } from "../support/network.ts";
+import { withNodes } from "../support/nodes.ts";
 import { Numbers } from "../support/numbers.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep, virtualHost } from "../support/virtual-time.ts";
+import { collectWarningsStartingWith } from "../support/warnings.ts";
 
 const test = virtualSuite("client: leases");
 
@@ -89,6 +91,23 @@ test("callers that acquire and release in a loop share their entries, and keep o
   assert.is(await countEntries(cluster, () => Promise.all(["ann", "bob", "eve"].map(loop))), 6);
   assert.is(ids.size, 1);
 });
+
+test("a warning names `ttlMs` if commits keep taking longer than that, but not after a single slow commit", () =>
+  withNodes({ nodes: 1 }, async (nodes) => {
+    const warnings = collectWarningsStartingWith("Leases expire before");
+    const { client } = await nodes.start("n1");
+    await client.put("k", "1");
+    let slowUntilMs = performance.now() + 500;
+    assert.ok(virtualHost);
+    virtualHost.disk.delay = (operation) =>
+      operation === "sync" && performance.now() < slowUntilMs ? sleep(1_200) : null;
+    await (await client.lock("a", { ttlMs: 1_000 })).release();
+    assert.equal(warnings, []);
+    slowUntilMs = performance.now() + 10_000;
+    await client.lock("b", { ttlMs: 900 });
+    assert.is(warnings.length, 1);
+    assert.match(warnings.join(), "commits take longer than `ttlMs`");
+  }));
 
 test("a program that computes its times to live does not collect empty leases", async () => {
   await using cluster = await createCluster(1);
