@@ -8,6 +8,7 @@ import { hasCode } from "../platform/errors.ts";
 import { Backoff, isNodeFault, isRetryable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { ResponseTo } from "../transport/protocol/node.ts";
+import { ReadAhead, type SnapshotPart } from "../transport/protocol/snapshot-parts.ts";
 import { invalidResponse } from "./errors.ts";
 import type { LeaderTracker } from "./leader-tracker.ts";
 import type { BackupOptions } from "./options.ts";
@@ -43,7 +44,6 @@ const MAX_PART_FAILURES = 6;
 
 /** A snapshot that the node at `url` keeps for this client. */
 type KeptSnapshot = ResponseTo<{ type: "take-snapshot" }> & { readonly url: string };
-type Chunks = ResponseTo<{ type: "read-snapshot"; index: number; offset: number }>;
 
 /** See `ClusterAdmin.backup`. */
 export async function* readBackup(
@@ -104,17 +104,21 @@ function takeSnapshot(
 }
 
 async function* readParts(
-  { requests }: BackupsOptions,
+  { environment, requests }: BackupsOptions,
   { url, index, origin, total }: KeptSnapshot,
   leftMs: () => number,
   signal: AbortSignal | undefined,
 ): AsyncGenerator<BackupPart, void, undefined> {
-  const options = { to: { url }, repeatable: true, maxFailures: MAX_PART_FAILURES, signal };
-  let source: string | null = null;
-  for (let offset = 0; offset < total; ) {
-    const chunks = await requests.run({ ...options, timeoutMs: leftMs() }, (attempt) =>
+  const parts = new ReadAhead(environment.clock, (offset) => {
+    // A repeated request without an offset would get another part.
+    const maxFailures = offset === null ? 1 : MAX_PART_FAILURES;
+    return requests.run({ to: { url }, repeatable: true, maxFailures, timeoutMs: leftMs(), signal }, (attempt) =>
       attempt.ask({ type: "read-snapshot", index, offset }, PART_TIMEOUT_MS),
     );
+  });
+  let source: string | null = null;
+  for (let offset = 0; offset < total; ) {
+    const chunks = await parts.read(offset);
     source ??= chunks.source;
     if (chunks.source !== source || !isNextPart(chunks, offset, total)) throw invalidResponse();
     const file = { total: origin.byteLength + total, index, url };
@@ -126,7 +130,7 @@ async function* readParts(
 }
 
 /** Returns true if a response continues the snapshot at `offset`, and stays within the announced size. */
-function isNextPart({ bytes, next, total }: Chunks, offset: number, announced: number): boolean {
+function isNextPart({ bytes, next, total }: SnapshotPart, offset: number, announced: number): boolean {
   const end = offset + bytes.byteLength;
   return total === announced && bytes.byteLength > 0 && end === (next ?? total) && end <= total;
 }

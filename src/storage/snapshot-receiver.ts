@@ -12,7 +12,14 @@ import { dataError, removeIfExists, toDiskError } from "./files.ts";
 import { bytesOfFiles } from "./payload-format.ts";
 import type { PayloadReceiver } from "./payload-receiver.ts";
 import type { PayloadStore } from "./payload-store.ts";
-import { type ReadableSnapshot, relocated, selectRecords, type Transfer, toSourceOffset } from "./payload-transfer.ts";
+import {
+  type FileCopy,
+  type ReadableSnapshot,
+  relocated,
+  selectRecords,
+  type Transfer,
+  toSourceOffset,
+} from "./payload-transfer.ts";
 import { createLister } from "./payload-writer.ts";
 import { readSnapshot, scanChunks, writeSnapshot } from "./snapshot-file.ts";
 import {
@@ -125,6 +132,13 @@ export class SnapshotReceiver {
     const lacking = copies.map(({ info }) => info).filter(({ name }) => !this.#parts.payloads.hasIntact(name));
     const partialBytes = this.#isClosed ? 0 : (this.#payloadFile?.offset ?? 0);
     return bytesOfFiles(lacking) - partialBytes + (relocate === null ? 0 : this.#offset);
+  }
+
+  /** Returns whether this node lacks payloads between two offsets. False until the snapshot's own file is complete. */
+  lacksPayloads(from: number, to: number): boolean {
+    const isLacking = ({ info, ranges }: FileCopy): boolean =>
+      ranges.some(({ start, end }) => start < to && end > from) && !this.#parts.payloads.hasIntact(info.name);
+    return this.#transfer?.copies.some(isLacking) ?? false;
   }
 
   get isOpen(): boolean {

@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import type { BackupPart } from "../../src/client/backups.ts";
 import type { Responder } from "../../src/transport/mailbox/index.ts";
 import type { NodeMessage, NodeResponse } from "../../src/transport/protocol/node.ts";
-import { codeOf } from "../support/network.ts";
+import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type FakeNode, failing, scriptedError, silent, withFakes } from "./fakes.ts";
 
@@ -16,14 +16,16 @@ const WHOLE = [...ORIGIN, ...STATE];
 
 /** Lets a node serve a snapshot, at most `maxBytes` at a time. Returns the list to which it adds each request. */
 function serveSnapshot(node: FakeNode, source = "s", requests: string[] = [], maxBytes = 4): string[] {
+  let end = 0;
   const script = (message: NodeMessage, responder: Responder<NodeResponse>): boolean => {
     if (message.type === "take-snapshot") {
       requests.push(`${node.id} take`);
       responder.ok({ type: "snapshot", index: 5, total: STATE.byteLength, origin: ORIGIN });
     } else if (message.type === "read-snapshot") {
-      requests.push(`${node.id} read ${message.offset}`);
-      const bytes = STATE.slice(message.offset, message.offset + maxBytes);
-      const end = message.offset + bytes.byteLength;
+      const offset = message.offset ?? end;
+      requests.push(`${node.id} read ${offset}`);
+      const bytes = STATE.slice(offset, offset + maxBytes);
+      end = offset + bytes.byteLength;
       const next = end === STATE.byteLength ? null : end;
       responder.ok({ type: "chunks", bytes, next, total: STATE.byteLength, fileBytes: 0, source });
     } else return false;
@@ -59,6 +61,14 @@ test("a backup is read from the leader part by part, and then its snapshot is re
     assert.equal(await fileOf((await client()).cluster.backup()), WHOLE);
     assert.equal(requests, ["n1 take", "n1 read 0", "n1 read 4", "n1 read 8"]);
     assert.equal(await n1.released.first(1), [5]);
+  }));
+
+test("the next part of a backup is requested while the program handles the current part", () =>
+  withFakes(async ({ client, n1 }) => {
+    const requests = serveSnapshot(n1);
+    const parts = (await client()).cluster.backup()[Symbol.asyncIterator]();
+    await parts.next();
+    await eventually("the second request", () => requests.includes("n1 read 4"));
   }));
 
 test("only the part that was lost with its link is requested again", () =>
@@ -192,10 +202,10 @@ test("a backup starts again if a part is empty, too long or of another snapshot"
     ]) {
       const requests = serveSnapshot(n1);
       const [script] = n1.otherScript;
-      let reads = 0;
       n1.otherScript.unshift((message, responder) => {
-        if (message.type === "read-snapshot" && ++reads === 2) responder.ok(wrong);
-        else script?.(message, responder);
+        if (message.type !== "read-snapshot" || requests.length !== 2) script?.(message, responder);
+        else if (message.offset === null) responder.fail(scriptedError("BUSY"));
+        else responder.ok(wrong);
         return true;
       });
       assert.equal(await fileOf(reader.cluster.backup()), WHOLE);

@@ -14,7 +14,7 @@ import { codeOf, eventually } from "../support/network.ts";
 import { type Nodes, type ServerOptions, withNodes } from "../support/nodes.ts";
 import { defineCounter } from "../support/numbers.ts";
 import { virtualSuite } from "../support/suite.ts";
-import { createContext } from "./context.ts";
+import { createContext, createPeer } from "./context.ts";
 import { Replicas, until } from "./discovery/replicas.ts";
 import { ASK } from "./requests.ts";
 
@@ -200,7 +200,10 @@ test("a part of a snapshot is not sent if the node stops while it reads that par
     return { bytes: new Uint8Array(1), next: 1, done: true };
   };
   const context = createContext({ store: { all: [], readChunks } });
-  assert.is(await codeOf(createParts(context).snapshots.read(5, 0)), "BUSY");
+  const [peer, { promise, resolve: ok, reject: fail }] = [createPeer("n2"), Promise.withResolvers()];
+  context.peers.add(peer);
+  createParts(context).snapshots.serve(5, 0, peer, { ok, fail });
+  assert.is(await codeOf(promise), "BUSY");
 });
 
 test("if no majority agrees, all nodes report that at every comparison, and keep running", () =>

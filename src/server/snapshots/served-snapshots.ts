@@ -10,6 +10,7 @@ import {
 } from "../../storage/index.ts";
 import type { Peer, Responder } from "../../transport/mailbox/index.ts";
 import type { NodeResponse } from "../../transport/protocol/node.ts";
+import { PartCursor, type SnapshotPart } from "../../transport/protocol/snapshot-parts.ts";
 import type { NodeContext } from "../context.ts";
 
 /** The maximum number of snapshots that are kept for clients at a time. */
@@ -34,7 +35,7 @@ interface ServedSnapshot {
   info: SnapshotInfo | null;
   /** Null until the size of the backup is known. */
   reader: Reader | null;
-  isReading: boolean;
+  readonly cursor: PartCursor;
   expiresAt: number;
 }
 
@@ -87,7 +88,7 @@ export class ServedSnapshots {
       peer,
       info: null,
       reader: null,
-      isReading: false,
+      cursor: new PartCursor(),
       expiresAt: this.#after(MAX_IDLE_MS),
     };
     this.#backups.add(backup);
@@ -112,24 +113,19 @@ export class ServedSnapshots {
   }
 
   /** Responds with the next part of a backup. @throws ConclaveError `COMPACTED`, `BUSY` */
-  read(index: number, offset: number, peer: Peer | null, responder: Responder<NodeResponse>): void {
+  read(index: number, offset: number | null, peer: Peer | null, responder: Responder<NodeResponse>): void {
     const backup = this.#find(index, peer);
     if (backup?.reader == null) {
       throw new ConclaveError("COMPACTED", `The snapshot at index ${index} is not kept any more. Start a new backup.`);
     }
-    if (backup.isReading) throw busy("Another part of this snapshot is being read.", RETRY_MS);
-    backup.isReading = true;
+    const { reader, cursor } = backup;
     backup.expiresAt = this.#after(MAX_IDLE_MS);
     if (peer !== null && backup.peer !== peer) this.#context.actor.watch(peer);
     backup.peer = peer;
-    this.#readPart(backup.reader, offset)
-      .then(responder.ok, responder.fail)
-      .finally(() => {
-        backup.isReading = false;
-      });
+    cursor.read(offset, (start) => this.#readPart(reader, start)).then(responder.ok, responder.fail);
   }
 
-  async #readPart(reader: Reader, offset: number): Promise<NodeResponse> {
+  async #readPart(reader: Reader, offset: number): Promise<SnapshotPart> {
     const bytes = await reader.read(offset, this.#snapshots.maxPartBytes);
     const { info } = reader;
     const [total, end] = [totalBytesOf(info), offset + bytes.byteLength];

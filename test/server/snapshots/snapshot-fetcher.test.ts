@@ -11,6 +11,7 @@ import {
 } from "../../../src/raft/index.ts";
 import { SnapshotFetcher } from "../../../src/server/snapshots/snapshot-fetcher.ts";
 import { SnapshotStore } from "../../../src/storage/index.ts";
+import { PartCursor } from "../../../src/transport/protocol/snapshot-parts.ts";
 import { turns } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
 import { createContext, createPeer } from "../context.ts";
@@ -30,14 +31,17 @@ async function createFetcher(onRequest: (offset: number) => void = () => {}) {
   const { bytes: total } = await remote.write({ index: 5, term: 1, configuration }, pieces);
   const disk = new MemoryDisk([FOLDER]);
   const context = createContext({ store: await SnapshotStore.open(disk, FOLDER, { salt: 1 }) });
-  const requests: number[] = [];
+  const requests: (number | null)[] = [];
+  const cursor = new PartCursor();
   const peer = createPeer("n2", {
     async respond(message) {
       if (message.type !== "read-snapshot") throw new Error(`unexpected message: ${message.type}`);
       requests.push(message.offset);
-      onRequest(message.offset);
-      const { bytes, next, done } = await remote.readChunks(5, message.offset, PART_BYTES);
-      return { type: "chunks", bytes, next: done ? null : next, total, fileBytes: total, source: "n2/1" };
+      return cursor.read(message.offset, async (offset) => {
+        onRequest(offset);
+        const { bytes, next, done } = await remote.readChunks(5, offset, PART_BYTES);
+        return { type: "chunks", bytes, next: done ? null : next, total, fileBytes: total, source: "n2/1" };
+      });
     },
   });
   context.peers.add(peer);
@@ -63,6 +67,14 @@ test("a snapshot that does not fit on the disk leaves space for votes, and is fe
   disk.freeBytes = 10_000_000;
   context.clock.advance(1_000);
   assert.is(await fetch(), true);
+});
+
+test("a node requests parts ahead, and requests no part twice", async () => {
+  const offsets: number[] = [];
+  const { fetch, requests } = await createFetcher((offset) => offsets.push(offset));
+  assert.is(await fetch(), true);
+  assert.equal(new Set(requests.slice(2)), new Set([null]));
+  assert.is(new Set(offsets).size, requests.length);
 });
 
 test("a node that stops closes the file of a snapshot, and keeps the received part", async () => {

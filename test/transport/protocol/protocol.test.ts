@@ -110,7 +110,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   members: fc.record({ type: literal("members"), ofLeader: fc.constant(true as const) }, { requiredKeys: ["type"] }),
   "take-snapshot": fc.record({ type: literal("take-snapshot") }),
   "release-snapshot": fc.record({ type: literal("release-snapshot"), index: count }),
-  "read-snapshot": fc.record({ type: literal("read-snapshot"), index: count, offset: count }),
+  "read-snapshot": fc.record({ type: literal("read-snapshot"), index: count, offset: fc.option(count, { nil: null }) }),
   transfer: fc.record({ type: literal("transfer"), to: fc.option(name, { nil: null }) }),
 };
 
