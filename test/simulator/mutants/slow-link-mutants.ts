@@ -95,6 +95,32 @@ export const SLOW_LINK_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "provisional-position-not-in-votes",
+    rule: "A vote carries the position of provisional renewals, because the next leader might not have stored it.",
+    profile: "slow-links",
+    caughtBy: ["mutual-exclusion"],
+    edits: [
+      {
+        file: "server/raft-sender.ts",
+        find: 'message.type === "request-vote-response" ? this.#provisional.position : null',
+        replace: "null",
+      },
+    ],
+  },
+  {
+    name: "provisional-position-not-stored",
+    rule: "A node stores the position of provisional renewals on its disk, so that it survives a restart.",
+    profile: "slow-links",
+    caughtBy: ["mutual-exclusion"],
+    edits: [
+      {
+        file: "server/requests/provisional-renewals.ts",
+        find: "await identity.storeProvisional(this.position ?? position);",
+        replace: "",
+      },
+    ],
+  },
+  {
     name: "probe-resends-entries",
     rule: "The probe for a slow follower does not make the leader send its entries again.",
     profile: "slow-links",

@@ -8,7 +8,7 @@ import { joinWithHooks } from "../../../src/join/join.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import type { Environment } from "../../../src/platform/runtime/environment.ts";
-import { getLeader, type Raft } from "../../../src/raft/index.ts";
+import { getLeader, logIndex, type Raft } from "../../../src/raft/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import { Recorder } from "../../../src/server/monitoring/recorder.ts";
 import { CLUSTER, getUrl } from "../cluster/settings.ts";
@@ -27,10 +27,11 @@ const CLOCK_RATES = { min: 0.995, max: 1.005 };
 /** Small, so that a follower that returns has to fetch a snapshot. */
 const SMALL_LOG = { ...DEFAULT_LIMITS, maxLogBytes: 512 * 1024, maxSegmentBytes: 64 * 1024 };
 const OPERATIONS_PER_CLIENT = 2;
+const LAST_BYTES = 900_000;
 const MAX_RUN_MS = 3_600_000;
 const POLL_MS = 100;
 /** The numbers of the faults, see `SimulationOptions.faults`. */
-const Fault = { slowLinks: 1, follower: 2, leader: 3 } as const;
+const Fault = { slowLinks: 1, follower: 2, leader: 3, partition: 4, restart: 5 } as const;
 
 interface Node {
   readonly process: Process;
@@ -82,7 +83,7 @@ class SlowLinksSimulation {
     );
     await log.runUntil(() => isDone || this.#scheduler.nowMs > MAX_RUN_MS);
     if (!isDone) log.report("calls-answered", `the calls have not ended within ${MAX_RUN_MS} ms`);
-    return log.getResult([], ["slow-link", "kill"]);
+    return log.getResult([], ["slow-link", "kill", "partition"]);
   }
 
   async #takeSteps(): Promise<void> {
@@ -123,13 +124,45 @@ class SlowLinksSimulation {
     if (returnedDisk !== null) await this.#catchUp(follower, returnedDisk);
     if (!losesLeader || !this.#isAllowed(Fault.leader)) return;
     // The holder's renewals wait behind this write, so the next leader might lack renewals that were confirmed.
-    executor.put("last", this.#values.create(900_000)).catch(() => {});
-    await this.#sleep(prng.between(0, 20_000));
+    await this.#untilReplicating(leader, executor.put("last", this.#values.create(LAST_BYTES)));
+    await this.#replaceLeader(leader);
+    await handedOver;
+  }
+
+  /** Waits until the followers have all entries before the last write, or that write has ended. */
+  async #untilReplicating(leader: string, write: Promise<unknown>): Promise<void> {
+    const { log } = (this.#nodes.get(leader) as Node).raft as Raft;
+    const from = logIndex(log.lastIndex + 1);
+    const isAppended = (): boolean => log.slice(from, Infinity)?.some(({ data }) => data.length > LAST_BYTES) ?? true;
+    let hasEnded = false;
+    void write.catch(() => {}).then(() => (hasEnded = true));
+    while (!hasEnded && !isAppended()) await this.#sleep(POLL_MS);
+    await this.#sleep(2 * POLL_MS);
+  }
+
+  /**
+   * Kills the leader after a while. Its successor might know of provisional renewals only from the votes, because it
+   * was cut off from the leader, or only from its disk, because it has restarted.
+   */
+  async #replaceLeader(leader: string): Promise<void> {
+    const prng = this.#prng;
+    const followers = this.#ids.filter((id) => id !== leader);
+    const isSplit = prng.chance(0.8) && this.#isAllowed(Fault.partition);
+    const restarts = prng.chance(0.5) && this.#isAllowed(Fault.restart);
+    if (isSplit) {
+      const minority = followers.splice(0, Math.floor(followers.length / 2));
+      this.#log.addFault(Fault.partition, "partition", `${leader} from ${minority}`);
+      this.#network.partition([leader], minority);
+    }
+    await this.#sleep(prng.between(0, 12_000));
     this.#stableLeader = null;
     this.#values.isChecked = false;
-    this.#network.partition(["holder"], this.#ids);
+    // The executor would repeat its write, which would delay the contender until the holder knows.
+    this.#network.partition(["holder", "executor"], this.#ids);
+    // Followers that see their link close would always win the election.
+    if (isSplit) this.#network.partition([leader], followers);
     this.#kill(Fault.leader, leader);
-    await handedOver;
+    if (restarts) await Promise.all(followers.map((id) => this.#start(id, this.#kill(Fault.restart, id))));
   }
 
   async #operate(client: Client, prefix: string, layout: Layout, prng: Prng): Promise<void> {
