@@ -24,7 +24,6 @@ const IS_OWN = Symbol("is own");
  * whatever the `timeoutMs` of the client is. It never times out while data is being sent.
  */
 export const OWN_REQUEST: object = { [IS_OWN]: true };
-const OWN_TIMEOUTS: Timeouts = { timeoutMs: undefined, getDefaultMs: () => SHORT_TIMEOUT_MS };
 
 const IS_URGENT = Symbol("is urgent");
 /** The options of a command that may overtake the client's earlier commands, such as the extension of a running job. */
@@ -40,7 +39,7 @@ export interface CallStart<T> {
   readonly startMs: number;
   /** The option `timeoutMs` of the call. */
   readonly givenMs: number | undefined;
-  readonly client: Timeouts;
+  readonly client: Pick<CallsOptions, "timeoutMs" | "getDefaultMs">;
   /** See `shortIf`. */
   readonly isShort: (() => boolean) | undefined;
   /** See `OWN_REQUEST`. */
@@ -64,11 +63,12 @@ export abstract class OpenCall<T> {
     this.#start = start;
   }
 
-  /** Can change while the call is open, see `shortIf` and `Timeouts.getDefaultMs`. */
+  /** Can change while the call is open, see `shortIf` and `CallsOptions.getDefaultMs`. */
   get timeoutMs(): number {
-    const { givenMs, client, isShort } = this.#start;
+    const { givenMs, client, isShort, isOwn } = this.#start;
     if (givenMs !== undefined) return givenMs;
-    const clientMs = client.timeoutMs ?? client.getDefaultMs();
+    if (isOwn) return SHORT_TIMEOUT_MS;
+    const clientMs = client.timeoutMs ?? client.getDefaultMs?.() ?? DEFAULT_TIMEOUT_MS;
     return isShort?.() === true ? Math.min(clientMs, SHORT_TIMEOUT_MS) : clientMs;
   }
 
@@ -92,9 +92,8 @@ export abstract class OpenCall<T> {
   getExpiryMs(postponedMs: number): number {
     const { givenMs, client, isOwn } = this.#start;
     const { startMs, timeoutMs } = this;
-    if (givenMs === undefined && timeoutMs !== client.timeoutMs) {
-      return Math.max(startMs, postponedMs, this.transferMs) + timeoutMs;
-    }
+    const isChosen = givenMs !== undefined || (!isOwn && timeoutMs === client.timeoutMs);
+    if (!isChosen) return Math.max(startMs, postponedMs, this.transferMs) + timeoutMs;
     return (isOwn ? Math.max(startMs, this.transferMs) : startMs) + timeoutMs;
   }
 
@@ -127,16 +126,12 @@ export abstract class OpenCall<T> {
   }
 }
 
-/** The timeouts of a client, for calls that have none of their own. */
-interface Timeouts {
-  /** The option `timeoutMs` of the client. */
-  readonly timeoutMs: number | undefined;
-  /** Returns the timeout of a client without that option. It can grow, but never shrinks. */
-  getDefaultMs(): number;
-}
-
-export interface CallsOptions extends Timeouts {
+export interface CallsOptions {
   readonly environment: Pick<ClientEnvironment, "clock" | "closed">;
+  /** The option `timeoutMs` of the client, for calls that have none of their own. */
+  readonly timeoutMs: number | undefined;
+  /** Returns the timeout of a client without that option, in place of `DEFAULT_TIMEOUT_MS`. It must never shrink. */
+  getDefaultMs?(): number;
   readonly maxCalls: number;
 }
 
@@ -190,8 +185,7 @@ export class Calls {
     return new Promise((resolve, reject) => {
       checkTimeout(givenMs);
       const startMs = environment.clock.nowMs();
-      const isOwn = IS_OWN in options;
-      const client = isOwn ? OWN_TIMEOUTS : this.#options;
+      const [client, isOwn] = [this.#options, IS_OWN in options];
       const call = create({ startMs, givenMs, client, isShort, isOwn, resolve, reject, onEnd: this.#onEnd });
       call.openEntry = this.#open.add(call);
       if (signal !== undefined) this.#listen(call, signal);

@@ -106,12 +106,7 @@ export class ActorCalls implements CallOwner {
   constructor(options: ActorCallsOptions) {
     const { environment, placement } = options;
     this.#options = options;
-    this.#calls = new Calls({
-      environment,
-      timeoutMs: undefined,
-      getDefaultMs: () => DEFAULT_TIMEOUT_MS,
-      maxCalls: MAX_CALLS,
-    });
+    this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
     this.#alarm = new Alarm(environment.clock, () => this.#sendDue());
     this.#repetitions = new TokenRate(environment.clock);
     this.#conversations = new Conversations(options);
