@@ -2,6 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { SHORT_TIMEOUT_MS } from "../../client/call.ts";
 import { checkTtl, Leases } from "../../client/leases.ts";
 import type { ConnectOptions } from "../../client/options.ts";
 import { BaseClient } from "../../features/base-client.ts";
@@ -59,7 +60,6 @@ export const ETCD_OPTIONS: OptionTypes<EtcdOptions> = {
   ttlMs: "number?",
 };
 
-const DEFAULT_TIMEOUT_MS = 5_000;
 const DEFAULT_MAX_CALLS = 10_000;
 
 /**
@@ -84,7 +84,7 @@ export class EtcdClient extends BaseClient {
   /** @internal Use `connect`. */
   constructor({ nodes, prefix = "", user, tls, ...options }: EtcdOptions) {
     const base = { clock: standardClock, random: standardRandom, network };
-    const { timeoutMs = DEFAULT_TIMEOUT_MS, maxCalls = DEFAULT_MAX_CALLS } = options;
+    const { timeoutMs = SHORT_TIMEOUT_MS, maxCalls = DEFAULT_MAX_CALLS } = options;
     const urls = parseUrls(nodes);
     checkSecurity(urls, user, tls);
     checkTtl(options.ttlMs);
