@@ -42,9 +42,10 @@ export function transition(
   state.batch.bytes += details?.value?.byteLength ?? 0;
 
   if (from === "active" && to !== "active") context.clearTimer(jobTimer(name, job.id));
-  // The two times can come from the clocks of different processes.
-  if (from === "active" && isFinished(job))
-    queue.durationsMs.push(Math.max(0, job.finishedAt - (job.processedAt ?? 0)));
+  if (from === "active" && isFinished(job)) {
+    // The two times can come from the clocks of different processes.
+    queue.durationsMs.push(Math.max(0, job.finishedAt - (job.processedAt ?? job.finishedAt)));
+  }
   store(queue, before, after, context);
   const group = groupRow(queue, groupOf(job));
   updateGroup(queue, type === "started" ? countStart(queue, group, context) : group, context);

@@ -1,6 +1,6 @@
 /**
- * The histograms of the durations of jobs. They are not replicated. Only the process that has appended an entry as the
- * leader counts its jobs, so neither a follower nor a process that replays the log counts a job again.
+ * The histograms of the durations of jobs. They are not replicated. Only the leader counts jobs, and only for the entries
+ * of its own term, so neither a follower nor a process that replays the log counts a job again.
  */
 
 import { Histogram, type Metric } from "../../../platform/codec/prometheus.ts";
@@ -15,21 +15,13 @@ const newHistogram = (): Histogram => new Histogram(2 ** -6, 19);
 export class Durations {
   readonly #host: SoftStateHost;
   readonly #byLabel = new Map<string, Histogram>();
-  /** The most recent term that this process has led. It can apply entries of that term after it has stepped down. */
-  #term: number | null = null;
 
   constructor(host: SoftStateHost) {
     this.#host = host;
   }
 
-  /** Call this in each turn of the node. */
-  updateTerm(): void {
-    this.#term = this.#host.getTerm() ?? this.#term;
-  }
-
   observe(queue: string, durationsMs: readonly number[]): void {
-    this.updateTerm();
-    if (this.#host.replicated.time.term !== this.#term) return;
+    if (this.#host.replicated.time.term !== this.#host.getTerm()) return;
     const histogram = this.#histogramOf(this.#statistics?.get(queue) === undefined ? OTHER_QUEUES : queue);
     for (const ms of durationsMs) histogram.observe(ms / 1_000);
   }

@@ -193,7 +193,6 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
 
   /** Sends the notifications that are due. */
   run(): void {
-    this.#durations.updateTerm();
     if (this.#heldBack.size > 0 && this.#checkedIndex < this.#host.replicated.appliedIndex) this.#checkHeldBack();
     if (this.#due.size + this.#notified.size === 0) return;
     this.#replaceLateWorkers();
