@@ -49,7 +49,6 @@ import {
   type KeepJobs,
   SCHEDULED,
   type SimilarJob,
-  sumOfBytes,
 } from "../records.ts";
 
 /** The maximum length of the stored message of a failed attempt, in UTF-16 code units. */
@@ -349,17 +348,18 @@ export const createQueueArgs = () => ({
 });
 
 /**
- * Finds the data and results in the arguments of a command, and checks them against the leader's limit, which can be
- * lower than the client's. Jobs from a transaction are committed already, and have their own limit.
+ * Checks all bytes in the arguments of a command against the leader's limit, which can be lower than the client's. Data
+ * that is sent as a string is short. Jobs from a transaction are committed already, and have their own limit.
  */
 export function checkSizes(command: string, args: unknown, maxValueBytes: number): void {
   const visit = (name: string, field: unknown): void => {
-    if (Array.isArray(field)) for (const item of field) visit(name, name === "similar" ? { data: item?.[1] } : item);
-    else if (typeof field === "string" || field instanceof Uint8Array) {
-      if (name === "data" || name === "result") checkValueSize(name, sumOfBytes(field), maxValueBytes);
-      // This is a message, or the result or the error of a step.
-      if (name === "value") checkValueSize(name, sumOfBytes(field), Math.max(maxValueBytes, MAX_STEP_ERROR_BYTES));
-    } else if (isObject(field)) for (const entry of Object.entries(field)) visit(...entry);
+    if (field instanceof Uint8Array) {
+      // Progress has its own limit. So has the error of a step, which is sent as its `value`.
+      const isExempt = name === "progress" || (name === "value" && field.byteLength <= MAX_STEP_ERROR_BYTES);
+      if (!isExempt) checkValueSize("data or result", field.byteLength, maxValueBytes);
+    } else if (isObject(field)) {
+      for (const [key, inner] of Object.entries(field)) visit(key, inner);
+    }
   };
   if (command !== "pushFromOutbox") visit("", args);
 }
