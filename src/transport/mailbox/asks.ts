@@ -37,10 +37,6 @@ export class OpenAsk<A> {
     this.#start = start;
   }
 
-  get correlation(): number {
-    return this.#start.correlation;
-  }
-
   /** See `AskOptions.timeoutMs`. */
   get deadlineMs(): number {
     const { carrier } = this;
@@ -110,8 +106,8 @@ export class Asks {
   readonly #clock: Clock;
   readonly #alarm: Alarm;
   readonly #open: OpenAsks = new ShortLivedMap();
-  /** By link: the correlation of its `goAway` frame. */
-  readonly #highestRead = new WeakMap<object, number>();
+  /** By link: the highest correlation that the peer has read, according to its `goAway` frame. */
+  readonly #readByPeer = new WeakMap<object, number>();
   #lastCorrelation = 0;
   #isClosed = false;
 
@@ -173,14 +169,14 @@ export class Asks {
 
   /** See `Kind.goAway`. The requests stay open until the link is lost, because responses might follow that frame. */
   handleGoAway(correlation: number, link: object): void {
-    this.#highestRead.set(link, correlation);
+    this.#readByPeer.set(link, correlation);
   }
 
   /** A link or endpoint was lost: fails its requests with `UNREACHABLE`. */
   lost(carrier: object, reason: string, isSent = true): void {
-    const highestRead = this.#highestRead.get(carrier) ?? MAX_CORRELATION;
-    for (const request of [...this.#open.values()]) {
-      if (request.carrier === carrier) request.fail(unreachable(reason, isSent && request.correlation <= highestRead));
+    const highestRead = this.#readByPeer.get(carrier) ?? MAX_CORRELATION;
+    for (const [correlation, request] of [...this.#open.entries()]) {
+      if (request.carrier === carrier) request.fail(unreachable(reason, isSent && correlation <= highestRead));
     }
   }
 
