@@ -60,13 +60,10 @@ export function toTlsUrl(url: string): string {
   return protocol === "wss:" ? url : `wss://${hostname}:${port || 80}${pathname}${search}`;
 }
 
+type Dial = (options: unknown, done: (error: Error | null, connection?: Duplex) => void) => void;
+
 /** @param dial opens a connection that does not leave this host, in place of one to the URL. It needs no TLS */
-export function connect(
-  url: string,
-  options: SocketOptions,
-  handlers: SocketHandlers,
-  dial?: (done: (error: Error | null, connection?: Duplex) => void) => void,
-): Socket {
+export function connect(url: string, options: SocketOptions, handlers: SocketHandlers, dial?: Dial): Socket {
   const { security, maxMessageBytes } = ownFields(options);
   const encryption = security?.encryption;
   const left = dial ? [] : [...protectionsOf(url, security)];
@@ -83,13 +80,12 @@ export function connect(
     const tls = protection === "none" ? {} : tlsOptions(protection, encryption, (seen) => (certificate = seen));
     const address = protection === "none" ? url : toTlsUrl(url);
     const mask = needsNoMask(address) ? { generateMask: leaveMaskAtZero } : {};
-    const upgrade = (_options: unknown, done: Parameters<typeof requestTls>[2]): void => {
+    const upgrade: Dial = (_options, done) => {
       const request = requestTls(url, tls, done);
       cancelUpgrade = () => void request.destroy();
     };
-    const local = dial && ((_options: unknown, done: Parameters<typeof dial>[0]): void => dial(done));
     // The types of `ws` lack the form of `createConnection` that has a callback.
-    const route: object = { agent: undefined, createConnection: protection === "upgrade" ? upgrade : local };
+    const route: object = { agent: undefined, createConnection: protection === "upgrade" ? upgrade : dial };
     const settings = { ...SOCKET_OPTIONS, ...mask, ...tls, ...route, maxPayload: maxMessageBytes };
     const socket = new WebSocket(address, LINK_PROTOCOL, { ...settings, finishRequest });
     let hasOpened = false;

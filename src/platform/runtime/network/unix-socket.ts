@@ -28,7 +28,7 @@ export const connectToPortOrSocket: Network["connect"] = (url, options, handlers
     new Promise((resolve, reject) => {
       const connection = net.connect({ path: address }, () => resolve(connection)).on("error", reject);
     });
-  return connect("ws://localhost", options, handlers, (done) => {
+  return connect("ws://localhost", options, handlers, (_options, done) => {
     withSocketAddress(dir, base, open).then((connection) => done(null, connection), done);
   });
 };
