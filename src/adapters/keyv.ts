@@ -151,8 +151,8 @@ class KeyvStore {
   }
 
   /**
-   * Yields all keys of the namespace with their values. Keyv 5 reads this property in its constructor, which lets the
-   * most recent of several instances iterate.
+   * Yields all keys of the namespace with their values. If several namespaces share this store, only the most recent
+   * instance of Keyv 5 can iterate. This is a getter, because each instance reads it once, in its constructor.
    */
   get iterator(): <Value>() => AsyncGenerator<[string, Value], void, undefined> {
     const count = this.#instanceCount;
