@@ -227,9 +227,8 @@ export class Mover {
       const batch = all.slice(done, done + count);
       const rows = batch.map(({ job }) => job);
       try {
-        if (
-          !(await translateRejections(this.#machine.pushFromOutbox({ queue, round, rows }, { ...OWN_REQUEST, signal })))
-        ) {
+        const pushing = this.#machine.pushFromOutbox({ queue, round, rows }, { ...OWN_REQUEST, signal });
+        if (!(await translateRejections(pushing))) {
           this.#round = null;
           result.stopped.add(queue);
           return;

@@ -93,9 +93,8 @@ export async function runOnce(
         then: [{ put: key, value: MARK + id, ttlMs: rememberMs }],
         else: [{ get: key }],
       } as const;
-      const { succeeded, results } = await retryUntilAvailable(environment, () =>
-        store.transaction(finish, OWN_REQUEST),
-      );
+      const send = () => store.transaction(finish, OWN_REQUEST);
+      const { succeeded, results } = await retryUntilAvailable(environment, send);
       lease.forget();
       if (succeeded || results[0]?.value === MARK + id) return true;
     } catch (error) {

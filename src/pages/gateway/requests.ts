@@ -239,11 +239,8 @@ export class Following implements OpenRequest, Follower {
     const changes: FeedValue[] = [];
     let revision = 0;
     const list = async (signal: AbortSignal) => {
-      const page = await this.#page.shared.context.client.list(this.prefix, {
-        ...OWN_REQUEST,
-        limit: MAX_LIST_LIMIT,
-        signal,
-      });
+      const { client } = this.#page.shared.context;
+      const page = await client.list(this.prefix, { ...OWN_REQUEST, limit: MAX_LIST_LIMIT, signal });
       ({ revision } = page);
       if (!page.more) return page;
       this.#page.addBytes(page.entries.reduce((bytes, { key, value }) => bytes + key.length + value.length, 0));
