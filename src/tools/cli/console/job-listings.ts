@@ -120,9 +120,8 @@ function durationText(job: JobInfo<unknown>, { clock }: ConsoleContext): string 
   if (processedAt === null) return null;
   if (state === "active") return `${duration(clock.timeMs() - processedAt)} so far`;
   // A child or `cancel` can end a job long after its last run.
-  if (finishedAt === null || (state === "failed" && (failureCause === "child" || failureCause === "cancelled")))
-    return null;
-  return duration(finishedAt - processedAt);
+  const hasEndedLater = state === "failed" && (failureCause === "child" || failureCause === "cancelled");
+  return finishedAt === null || hasEndedLater ? null : duration(finishedAt - processedAt);
 }
 
 const CANCELLING = "cancelled, its worker has not stopped it yet";
@@ -255,21 +254,9 @@ function jobTable(
     state === "waiting-children"
       ? "Jobs that wait for children"
       : `${state.replace(/^./, (first) => first.toUpperCase())} jobs`;
-  const columns = [
-    "id",
-    "name",
-    "group",
-    "attempts",
-    time,
-    "duration",
-    "waits because",
-    "process",
-    "note",
-    "data",
-    "cause",
-    last,
-  ];
-  return withoutEmpty(["group", "duration", "waits because", "process", "note", "cause"], { title, columns, rows });
+  const details = ["duration", "waits because", "process", "note"];
+  const columns = ["id", "name", "group", "attempts", time, ...details, "data", "cause", last];
+  return withoutEmpty(["group", ...details, "cause"], { title, columns, rows });
 }
 
 function reasonTable(
@@ -327,8 +314,8 @@ const jobs = listingCommand({
     const selection = { ...(group !== undefined && { group }), ...(reason && { reason }) };
     const filter = { ...selection, ...(text && { name: text }), ...(after && { after }) };
     const tables = [queueTable(summary, context), ...(ofGroup ? [groupTable("Group", name, [ofGroup], context)] : [])];
-    const hasReasons = states.includes("failed") && counts.failed > 0 && (text ?? after ?? isBlocked) === undefined;
-    const reasons = hasReasons ? await readReasons(name, selection, context) : undefined;
+    const showsReasons = states.includes("failed") && counts.failed > 0 && (text ?? after ?? isBlocked) === undefined;
+    const reasons = showsReasons ? await readReasons(name, selection, context) : undefined;
     if (reasons?.reasons.length) tables.push(reasonTable(summary, selection, reasons, context));
     const result = { jobs: [] as JobInfo<unknown>[], more: false, ...(reasons && { failures: reasons }) };
     for (const state of states) {
@@ -352,7 +339,8 @@ const jobs = listingCommand({
       result.more ||= next !== undefined;
     }
     const inGroup = group === undefined ? "" : ` in the group "${group}"`;
-    const none = `No ${isBlocked ? "blocked" : (stateText ?? "such")} jobs${inGroup}${text === undefined ? "" : ` with the id or name "${text}"`}${withReason(reason)}.`;
+    const matching = text === undefined ? withReason(reason) : ` with the id or name "${text}"`;
+    const none = `No ${isBlocked ? "blocked" : (stateText ?? "such")} jobs${inGroup}${matching}.`;
     const note = isUnused(summary) ? 'The queue has no jobs and no workers. "queues" lists the others.' : none;
     if (result.jobs.length === 0) tables.push({ title: "Jobs", columns: [], rows: [], note });
     const start = ["jobs", ...(group === undefined ? [] : ["--group", group])];
