@@ -83,17 +83,13 @@ function rankOf(state: State, name: string, ends: Ends | undefined, { nowMs, quo
   if (queue?.blocked) return 0;
   if (queue && findRestriction(queue, quota)?.hold) return 1;
   const [completed, failed, retried] = ends ?? [0, 0, 0];
-  const job = lastFailureOf(state, name);
-  if (failed > 0 || (job !== null && nowMs - job.sinceMs < RECENT_MS)) return 2;
+  const lastFailed = state.history.listOf(name, "failed")?.first;
+  const hasFailure = lastFailed !== undefined && lastFailed.cause !== "cancelled";
+  if (failed > 0 || (hasFailure && nowMs - lastFailed.sinceMs < RECENT_MS)) return 2;
   if (retried > 0) return 3;
   const [waiting, active] = [queue?.lists.waiting.size ?? 0, queue?.lists.active.size ?? 0];
   if (waiting > 0 && completed === 0 && active === 0) return 4;
-  return waiting + active + completed > 0 || job !== null ? 5 : 6;
-}
-
-function lastFailureOf({ history }: State, name: string) {
-  const job = history.listOf(name, "failed")?.first;
-  return job === undefined || job.cause === "cancelled" ? null : job;
+  return waiting + active + completed > 0 || hasFailure ? 5 : 6;
 }
 
 const activityOf = (row: StatisticsRow | undefined, nowMs: number): Activity | null =>
