@@ -6,7 +6,7 @@
 import type { KeepJobs as BullKeepJobs, JobJson, JobsOptions, ParentKeys } from "bullmq";
 import { MAX_STACKS_LENGTH, STACK_SEPARATOR } from "../../features/queue/bounds.ts";
 import { toStack } from "../../features/queue/caller/reader.ts";
-import { decodeJson, encodeJsonData, limitData, readData } from "../../features/queue/data.ts";
+import { decodeJson, encodeJsonData, limitData, readData, type SizeLimit } from "../../features/queue/data.ts";
 import { MAX_REASON_LENGTH } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
 import type { Entry } from "../../features/queue/machine/producers.ts";
@@ -20,7 +20,6 @@ import {
   withoutUndefined,
 } from "../../features/queue/records.ts";
 import { shorten } from "../../platform/errors.ts";
-import type { Limits } from "../../platform/limits.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 
 export const DEFAULT_PREFIX = "bull";
@@ -78,11 +77,8 @@ type Metadata = Omit<JobsOptions, "jobId" | "repeatJobKey"> & {
 
 type NewJob = Pick<JobJson, "name" | "data" | "opts" | "timestamp" | "repeatJobKey">;
 
-export function toEntry(
-  limits: Pick<Limits, "maxValueBytes">,
-  { name, data, opts, timestamp, repeatJobKey }: NewJob,
-  id: string | undefined,
-): Entry {
+export function toEntry(limit: SizeLimit, job: NewJob, id: string | undefined): Entry {
+  const { name, data, opts, timestamp, repeatJobKey } = job;
   const options = opts as JobsOptions;
   const { priority, delay = 0, lifo, telemetry } = options;
   const attempts = Math.ceil(toBounded(options.attempts ?? 0));
@@ -95,7 +91,7 @@ export function toEntry(
   return withoutUndefined({
     id: id || undefined,
     name: String(name ?? "").toWellFormed(),
-    data: limitData(limits, encodeJsonData(data)),
+    data: limitData(limit, encodeJsonData(data)),
     createdAt: Math.floor(timestamp),
     at: dueAt && Math.max(0, dueAt - delayMs),
     delayMs,
@@ -117,15 +113,10 @@ function toBackoff(backoff: JobsOptions["backoff"]): Backoff | undefined {
   return { type: type as Backoff["type"], delayMs: toBounded(delay), ...(jitter && { jitter }) };
 }
 
-export function toLinkedEntry(
-  limits: Pick<Limits, "maxValueBytes">,
-  job: JobJson,
-  id: string | undefined,
-  awaitsChildren?: boolean,
-): Entry {
+export function toLinkedEntry(limit: SizeLimit, job: JobJson, id: string | undefined, awaitsChildren?: boolean): Entry {
   const { parent } = job;
   const { deduplication } = job.opts as JobsOptions;
-  const entry = toEntry(limits, job, id);
+  const entry = toEntry(limit, job, id);
   if ((parent ?? deduplication ?? awaitsChildren) === undefined) return entry;
   return {
     ...entry,

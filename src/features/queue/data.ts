@@ -42,13 +42,11 @@ export function encodeAgain(data: unknown): Uint8Array {
 /** Like `encodeJobData`, for a value that is JSON text already. */
 export const encodeJsonData = (json: string): JobData => (json.length <= MAX_TEXT_LENGTH ? json : encodeValue(json));
 
+export type SizeLimit = Pick<Limits, "maxValueBytes">;
+
 /** Returns encoded data if a client may send it. @throws ConclaveError `TOO_LARGE` */
-export function limitData<Data extends JobData | undefined>(
-  { maxValueBytes }: Pick<Limits, "maxValueBytes">,
-  data: Data,
-  name = "data",
-): Data {
-  checkValueSize(name, sumOfBytes(data), maxValueBytes);
+export function limitData<Data extends JobData | undefined>(limit: SizeLimit, data: Data, name = "data"): Data {
+  checkValueSize(name, sumOfBytes(data), limit.maxValueBytes);
   return data;
 }
 

@@ -5,15 +5,14 @@ import type { ClientOf, Emission } from "../../client/machine-client.ts";
 import { hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import type { SizeLimit } from "./data.ts";
 import type { queues } from "./machine/machine.ts";
 import type { QueueChange, Transition } from "./transitions.ts";
 import { readWhenAvailable } from "./unavailable.ts";
 
 /** The part of a client with which the machine of queues is called. */
-export interface QueueAccess {
+export interface QueueAccess extends SizeLimit {
   readonly environment: ClientEnvironment;
-  /** The option of the client. */
-  readonly maxValueBytes: number;
   /** @param added options for all calls, see `ClientActor.machine` */
   machine(added?: object): ClientOf<typeof queues>;
 }
