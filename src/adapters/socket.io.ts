@@ -31,9 +31,9 @@ export interface AdapterOptions {
  * Returns an adapter for Socket.IO, with which the servers of several processes work as one: broadcasts,
  * `fetchSockets`, `socketsJoin`, `disconnectSockets` and so on reach the clients of all of them.
  *
- * Other servers receive an event at most once, and only if it has at most 1 MiB. Clients of this server receive it even
- * if the cluster can't be reached. With the option `connectionStateRecovery` of Socket.IO, a client that loses its
- * connection gets the events that it has missed, from whichever server it connects to.
+ * Other servers receive an event at most once, and only if it fits into `maxValueBytes`. Clients of this server receive
+ * it even if the cluster can't be reached. With the option `connectionStateRecovery` of Socket.IO, a client that loses
+ * its connection gets the events that it has missed, from whichever server it connects to.
  *
  * @example
  * ```ts

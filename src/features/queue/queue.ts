@@ -48,7 +48,8 @@ export interface Schedule {
 }
 
 /**
- * A queue of jobs. The data and the result of a job are plain values of up to 1 MiB each, see the guide "Values".
+ * A queue of jobs. The data and the result of a job are plain values, see the guide "Values". Each can have up to
+ * `maxValueBytes`, by default 1 MiB.
  */
 export interface Queue<T> {
   readonly name: string;
@@ -99,7 +100,8 @@ export interface Queue<T> {
    * Sends a message to an unfinished job, for `job.receive`. The cluster keeps the message, but the job can end
    * without asking for it. Returns false if the job already has a message with the same `options.id`.
    *
-   * @param value a plain value of up to 1 MiB. It can't be null or undefined, which stand for a timeout and a sleep
+   * @param value a plain value of up to `maxValueBytes`. It can't be null or undefined, which stand for a timeout and a
+   * sleep
    * @throws ConclaveError `JOB_FINISHED`, `JOB_NOT_FOUND`, `TOO_LARGE`, `QUOTA_EXCEEDED`, `INVALID_ARGUMENT`
    * @experimental
    */

@@ -29,7 +29,7 @@ export const NACK_OPTIONS: OptionTypes<NackOptions> = {
 
 /** Options of `ack`. */
 export interface AckOptions extends CallOptions {
-  /** The result of the job, of up to 1 MiB. `Queue.result` returns it. */
+  /** The result of the job, of up to `maxValueBytes` (1 MiB). `Queue.result` returns it. */
   readonly result?: unknown;
 }
 
@@ -197,9 +197,9 @@ export interface Job<T> {
    */
   getChildren<R = unknown>(): Promise<ChildResult<R>[]>;
   /**
-   * Runs a function once, and stores its result, a plain value of up to 1 MiB. When the job runs again, the call returns
-   * the stored result. A step is identified by its name, and by the number of earlier steps with that name. It runs
-   * twice only if its attempt ends before the result is stored, so use `idempotencyKey`.
+   * Runs a function once, and stores its result, a plain value of up to `maxValueBytes`. When the job runs again, the call
+   * returns the stored result. A step is identified by its name, and by the number of earlier steps with that name. It
+   * runs twice only if its attempt ends before the result is stored, so use `idempotencyKey`.
    *
    * If the function throws, the job's attempt fails, and this call does not return. Only the error of the final attempt,
    * or an `UnrecoverableError`, reaches the caller. That error is stored, and is thrown again in each later run.
