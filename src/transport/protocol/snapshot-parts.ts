@@ -46,12 +46,12 @@ export class ReadAhead {
    * @throws what a request with an offset throws
    */
   async read(offset: number): Promise<SnapshotPart> {
-    const part = (await this.#takeAhead(offset)) ?? (await this.#measure(offset));
+    const part = (await this.#takeAhead(offset)) ?? (await this.#requestAndAdapt(offset));
     const { next, total, bytes } = part;
     while (next !== null && this.#ahead.length < this.#maxAhead) {
       const expectedStart = next + this.#ahead.length * bytes.byteLength;
       if (expectedStart >= total || !this.#isNeeded(expectedStart, expectedStart + bytes.byteLength)) break;
-      this.#ahead.push(this.#measure(null).catch(() => null));
+      this.#ahead.push(this.#requestAndAdapt(null).catch(() => null));
     }
     return part;
   }
@@ -67,7 +67,8 @@ export class ReadAhead {
     return null;
   }
 
-  async #measure(offset: number | null): Promise<SnapshotPart> {
+  /** Requests a part, and adapts the number of parts ahead to the time that the response takes. */
+  async #requestAndAdapt(offset: number | null): Promise<SnapshotPart> {
     const startMs = this.#clock.nowMs();
     const part = await this.#request(offset);
     const isSlow = this.#clock.nowMs() - startMs > SLOW_PART_MS;
@@ -79,9 +80,8 @@ export class ReadAhead {
 /** Returns null unless the part contains `offset`. */
 function restOf(part: SnapshotPart, offset: number): SnapshotPart | null {
   const restBytes = (part.next ?? part.total) - offset;
-  return restBytes > 0 && restBytes <= part.bytes.byteLength
-    ? { ...part, bytes: part.bytes.subarray(-restBytes) }
-    : null;
+  if (restBytes <= 0 || restBytes > part.bytes.byteLength) return null;
+  return { ...part, bytes: part.bytes.subarray(-restBytes) };
 }
 
 /** The side of the sender. It serves the requests of one receiver, one after the other. */
