@@ -100,7 +100,7 @@ export class ClientActor implements StateMachineClient {
   readonly #createUrgentCommands: () => Commands;
   readonly #queries: Queries;
   readonly #watches: Watches;
-  /** The clients of machines, by the options that they add to each call, and by definition. */
+  /** The clients of machines, by the options that they add to each call (`this` for none), and by definition. */
   readonly #machines = new WeakMap<object, WeakMap<object, unknown>>();
   readonly #listeners: Listeners = { leader: new Set(), "link-failed": new Set() };
   readonly #closing = new AbortController();

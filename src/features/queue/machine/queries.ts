@@ -133,7 +133,7 @@ export interface JobsRequest extends Selection {
 export interface ReasonCount {
   readonly pattern: string;
   count: number;
-  /** The reason itself, if all of these jobs have the same reason. */
+  /** The reason itself, or null if these jobs have different reasons. */
   reason: string | null;
   readonly lastFailedAt: number;
 }

@@ -8,13 +8,13 @@ import type { SoftStates } from "../../../machine/machine.ts";
 /** The name of the actor that has the waits, see `leader.ts`. */
 export const WAITS_ACTOR = "waits";
 
-/** The first two reports do no harm if their command fails afterwards. */
+/** A report does no harm if its command fails afterwards, except for `handleDurations`. */
 export interface WorkerReports {
   /** Reports that the number of a queue's jobs that can start might have changed. */
   handleChange(queue: string): void;
   /** Reports that a worker has asked for jobs. @param heldBack its queue, if the response says that it is held back */
   handleTake(consumer: string, heldBack: string | null): void;
-  /** Reports how long the jobs have run that a command has finished. Call it only when the command has succeeded. */
+  /** Reports the durations of the jobs that a command has finished. Call it only when the command has succeeded. */
   handleDurations(queue: string, durationsMs: readonly number[]): void;
 }
 
