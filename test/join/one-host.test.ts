@@ -596,6 +596,15 @@ test("join takes maxValueBytes and timeoutMs, and warns if a later call in the p
   assert.not(warnings.some((text) => text.startsWith('"timeoutMs"')));
 });
 
+test("after a takeover, the node has the maxValueBytes of the first call of join in its process", async () => {
+  const dataDir = createFolder();
+  const holder = await joinSeparately(dataDir);
+  await using first = await load(dataDir, { maxValueBytes: 2_000 });
+  await using _second = await load(dataDir, { maxValueBytes: 1_000 });
+  await holder.close();
+  await first.client.put("a", "x".repeat(1_500));
+});
+
 for (const [name, script] of Object.entries(CLEAN_UPS)) {
   for (const thread of [false, true]) {
     test.skipIf(NO_SIGNALS).slow(`after ${name}, two processes share one node (thread: ${thread})`, async () => {
