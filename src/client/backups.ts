@@ -41,6 +41,11 @@ const MAX_STALL_MS = 60_000;
 const PART_TIMEOUT_MS = 10_000;
 /** After this many failures of one part, the download starts over with another node. */
 const MAX_PART_FAILURES = 6;
+/**
+ * A request without an offset is not repeated, because it would get another part. It waits behind earlier parts, so only
+ * `PART_TIMEOUT_MS` limits its time.
+ */
+const AHEAD = { maxFailures: 1, timeoutMs: Number.POSITIVE_INFINITY };
 
 /** A snapshot that the node at `url` keeps for this client. */
 type KeptSnapshot = ResponseTo<{ type: "take-snapshot" }> & { readonly url: string };
@@ -110,9 +115,8 @@ async function* readParts(
   signal: AbortSignal | undefined,
 ): AsyncGenerator<BackupPart, void, undefined> {
   const parts = new ReadAhead(environment.clock, (offset) => {
-    // A repeated request without an offset would get another part.
-    const maxFailures = offset === null ? 1 : MAX_PART_FAILURES;
-    return requests.run({ to: { url }, repeatable: true, maxFailures, timeoutMs: leftMs(), signal }, (attempt) =>
+    const limits = offset === null ? AHEAD : { maxFailures: MAX_PART_FAILURES, timeoutMs: leftMs() };
+    return requests.run({ to: { url }, repeatable: true, ...limits, signal }, (attempt) =>
       attempt.ask({ type: "read-snapshot", index, offset }, PART_TIMEOUT_MS),
     );
   });

@@ -1,5 +1,6 @@
 /** Backups by a client, while messages are lost and nodes fail. */
 
+import { sleep } from "../support/virtual-time.ts";
 import * as assert from "uvu/assert";
 import type { BackupPart } from "../../src/client/backups.ts";
 import type { Responder } from "../../src/transport/mailbox/index.ts";
@@ -69,6 +70,21 @@ test("the next part of a backup is requested while the program handles the curre
     const parts = (await client()).cluster.backup()[Symbol.asyncIterator]();
     await parts.next();
     await eventually("the second request", () => requests.includes("n1 read 4"));
+  }));
+
+test("parts that were requested ahead do not expire while earlier parts arrive", () =>
+  withFakes(async ({ client, n1 }) => {
+    const requests = serveSnapshot(n1, "s", [], 1);
+    const [serve] = n1.otherScript;
+    let served = Promise.resolve();
+    n1.otherScript = [
+      (message, responder) => {
+        served = served.then(() => sleep(requests.length < 5 ? 0 : 1_500)).then(() => void serve?.(message, responder));
+        return true;
+      },
+    ];
+    assert.equal(await fileOf((await client()).cluster.backup({ timeoutMs: 2_000 })), WHOLE);
+    assert.is(requests.length, 1 + STATE.length);
   }));
 
 test("only the part that was lost with its link is requested again", () =>
