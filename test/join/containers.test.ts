@@ -97,4 +97,21 @@ full("containers with Node and Deno share the node", () => takeOverInBothDirecti
 full("containers with Deno and Bun share the node", () => takeOverInBothDirections(DENO, BUN));
 full("containers with Bun and Node share the node", () => takeOverInBothDirections(BUN, NODE));
 
+full("Bun does not take a paused container for dead, although the queue of its socket is full", async () => {
+  const volume = fs.mkdtempSync(path.join(root, "volume-"));
+  const paused = startContainer(volume, [...BUN.flat(), APP]);
+  await tryLock(paused, "a");
+  const program = Number(fs.readFileSync(`/proc/${paused.child.pid}/task/${paused.child.pid}/children`, "utf8"));
+  process.kill(program, "SIGSTOP");
+  const check = path.join(root, "check.mjs");
+  fs.writeFileSync(
+    check,
+    `import { findOwner } from ${JSON.stringify(path.join(PROJECT, "src/platform/runtime/disk/data-lock.ts"))};
+    let checks = 0;
+    while (checks < 5_000 && (await findOwner(process.argv[2] + "/one-host")) !== null) checks++;
+    console.log(JSON.stringify({ checks }));`,
+  );
+  assert.equal(await startContainer(volume, [...BUN.flat(), check]).line(() => true), { checks: 5_000 });
+});
+
 test.run();

@@ -159,7 +159,7 @@ export async function ownerState(folder: string, owner: Owner, isCopy = false): 
   const response = await withSocketAddress(folder, socket, connect).catch((): State => "unknown");
   if (response !== "refused") return response;
   if (await hasOriginalSocket(path.join(folder, socket), owner)) {
-    if (await mayBeOverloaded(owner)) return "running";
+    if (await mayBeOverloaded(folder, socket, owner)) return "running";
   } else if (!isCopy) {
     if (pidScope !== "" && pidScope === (await scopeOf(folder, false))) return processState(owner);
     const ownBootId = await readBootId();
@@ -176,9 +176,15 @@ const hasOriginalSocket = async (file: string, { socketInode }: Owner): Promise<
  * Whether the owner might still be running although it has refused a connection. macOS and Bun also refuse connections
  * if hundreds of them wait for a paused process.
  */
-async function mayBeOverloaded({ pid, started }: Owner): Promise<boolean> {
-  if (process.platform !== "darwin" && !("Bun" in globalThis)) return false;
-  return pid !== process.pid && started !== "" && started === (await processStart(pid));
+async function mayBeOverloaded(folder: string, socket: string, { pid, started }: Owner): Promise<boolean> {
+  const bun: { fetch(url: string, options: object): Promise<unknown> } | undefined = Reflect.get(globalThis, "Bun");
+  if (process.platform !== "darwin" && bun === undefined) return false;
+  if (pid !== process.pid && started !== "" && started === (await processStart(pid))) return true;
+  if (process.platform !== "linux" || bun === undefined) return false;
+  // A process id means nothing in another container. Only the `fetch` of Bun reports a full queue as EAGAIN.
+  const request = (unix: string) => bun.fetch("http://localhost/", { unix, signal: AbortSignal.timeout(CHECK_MS) });
+  const error: unknown = await withSocketAddress(folder, socket, request).catch((thrown) => thrown);
+  return hasSystemCode(error, ["EAGAIN"]) || (error instanceof Error && error.name === "TimeoutError");
 }
 
 /**
