@@ -1,12 +1,12 @@
 /** Backups by a client, while messages are lost and nodes fail. */
 
-import { sleep } from "../support/virtual-time.ts";
 import * as assert from "uvu/assert";
 import type { BackupPart } from "../../src/client/backups.ts";
 import type { Responder } from "../../src/transport/mailbox/index.ts";
 import type { NodeMessage, NodeResponse } from "../../src/transport/protocol/node.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { type FakeNode, failing, scriptedError, silent, withFakes } from "./fakes.ts";
 
 const test = virtualSuite("client: backups");

@@ -79,6 +79,15 @@ test("the program's calls succeed if the cluster returns after 20 s", async () =
   assert.equal([...new Set(await Promise.all(calls))], ["resolved"]);
 });
 
+test("tryLock waits for as long as its own timeoutMs", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const client = await connectAndKill(cluster);
+  const lock = client.tryLock("a", { timeoutMs: 60_000 });
+  await sleep(20_000);
+  await cluster.restart("n1");
+  assert.ok((await lock)?.isHeld);
+});
+
 test("a client that has never reached the cluster fails after 5 s, and its first calls wait longer once it has", async () => {
   collectWarningsStartingWith("");
   await using cluster = await testCluster();

@@ -2,6 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { SHORT_TIMEOUT_MS } from "../../client/call.ts";
 import { abortedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
@@ -127,6 +128,8 @@ interface AcquireOptions {
   readonly signal?: AbortSignal | undefined;
   /** The subject of error messages, such as `The singleton "mailer"`. Default: the result of `describe`. */
   readonly what?: string | undefined;
+  /** If true, a request that does not wait for a permit is still repeated until the cluster responds. */
+  readonly isRepeated?: boolean;
 }
 
 /** A lock that several reentrant calls of this client share. Only the first call asks the cluster. */
@@ -166,8 +169,10 @@ export class Locks {
   }
 
   async tryLock(name: string, options: LockOptions): Promise<Lock | null> {
+    const { ttlMs, timeoutMs = 0 } = options;
+    const isRepeated = timeoutMs > SHORT_TIMEOUT_MS;
     const held = await withTimeout(this.#clock, options, `the lock "${name}"`, async (signal) =>
-      this.#request(keyOf("lock", name), 1, { ttlMs: options.ttlMs, signal }, null, false),
+      this.#request(keyOf("lock", name), 1, { ttlMs, signal, isRepeated }, null, false),
     );
     return held === null ? null : new AcquiredLock(held, name);
   }
@@ -249,7 +254,7 @@ export class Locks {
   async #request(
     key: string,
     permits: number,
-    { ttlMs, signal, what = describe(key) }: AcquireOptions,
+    { ttlMs, signal, what = describe(key), isRepeated = false }: AcquireOptions,
     value: unknown,
     wait: boolean,
   ): Promise<HeldLock | null> {
@@ -262,7 +267,7 @@ export class Locks {
       return ask().then((granted) => granted ?? this.#leases.waitForEnds(ttlMs).then(ask));
     };
     const { lease, result } = await tracing.lock.trace({ phase: "wait", name: key }, () =>
-      this.#leases.acquireWithoutSignal({ ttlMs, signal, wait, what }, (handle) =>
+      this.#leases.acquireWithoutSignal({ ttlMs, signal, wait: wait || isRepeated, what }, (handle) =>
         // The backend might be waiting for the lease to open, and that wait ignores the signal.
         translateRejections(rejectOnAbort(attempt(handle), signal)),
       ),
