@@ -5,8 +5,10 @@
 
 import type { JobsOptions, RepeatableOptions } from "bullmq";
 import { STARTS } from "../../features/queue/caller/call-order.ts";
+import { encodeJsonData, limitData } from "../../features/queue/data.ts";
 import type { SchedulerJobRequest } from "../../features/queue/machine/bullmq/job-schedulers.ts";
 import { isName } from "../../features/shared/checks.ts";
+import { MAX_VALUE_BYTES } from "../../platform/limits.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { CallWindow, type Machine } from "./connection.ts";
 import { bullError } from "./errors.ts";
@@ -40,6 +42,9 @@ function nextTimeOf(
   return offset ? Math.floor(alignedAfter(nowMs, every, offset)) : nowMs;
 }
 
+/** Only the process that creates a scheduler applies its own limit, so that a worker's lower limit can't stop it. */
+const ANY_SIZE = { maxValueBytes: MAX_VALUE_BYTES };
+
 export abstract class Schedulers extends Producer {
   readonly #upserts = new CallWindow();
 
@@ -52,6 +57,7 @@ export abstract class Schedulers extends Producer {
     jobOptions: JobsOptions,
   ): Promise<[string, number]> {
     const id = String(givenId);
+    limitData(this.link.queues, encodeJsonData(data));
     // An interval from an environment variable is a string, which `+` would concatenate instead of add.
     const repetition = given.every
       ? { ...given, every: Number(given.every), offset: Number(given.offset ?? 0) }
@@ -74,7 +80,7 @@ export abstract class Schedulers extends Producer {
         const request = {
           ...this.#toRequest(id, template, timeMs, jobOptions),
           previous,
-          template: JSON.stringify(template),
+          template: limitData(ANY_SIZE, JSON.stringify(template), "template of the scheduler"),
         };
         const response = await machine.addSchedulerJob(request);
         if (response === "added") return [request.job.id, Math.max(0, timeMs - nowMs)];
@@ -127,7 +133,7 @@ export abstract class Schedulers extends Producer {
     // For a pattern, the worker computes the next time from `prevMillis`.
     const previous = options.prevMillis !== undefined && { prevMillis: timeMs };
     const opts = { ...options, ...previous, repeat, jobId, timestamp, delay: Math.max(0, timeMs - timestamp) };
-    const job = toEntry(this.link.queues, { name, data, opts, timestamp, repeatJobKey: id }, jobId);
+    const job = toEntry(ANY_SIZE, { name, data, opts, timestamp, repeatJobKey: id }, jobId);
     return { queue: this.queue, id, timeMs, job: { ...job, id: jobId } };
   }
 

@@ -11,6 +11,7 @@ import { createBackend } from "../../../src/adapters/bullmq.ts";
 import { type ClusterNode, ConclaveError, join } from "../../../src/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 import { freePort } from "../../support/systems.ts";
@@ -172,6 +173,23 @@ test("add warns of the option repeat of BullMQ 5, but not for a copy of a schedu
   await queue.add("old", {}, { repeat: { every: 1_000 } } as object);
   await queue.close();
   assert.match(warnings.join(), /upsertJobScheduler/);
+});
+
+test("a worker with a lower maxValueBytes continues a scheduler", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = new Queue("scheduled", OPTIONS, createBackend(cluster.client));
+  await queue.upsertJobScheduler("often", { every: 10, limit: 2 }, { data: "x".repeat(2_000) });
+  const worker = new Worker(
+    "scheduled",
+    async () => {},
+    OPTIONS,
+    createBackend(await cluster.connect({ maxValueBytes: 1_000 })),
+  );
+  try {
+    for (let i = 0; i < 2; i++) await once(worker, "completed");
+  } finally {
+    await closeAll(worker, queue);
+  }
 });
 
 test.run();
