@@ -583,6 +583,13 @@ const CLEAN_UPS = {
   "the folder was replaced by a copy": "mv one-host old && cp -a old one-host",
 };
 
+test("a command can append while a program with the default maxValueBytes runs the node", async () => {
+  const dataDir = createFolder();
+  await using _program = await joinSeparately(dataDir);
+  await using client = (await connectByOptions({ dataDir })).client;
+  await client.append("log", "a", LONG_TIMEOUT);
+});
+
 test("join takes maxValueBytes and timeoutMs, and warns if a later call in the process has other values", async () => {
   const dataDir = createFolder();
   await using first = await load(dataDir, { maxValueBytes: 2_000_000, timeoutMs: 60_000 });

@@ -183,9 +183,10 @@ export function checkSizes(command: Uint8Array, settings: SizeLimits, space = ""
     if (error instanceof ConclaveError) throw error;
     return; // The state machine rejects invalid commands.
   }
-  if ("maxValueBytes" in decoded && canAppend(decoded)) {
-    checkValueSize("value after an append", decoded.maxValueBytes, limits.maxValueBytes);
-  }
+  if (!("maxValueBytes" in decoded) || decoded.maxValueBytes <= limits.maxValueBytes || !canAppend(decoded)) return;
+  const problem = `This client lets \`append\` grow a value to ${decoded.maxValueBytes} bytes.`;
+  const remedy = `The leader's limit is ${limits.maxValueBytes}. Pass the same \`maxValueBytes\` in every process.`;
+  throw new ConclaveError("TOO_LARGE", `${problem} ${remedy}`);
 }
 
 const canAppend = (command: Command): boolean =>

@@ -319,8 +319,8 @@ function appendToValue(
     const isTwoByte = typeof suffix === "string" && (hasTwoByteText(entry) || isTwoByteText(suffix));
     return { value: concatenate(entry.value, suffix), bytes, isTwoByte };
   }
-  const message = `${quoteKey(key)} would have ${bytes} bytes after the append. The limit is ${maxValueBytes}.`;
-  return { code: "TOO_LARGE", message };
+  const message = `${quoteKey(key)} would have ${bytes} bytes after the append.`;
+  return { code: "TOO_LARGE", message: `${message} The limit, which \`maxValueBytes\` sets, is ${maxValueBytes}.` };
 }
 
 /**
