@@ -250,7 +250,7 @@ test("a holder that was replaced without noticing it serves no read", async (hos
   const [next] = await start();
   replica.getLoss = () => "silence";
   await add(next);
-  assert.is(await codeOf(old.client.counter("calls").get()), "TIMEOUT");
+  assert.is(await codeOf(old.client.counter("calls").get({ timeoutMs: 5_000 })), "TIMEOUT");
 });
 
 for (const loss of ["request", "silence"] as const) {
