@@ -35,7 +35,8 @@ export const createCacheWorkload: CreateFeatureWorkload = (context) => {
       const store = keyvStore(client);
       const [key, value, ttlMs, choice] = [prng.pick(KEYS), ++written, prng.pick(TTLS_MS), prng.next()];
       if (ttlMs > 0) expiring.add(`${value}`);
-      if (choice < 0.25) return registers.write([key], value, () => store.set(key, value, ttlMs), ttlMs || undefined);
+      if (choice < 0.25)
+        return registers.write([key], value, () => store.set(key, `${value}`, ttlMs), ttlMs || undefined);
       if (choice < 0.3) return registers.write([key], null, () => store.delete(key));
       if (choice < 0.32) return registers.write(KEYS, null, () => store.clear());
       return choice < 0.7 ? registers.read([key], async () => [toNumber(await store.get(key))]) : readAll(worker);
