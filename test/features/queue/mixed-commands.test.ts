@@ -141,6 +141,14 @@ async function runSteps(states: States, mix: number, seeds: readonly number[]): 
   assert.is(unfinished, null);
 }
 
+/** Runs that have failed: after `takeAgain`, a job recorded steps although it waited for its children. */
+const SIZES = { batchSize: 2_000, flowBatchSize: 2_000, historyBytes: 1e9 };
+const EXAMPLES: [typeof SIZES, number, number[]][] = [
+  [SIZES, 2005607059, [1406423911, 1839310628, 1196418709, 1899727185, 2099521101, 530554069]],
+  [SIZES, 549580980, [758658181, 2054359910, 1320389736, 1925578592, 210079242, 1758920192, 1171076973, 1591437930]],
+  [SIZES, 80619233, [763605368, 873964656, 96614312, 1928903522, 1463099270, 81878031, 840034752, 1408611920]],
+];
+
 test("random commands on a few ids keep the rules, also after a snapshot, and leave no job that can't finish", async () => {
   const sizes = fc.record({
     batchSize: fc.constantFrom(2_000, 4),
@@ -156,7 +164,7 @@ test("random commands on a few ids keep the rules, also after a snapshot, and le
         throw new Error(`${error}\nafter these commands:\n${states.log.join("\n")}`, { cause: error });
       });
     }),
-    { numRuns: runs(200), includeErrorInReport: true },
+    { numRuns: runs(200), includeErrorInReport: true, examples: EXAMPLES as never },
   );
 });
 

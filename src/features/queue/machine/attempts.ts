@@ -150,7 +150,9 @@ export const consumerCommands = {
       }
       if (hasOpenCalls(active)) operationCommands.cancelChildren(state, { ...ack, queue: name }, context);
       else if (active.children?.pending || active.children?.aborts) return false;
-      const job = withRetention(queue, active.children ? (queue.job(id) as OpenJob) : active, "completed", ack);
+      const current = active.children ? queue.job(id) : active;
+      if (current === undefined) return false; // A cancelled child that the job did not call has made it fail.
+      const job = withRetention(queue, current, "completed", ack);
       claims.add(queue, job, ack);
       finish(queue, job, { state: "completed", token, result, resultError, at, workerKeep }, context);
       return true;

@@ -9,6 +9,7 @@ import { MAX_JOURNAL_BYTES, MAX_MESSAGES } from "../bounds.ts";
 import type { JournalPage, JournalRequest, Message, Step, StoredStep } from "../journal.ts";
 import {
   type AttemptOptions,
+  hasSteps,
   isFinished,
   type JobData,
   type Journal,
@@ -70,6 +71,9 @@ export const journalCommands = {
     const { queue: name, steps, token } = request;
     const [queue, active] = findReported(state, name, request, context);
     if (active === undefined) return null;
+    // With steps, the children of `waitForChildren` would count as calls of `job.child`.
+    if (!hasSteps(active) && active.children?.pending && active.children.count > active.children.dependencies)
+      throw invalid("A job can't have steps while it waits for the children of `waitForChildren`. Use `job.child`.");
     let job: OpenJob = { ...active, journal: active.journal ?? newJournal(context.fencingToken()) };
     for (const step of steps) job = recordStep(queue, job, step, token, context);
     state.jobs.put(name, job);
