@@ -532,14 +532,14 @@ test.skipIf(NO_SIGNALS)("calls name a paused holder, and go on when it is killed
   const holder = startProgram(dataDir, code);
   try {
     await holder.text(/joined/);
-    await using node = await joinSeparately(dataDir);
+    await using node = await joinSeparately(dataDir, { timeoutMs: 100 });
     await node.client.put("count", "1", LONG_TIMEOUT);
     process.kill(holder.pid, "SIGSTOP");
     // The node's thread can still respond for a moment, because a signal does not stop all threads at once.
-    while ((await node.client.get("count", { timeoutMs: 100 }).catch(() => null)) !== null);
+    while ((await node.client.get("count").catch(() => null)) !== null);
     const counted = node.client.increment("count", 1, LONG_TIMEOUT);
-    const error = await errorOf(node.client.get("count", { timeoutMs: 100 }));
-    assert.match(error, new RegExp(`runs in process ${holder.pid} on .* paused`));
+    const error = await errorOf(node.client.get("count"));
+    assert.match(error, new RegExp(` 100 ms.*runs in process ${holder.pid} on .* paused`));
     assert.not(node.isLeader);
     await holder.kill("SIGKILL");
     assert.equal([(await counted).value, node.isLeader], [2, true]);
@@ -590,13 +590,12 @@ test("a command can append while a program with the default maxValueBytes runs t
   await client.append("log", "a", LONG_TIMEOUT);
 });
 
-test("join takes maxValueBytes and timeoutMs, and warns if a later call in the process has other values", async () => {
+test("join takes maxValueBytes, and warns if a later call in the process has other values", async () => {
   const dataDir = createFolder();
   await using first = await load(dataDir, { maxValueBytes: 2_000_000, timeoutMs: 60_000 });
-  await using other = await joinSeparately(dataDir, { timeoutMs: 0 });
+  await using other = await joinSeparately(dataDir);
   await first.client.queue("mails").push("x".repeat(1_500_000));
   assert.match(await errorOf(other.client.queue("mails").push("x".repeat(1_500_000))), /^TOO_LARGE .*maxValueBytes/);
-  assert.match(await errorOf(other.client.get("a")), /^TIMEOUT .* 0 ms/);
   await using _third = await load(dataDir);
   await using _fourth = await load(dataDir, { maxValueBytes: 3_000_000 });
   await until(() => warnings.some((text) => text.startsWith('"maxValueBytes" of this join has no effect')));
