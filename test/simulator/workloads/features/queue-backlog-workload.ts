@@ -216,13 +216,24 @@ class BacklogWorkload implements FeatureWorkload {
       const job = await getQueue(worker).take({ signal: abortAfter(worker, WAIT_MS) });
       this.#start(job);
       await this.#checkChildren(worker, job);
-      if (prng.chance(0.5) && (await this.#tryToAdd(job.ack({ result: this.#create(job.id, "result") })))) return;
+      if (prng.chance(0.5) && (await this.#tryToComplete(job))) return;
       await (prng.chance(0.8) ? job.ack() : job.nack());
     } catch (error) {
       if (hasCode(error, "RELEASED")) return; // The client has closed.
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
       this.#context.report("payloads-bounded", `a worker can't drain the queue: ${error.message}`);
     }
+  }
+
+  /** Completes a job with a large result, or else with a small one, which needs no disk. */
+  async #tryToComplete(job: Job<string>): Promise<boolean> {
+    const complete = (isLarge: boolean) => job.ack({ result: this.#create(job.id, "result", isLarge) });
+    const reportIfDiskIsFull = (error: unknown): never => {
+      if (hasCode(error, "QUOTA_EXCEEDED") && error.details["quota"] === "disk")
+        this.#context.report("payloads-bounded", `the disk quota rejects a small result of job ${job.id}`);
+      throw error;
+    };
+    return (await this.#tryToAdd(complete(true))) || this.#tryToAdd(complete(false).catch(reportIfDiskIsFull));
   }
 
   async #runWorker(worker: Worker): Promise<void> {
