@@ -141,8 +141,8 @@ async function runSteps(states: States, mix: number, seeds: readonly number[]): 
   assert.is(unfinished, null);
 }
 
-/** Runs that have failed: after `takeAgain`, a job recorded steps although it waited for its children. */
 const SIZES = { batchSize: 2_000, flowBatchSize: 2_000, historyBytes: 1e9 };
+/** Runs that have failed: after `takeAgain`, a job recorded steps although it waited for its children. */
 const EXAMPLES: [typeof SIZES, number, number[]][] = [
   [SIZES, 2005607059, [1406423911, 1839310628, 1196418709, 1899727185, 2099521101, 530554069]],
   [SIZES, 549580980, [758658181, 2054359910, 1320389736, 1925578592, 210079242, 1758920192, 1171076973, 1591437930]],
@@ -150,7 +150,7 @@ const EXAMPLES: [typeof SIZES, number, number[]][] = [
 ];
 
 test("random commands on a few ids keep the rules, also after a snapshot, and leave no job that can't finish", async () => {
-  const sizes = fc.record({
+  const sizes = fc.record<typeof SIZES>({
     batchSize: fc.constantFrom(2_000, 4),
     flowBatchSize: fc.constantFrom(2_000, 1),
     historyBytes: fc.constantFrom(1e9, 8_000),
@@ -164,7 +164,7 @@ test("random commands on a few ids keep the rules, also after a snapshot, and le
         throw new Error(`${error}\nafter these commands:\n${states.log.join("\n")}`, { cause: error });
       });
     }),
-    { numRuns: runs(200), includeErrorInReport: true, examples: EXAMPLES as never },
+    { numRuns: runs(200), includeErrorInReport: true, examples: EXAMPLES },
   );
 });
 
