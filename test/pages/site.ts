@@ -19,7 +19,13 @@ class Tab {
   isDeaf = false;
   /** The timers of the page run once a minute. */
   isHidden = false;
+  /** The speed toward the page, and toward the gateway. The network buffers any amount, as a proxy does. */
   bytesPerMs = Number.POSITIVE_INFINITY;
+  sentBytesPerMs = Number.POSITIVE_INFINITY;
+  /** The delay of each direction. */
+  delayMs = 0;
+  /** All bytes that the gateways have sent to the page. */
+  receivedBytes = 0;
   dials = 0;
   tokenRequests = 0;
   /** Ends the connection only for the page, so that its gateway still holds its requests. */
@@ -48,11 +54,15 @@ class Tab {
       accept: gateway.acceptSocket.bind(gateway),
     };
     let isDropped = false;
-    let freeAtMs = 0;
+    const freeAtMs = { bytesPerMs: 0, sentBytesPerMs: 0 };
+    const transfer = (speed: keyof typeof freeAtMs, chunk: Uint8Array, deliver: () => void): void => {
+      const nowMs = standardClock.nowMs();
+      freeAtMs[speed] = Math.max(freeAtMs[speed], nowMs) + chunk.length / this[speed];
+      standardClock.setTimer(freeAtMs[speed] + this.delayMs - nowMs, () => isDropped || deliver());
+    };
     const onMessage = (chunk: Uint8Array): void => {
-      if (this.isDeaf) return;
-      freeAtMs = Math.max(freeAtMs, standardClock.nowMs()) + chunk.length / this.bytesPerMs;
-      standardClock.setTimer(freeAtMs - standardClock.nowMs(), () => isDropped || handlers.onMessage(chunk));
+      this.receivedBytes += chunk.length;
+      if (!this.isDeaf) transfer("bytesPerMs", chunk, () => handlers.onMessage(chunk));
     };
     const isCut = (): boolean => isDropped;
     const { socket } = connectInMemory(standardClock, options, { ...handlers, onMessage }, listener ?? null, isCut);
@@ -62,7 +72,8 @@ class Tab {
       isDropped = true;
       handlers.onClose(1006, "");
     };
-    return socket;
+    if (this.delayMs === 0 && this.sentBytesPerMs === Number.POSITIVE_INFINITY) return socket;
+    return { ...socket, send: (chunk) => transfer("sentBytesPerMs", chunk, () => socket.send(chunk)) };
   };
 }
 

@@ -42,7 +42,7 @@ import { isStreamItems, type StreamRequest } from "../stream-messages.ts";
 import { Conversations } from "./conversations.ts";
 import { describeMissingExecutor, MissingExecutors } from "./missing-executors.ts";
 import { Call, type CallOwner, type SequenceLink } from "./open-call.ts";
-import { holdBack, Sequences } from "./sequences.ts";
+import { awaitConfirmation, holdBack, Sequences } from "./sequences.ts";
 import { asIterable, StreamReader } from "./stream-reader.ts";
 import type { StreamReceiver } from "./stream-receiver.ts";
 
@@ -167,6 +167,7 @@ export class ActorCalls implements CallOwner {
   remove(call: Call): void {
     this.#open.delete(call.id);
     if (call.forPage === null) this.removeFromSequence(call);
+    else awaitConfirmation(call, this.#options.environment.clock.nowMs());
     if (this.#open.size > 0) return;
     this.#missingExecutors.endChecks();
     if (this.#preparations.size === 0) return;

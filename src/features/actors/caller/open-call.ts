@@ -23,6 +23,8 @@ type CallFields = Omit<
 export interface SequenceLink {
   readonly call: Call;
   readonly position: number;
+  /** For the call of a page: the time at which its outcome was sent to the page. */
+  sentAtMs?: number;
   previous: SequenceLink | null;
   next: SequenceLink | null;
 }

@@ -96,3 +96,22 @@ export function holdBack({ link, hasEnded }: Call): boolean {
   }
   return link.previous !== null;
 }
+
+/**
+ * Called when a page is sent the outcome of a call. An expired call blocks its sequence until the page confirms that
+ * outcome, which takes a round trip. If the next call expires in that time, it blocks the sequence too, and so on: a page
+ * that calls more often than once in a round trip would never recover.
+ *
+ * So that next call also ends the later calls that would expire within twice the time for which it was blocked. The
+ * pause between two expiries thus doubles until it exceeds a round trip, and no call fails more than two round trips early.
+ */
+export function awaitConfirmation({ link, deadlineMs }: Call, nowMs: number): void {
+  if (link === null) return;
+  link.sentAtMs = nowMs;
+  const blockedMs = nowMs - (link.previous?.sentAtMs ?? nowMs);
+  if (nowMs < deadlineMs || blockedMs === 0) return;
+  for (let later = link.next; later !== null; later = later.next) {
+    const { call } = later;
+    if (!call.hasEnded && call.deadlineMs < nowMs + 2 * blockedMs) call.cancel("expired");
+  }
+}
