@@ -5,6 +5,7 @@ import { defineActor, Rejection } from "../../src/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
+import { collectWarningsStartingWith } from "../support/warnings.ts";
 import { startSite } from "./site.ts";
 
 const test = virtualSuite("pages: load");
@@ -107,6 +108,24 @@ test("a load that fails for good ends the subscription", async () => {
   for (const load of ["stream", "missing", undefined]) {
     assert.is(await codeOf(untyped.subscribe(() => {}, { load, onLoad: () => {} } as never)), "INVALID_ARGUMENT");
   }
+});
+
+test("a load that throws ends a new subscription, and is tried again after its first success", async () => {
+  let isDown = true;
+  const read = (): number[] => (isDown ? assert.unreachable("the database is down") : [1]) as number[];
+  collectWarningsStartingWith("list/1.read has failed");
+  await using site = await startSite([defineActor({ name: "list", state: () => ({}), methods: { read } })]);
+  const { tab, page } = await site.open();
+  assert.is(await codeOf(follow(page).opened), "ACTOR_FAILED");
+  isDown = false;
+  const { copy, opened } = follow(page, "read", { onError: assert.unreachable });
+  await opened;
+  isDown = true;
+  tab.drop();
+  await sleep(60_000);
+  isDown = false;
+  await sleep(20_000);
+  assert.is(copy.loads, 2);
 });
 
 test("a subscription that is aborted during its load calls no listener", async () => {

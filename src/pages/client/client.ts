@@ -213,8 +213,10 @@ export class PageClient {
     if (typeof method !== "string" || typeof onLoad !== "function") {
       throw invalidArgument('To load data, subscribe needs both options, as in { load: "read", onLoad: show }.');
     }
-    const load = (signal: AbortSignal) =>
-      this.#calls.call({ name, method, isLoad: true }, [], this.#optionsOf({ ...options, signal }, CALL_TIMEOUT_MS));
+    const load = (signal: AbortSignal, hasDefaultTimeout: boolean) => {
+      const settings = { ...this.#optionsOf({ ...options, signal }, CALL_TIMEOUT_MS), hasDefaultTimeout };
+      return this.#calls.call({ name, method, isLoad: true }, [], settings);
+    };
     const waiting = {
       timeoutMs: timeoutMs ?? Number.POSITIVE_INFINITY,
       hasDefaultTimeout: timeoutMs === undefined,

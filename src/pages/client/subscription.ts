@@ -55,7 +55,7 @@ export function subscribe<T>(
       loading &&
       new Loader({
         ...loading,
-        canRetry: () => isActive || hasDefaultTimeout,
+        isPatient: hasDefaultTimeout,
         onLoad: (value) => {
           callListener(loading.onLoad, decodeValue(value));
           activate();
@@ -89,10 +89,10 @@ export function subscribe<T>(
 
 interface LoaderOptions {
   readonly environment: PageEnvironment;
-  /** Calls the method that returns the data. */
-  load(signal: AbortSignal): Promise<unknown>;
-  /** Whether the program still waits after a temporary failure. */
-  canRetry(): boolean;
+  /** Calls the method that returns the data. @param isPatient if true, the timeout restarts while data is transferred */
+  load(signal: AbortSignal, isPatient: boolean): Promise<unknown>;
+  /** Whether the program waits for the first load without a time limit. Later loads never have a limit. */
+  readonly isPatient: boolean;
   onLoad(value: Uint8Array): void;
   onMessage(value: Uint8Array): void;
   onError(error: Error): void;
@@ -109,7 +109,7 @@ const MAX_DELAY_MS = 15_000;
 
 /** Whether a new call would fail in the same way. */
 const isFinal = (error: unknown): boolean =>
-  !(error instanceof ConclaveError) || hasCode(error, "FORBIDDEN", "INVALID_ARGUMENT", "ACTOR_FAILED", "TOO_LARGE");
+  !(error instanceof ConclaveError) || hasCode(error, "FORBIDDEN", "INVALID_ARGUMENT", "TOO_LARGE");
 
 /**
  * Keeps the data of a subscription to an actor current. A broadcast can overtake the result of a load, or the other way
@@ -120,6 +120,7 @@ class Loader {
   readonly #stopping = new AbortController();
   #phase: Phase = { type: "waiting" };
   #failures = 0;
+  #hasLoaded = false;
 
   constructor(options: LoaderOptions) {
     this.#options = options;
@@ -145,12 +146,13 @@ class Loader {
   }
 
   async #load(): Promise<void> {
-    const { environment, load, canRetry, onLoad, onError } = this.#options;
+    const { environment, load, onLoad, onError } = this.#options;
+    const isPatient = this.#hasLoaded || this.#options.isPatient;
     const { signal } = this.#stopping;
     const loading: Phase = { type: "loading", early: [], hasGap: false };
     this.#setPhase(loading);
     try {
-      const result = await load(signal);
+      const result = await load(signal, isPatient);
       if (result instanceof Items) {
         void result.return();
         throw invalidArgument("The method of `load` must return its data, and not stream it.");
@@ -158,13 +160,16 @@ class Loader {
       if (signal.aborted) return;
       const [token, sequence, value] = result as Positioned;
       this.#failures = 0;
+      this.#hasLoaded = true;
       this.#setPhase({ type: "current", token, sequence });
       onLoad(value);
       if (!loading.hasGap) for (const broadcast of loading.early) this.receive(broadcast);
       else if (!signal.aborted) this.load();
     } catch (error) {
       if (signal.aborted) return;
-      if (isFinal(error) || !canRetry()) return onError(error as Error);
+      // A method that has never worked probably has a bug. Otherwise a service that it needs might be down.
+      const isBroken = !this.#hasLoaded && hasCode(error, "ACTOR_FAILED");
+      if (isFinal(error) || isBroken || !isPatient) return onError(error as Error);
       const delayMs = Math.min(FIRST_DELAY_MS * 2 ** this.#failures++, MAX_DELAY_MS) * environment.random.next();
       this.#setPhase({ type: "waiting", timer: environment.clock.setTimer(delayMs, () => this.load()) });
     }
