@@ -131,6 +131,12 @@ export interface CallMessage extends CallAttempt {
  */
 export type Positioned = readonly [token: number, sequence: number, value: Uint8Array];
 
+/** An encoded broadcast. With `to`, only the pages of these users get it. */
+export type Broadcast = readonly [value: Uint8Array, to?: readonly string[]];
+
+/** A broadcast on its way to the gateways and programs that subscribe. */
+export type SentBroadcast = readonly [token: number, sequence: number, ...Broadcast];
+
 export interface CallingUser extends Pick<Forwarded, "secretIds"> {
   readonly subject: string;
 }
@@ -325,8 +331,8 @@ const statusSchema = v.object({
   busiest: v.pipe(v.array(actorStatusSchema), v.maxLength(MAX_BUSIEST)),
 });
 
-const positionedSchema = v.strictTuple([COUNT, COUNT, BYTES]);
+const broadcastSchema = v.strictTuple([COUNT, COUNT, BYTES, v.optional(v.array(v.string()))]);
 
-export const isPositioned = (message: unknown): message is Positioned => v.is(positionedSchema, message);
+export const isBroadcast = (message: unknown): message is SentBroadcast => v.is(broadcastSchema, message);
 export const isResponseMessage = (message: unknown): message is ResponseMessage => v.is(responseSchema, message);
 export const isStatusResponse = (message: unknown): message is StatusResponse => v.is(statusSchema, message);

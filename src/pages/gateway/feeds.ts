@@ -10,6 +10,7 @@
  */
 
 import { OWN_REQUEST } from "../../client/call.ts";
+import type { Positioned, SentBroadcast } from "../../features/actors/messages.ts";
 import type { GatewayContext } from "../../features/client.ts";
 import type { Change } from "../../features/key-value/responses.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
@@ -117,8 +118,13 @@ export class Feeds {
     const { client, environment, listen } = this.#context;
     const options = { ...OWN_REQUEST, signal: feed.ending.signal, onGap: () => activate(feed) };
     const onMessage = (message: unknown): void => pass([...feed.followers], message, 0);
+    const onBroadcast = ([token, sequence, value, to]: SentBroadcast): void => {
+      const users = to && new Set<unknown>(to);
+      const followers = [...feed.followers].filter(({ subject }) => users?.has(subject) ?? true);
+      pass(followers, [token, sequence, value] satisfies Positioned, 0);
+    };
     const subscribe = () =>
-      kind === "topic" ? client.subscribe(name, onMessage, options) : listen(name, onMessage, options);
+      kind === "topic" ? client.subscribe(name, onMessage, options) : listen(name, onBroadcast, options);
     await retryUntilAvailable(environment, subscribe, options.signal);
     activate(feed);
   }

@@ -26,12 +26,14 @@ import {
   type ActorCall,
   type ActorResponse,
   attemptOf,
+  type Broadcast,
   failed,
   type GAP,
   InvalidCall,
   MOVED,
   OMITTED_RESULT,
   type Positioned,
+  type SentBroadcast,
 } from "../messages.ts";
 import type { CallEffects } from "./call-context.ts";
 import type { MethodOutcome } from "./call-method.ts";
@@ -43,7 +45,7 @@ export interface ActorStoreOptions extends LoadOptions {
   /** The fencing token of the actor's slot, see `machine.ts`. */
   readonly token: number;
   /** Sends a message to the subscribers. */
-  broadcast(message: Positioned | typeof GAP): void;
+  broadcast(message: SentBroadcast | typeof GAP): void;
   /** Returns a number that is larger than all that it has returned before. */
   nextSequence(): number;
 }
@@ -74,7 +76,7 @@ export interface PendingResponse {
   /** Null if the save stores no result, which is the case for a scheduled call, a one-way call, and a stream. */
   readonly call: ActorCall | null;
   readonly response: ActorResponse;
-  readonly broadcasts: readonly Uint8Array[];
+  readonly broadcasts: readonly Broadcast[];
   readonly resolve: (response: ActorResponse) => void;
 }
 
@@ -323,8 +325,8 @@ export class ActorStore {
   }
 
   /** Sends encoded messages to the subscribers now. */
-  broadcast(messages: readonly Uint8Array[], sequence = this.#options.nextSequence()): void {
-    for (const message of messages) this.#options.broadcast([this.#options.token, sequence, message]);
+  broadcast(messages: readonly Broadcast[], sequence = this.#options.nextSequence()): void {
+    for (const message of messages) this.#options.broadcast([this.#options.token, sequence, ...message]);
   }
 
   /** Responds with `MOVED` to the calls whose save has not begun, so that their callers send them again. */

@@ -16,12 +16,14 @@ import {
   type ActorClient,
   type ActorContext,
   type AnyActor,
+  type BroadcastOptions,
   nameOfActor,
   type OneWayClient,
   typeOf,
 } from "../definition.ts";
 import { MAX_TIMERS, SENT_CALL } from "../machine/arguments.ts";
 import { type ActorTimer, type SentCall, splitName } from "../machine/state.ts";
+import type { Broadcast } from "../messages.ts";
 import type { Rows } from "../rows.ts";
 import { CallRows, type RowChanges } from "./call-rows.ts";
 import { encode } from "./encode.ts";
@@ -53,8 +55,7 @@ export interface CallEffects {
   /** Null if the method has changed no rows. */
   readonly rowChanges: RowChanges | null;
   readonly isDestroyed: boolean;
-  /** The encoded messages. */
-  readonly broadcasts: readonly Uint8Array[];
+  readonly broadcasts: readonly Broadcast[];
   readonly sent: readonly SentCall[];
   /** The size of `sent` in a save. */
   readonly sentBytes: number;
@@ -85,7 +86,7 @@ export class CallContext implements ActorContext<object> {
   readonly now: number;
   state: object;
   readonly #options: CallContextOptions;
-  readonly #broadcasts: Uint8Array[] = [];
+  readonly #broadcasts: Broadcast[] = [];
   /** The bytes that this call may still broadcast. */
   #bytesLeft = MAX_RESPONSE_BYTES;
   readonly #sent: SentCall[] = [];
@@ -161,11 +162,16 @@ export class CallContext implements ActorContext<object> {
     return { timers: this.#timers, hasTimers, rowChanges, isDestroyed: false, broadcasts, sent, sentBytes };
   }
 
-  readonly broadcast = (message: unknown): void => {
+  readonly broadcast = (message: unknown, options?: BroadcastOptions): void => {
     if (!this.#checkRunning()) return;
-    const bytes = checkDecodable(encode("message", message, Math.min(MAX_MESSAGE_BYTES, this.#bytesLeft)));
-    this.#bytesLeft -= bytes.byteLength;
-    this.#broadcasts.push(bytes);
+    // The option is required, so that a private message whose `to` is undefined by mistake does not reach all users.
+    if (options !== undefined) checkOptions<BroadcastOptions>("broadcast", options, { to: "string or string[]" });
+    const to = options && [options.to].flat();
+    const maxBytes = Math.min(MAX_MESSAGE_BYTES, this.#bytesLeft);
+    const toBytes = to ? encode("list of users", to, maxBytes).byteLength : 0;
+    const bytes = checkDecodable(encode("message", message, maxBytes - toBytes));
+    this.#bytesLeft -= toBytes + bytes.byteLength;
+    this.#broadcasts.push(to ? [bytes, to] : [bytes]);
   };
 
   readonly schedule = (when: When | DateObject, method: string, ...args: readonly unknown[]): string => {

@@ -29,8 +29,8 @@ import {
   MAX_BUSIEST,
   type Messenger,
   MOVED,
-  type Positioned,
   type ResponseMessage,
+  type SentBroadcast,
   type StatusResponse,
   sortByWork,
 } from "../messages.ts";
@@ -341,11 +341,17 @@ export class ExecutorRegistration {
       if ((await reply(response)) === 0) await this.#waitForRepetition(response);
     } catch (error) {
       if (!hasCode(error, "TOO_LARGE")) return this.#waitForRepetition(response);
+      this.#warnOfSize(`The result of ${call.name}.${call.method}`, error);
       // If the call was saved, any code but `UNKNOWN_OUTCOME` would wrongly tell the caller that nothing has changed.
       const code = response.type === "done" && response.isSaved ? "UNKNOWN_OUTCOME" : error.code;
       const failure = { isRejection: false, isPublic: true, code, message: messageOf(error), details: {} };
       await reply({ type: "failed", error: failure }).catch(() => {});
     }
+  }
+
+  /** Only the program can remedy this, and the error goes to a page, if at all. */
+  #warnOfSize(what: string, error: unknown): void {
+    (this.#options.environment.warn ?? warn)("actor-too-large", `${what} can't be sent. ${messageOf(error)}`);
   }
 
   /**
@@ -397,12 +403,14 @@ export class ExecutorRegistration {
    * Sends an actor's message to its subscribers. If the message might be lost, they get `GAP` as soon as the cluster
    * responds again.
    */
-  async #broadcast(name: string, message: Positioned | typeof GAP, earlier?: Backoff): Promise<void> {
+  async #broadcast(name: string, message: SentBroadcast | typeof GAP, earlier?: Backoff): Promise<void> {
     const { environment, messenger } = this.#options;
     try {
       await messenger.send({ type: "broadcast", topic: name }, message, OWN_REQUEST);
     } catch (error) {
-      if (!isRetryable(error) || this.#gaps.has(name)) return;
+      const isTooLarge = hasCode(error, "TOO_LARGE");
+      if (isTooLarge) this.#warnOfSize(`A broadcast of "${name}"`, error);
+      if (!(isTooLarge || isRetryable(error)) || this.#gaps.has(name)) return;
       this.#gaps.add(name);
       const backoff = earlier ?? new Backoff(environment);
       await backoff.wait(error);
