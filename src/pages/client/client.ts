@@ -90,6 +90,11 @@ export class PageClient {
     this.#stopListening = listen?.(() => this.#requests.connection.hurry());
   }
 
+  /** @internal With a tag, Vue does not wrap this object in a proxy, through which private fields can't be read. */
+  get [Symbol.toStringTag](): string {
+    return "PageClient";
+  }
+
   /** The state of the connection. In every state but `connected`, the client keeps trying until it is closed. */
   get state(): PageState {
     return this.#requests.connection.state;

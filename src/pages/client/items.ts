@@ -24,6 +24,11 @@ export class Items<T> implements AsyncIterableIterator<T> {
     this.#options = options;
   }
 
+  /** See the tag of `PageClient`. */
+  get [Symbol.toStringTag](): string {
+    return "Items";
+  }
+
   [Symbol.asyncIterator](): this {
     return this;
   }
