@@ -190,6 +190,10 @@ export class ClientActor implements StateMachineClient {
     return this.#leaderTracker.known;
   }
 
+  get hasSharedNode(): boolean {
+    return this.#leaderTracker.hasSharedNode;
+  }
+
   /** See `Client.on`. */
   on<Name extends keyof ClientEvents>(name: Name, listener: (value: ClientEvents[Name]) => void): () => void {
     if (!Object.hasOwn(this.#listeners, name)) {

@@ -33,7 +33,7 @@ import {
   stepSearch,
 } from "./leader-search.ts";
 import { isRejectedForGood, noLeaderError, warnOfRejection } from "./no-leader.ts";
-import { ClientRoutes } from "./routes.ts";
+import { ClientRoutes, isSharedNode } from "./routes.ts";
 
 export type { LeaderInfo, LinkFailure };
 
@@ -92,6 +92,8 @@ export class LeaderTracker {
   replicatingMs = Number.NEGATIVE_INFINITY;
   /** Whether a node or a directory has ever accepted a connection of this client. */
   hadLink = false;
+  /** Whether the most recent leader was a node that processes share, as on one host and with PostgreSQL. */
+  hasSharedNode = false;
   readonly #options: LeaderTrackerOptions;
   readonly #search: Search;
   readonly #links = new Map<string, KeptLink>();
@@ -257,6 +259,7 @@ export class LeaderTracker {
     // might still lead to a dead process of another cluster.
     const isFromLeader = !isFromDirectory && from.hello.name === leader?.id;
     if (isFromLeader) knownCluster.remember(from);
+    if (isFromLeader) this.hasSharedNode = isSharedNode(leader.url);
     // Keeps a link that already leads to the leader, whichever URL the client has dialed for it.
     const isLinked = isFromLeader && this.#links.get(from.url ?? "")?.peer === from;
     const view = { term, leader: leader && { id: leader.id, url: (isLinked && from.url) || normalUrl(leader.url) } };

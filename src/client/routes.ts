@@ -6,6 +6,9 @@
 import type { Routes } from "../transport/link/index.ts";
 import type { Search } from "./leader-search.ts";
 
+/** A node that several processes share reports a URL with port 0, and is reachable only through these processes. */
+export const isSharedNode = (url: string): boolean => url.endsWith(":0");
+
 export class ClientRoutes implements Routes {
   readonly #search: Search;
   readonly #isHeld: (url: string) => boolean;
@@ -40,9 +43,8 @@ export class ClientRoutes implements Routes {
     return this.#choose(linked.length > 0 ? linked : seeds.filter((seed) => sourceOf(seed)?.failure === null));
   }
 
-  /** A node that several processes share reports a URL with port 0, and is reachable only through these processes. */
   #isDirect(url: string): boolean {
-    return this.#search.sources.get(url)?.isSeed === true || !url.endsWith(":0");
+    return this.#search.sources.get(url)?.isSeed === true || !isSharedNode(url);
   }
 
   /** Returns the given URLs at which a process currently says that the node at `url` leads. */

@@ -6,7 +6,8 @@
  *     ...  the fields of the type, in their order. A `value` is encoded by the value codec, and has the rest of the bytes
  *
  * The stream is cut into WebSocket messages of at most `MAX_CHUNK_BYTES`. Small messages thus share a write, and a page
- * on a slow link sees progress, although a browser delivers only complete WebSocket messages.
+ * on a slow link sees progress, although a browser delivers only complete WebSocket messages. An empty one shows
+ * only that the gateway is alive.
  *
  * Open pages outlive a release. A change therefore needs a new `PROTOCOL_VERSION`, and must keep `hello` as it is.
  */

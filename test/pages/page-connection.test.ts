@@ -171,12 +171,14 @@ test("the pages of one gateway share a subscription, and each gets a burst compl
   assert.equal([new Set(clients), counts], [new Set([1]), [500, 500, 500]]);
 });
 
-test("a gateway that has lost the cluster is not ready, and sends its pages away until it is back", async () => {
+test("a gateway that has lost the cluster is not ready, and after 5 s sends its pages away until it is back", async () => {
   await using site = await startSite();
   const { page } = await site.open();
   await stateOf(page, "connected");
   site.cluster.partition(["client"], ["n1"]);
-  await stateOf(page, "offline");
+  await new Promise<void>((resolve) => site.client.on("leader", (leader) => leader ?? resolve()));
+  await sleep(5_100);
+  assert.is(page.state, "offline");
   assert.equal([site.gateways[0]?.isReady, page.error?.message], [false, "The server can't reach its data now."]);
   site.cluster.heal();
   await stateOf(page, "connected");

@@ -18,13 +18,16 @@ import type { Revocation } from "../../platform/security/rights.ts";
 
 /** Pages wait this long for the cluster, which covers an election. Then another server might serve them better. */
 const LOST_AFTER_MS = 5_000;
+/** Connected pages wait longer for a shared node, because during a slow takeover no server can serve them. */
+const TAKEOVER_MS = 20_000;
 /** An older generation is read again, so that a page can repeat its calls for more than a minute. */
 const MAX_AGE_MS = 10_000;
 
 export interface ClusterListener {
   onRevoked(): void;
   onCurrent(): void;
-  onLost(): void;
+  /** Called after each `LOST_AFTER_MS` in which the list was not current, until `canPagesWait` is false. */
+  onLost(canPagesWait: boolean): void;
 }
 
 export class ClusterView {
@@ -89,11 +92,18 @@ export class ClusterView {
     if (this.#signal.aborted) return;
     this.#gaps++;
     this.isCurrent = false;
-    this.#lostTimer ??= this.#context.environment.clock.setTimer(LOST_AFTER_MS, () => {
-      this.isLost = true;
-      this.#listener.onLost();
-    });
+    if (this.#lostTimer === null) this.#setLostTimer(LOST_AFTER_MS);
     void this.refresh();
+  }
+
+  /** @param waitedMs the time since the gap at which the timer fires */
+  #setLostTimer(waitedMs: number): void {
+    this.#lostTimer = this.#context.environment.clock.setTimer(LOST_AFTER_MS, () => {
+      const canPagesWait = waitedMs < TAKEOVER_MS && this.#context.hasSharedNode();
+      if (canPagesWait) this.#setLostTimer(waitedMs + LOST_AFTER_MS);
+      this.isLost = true;
+      this.#listener.onLost(canPagesWait);
+    });
   }
 
   async #readAll(): Promise<void> {

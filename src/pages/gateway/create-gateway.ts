@@ -57,7 +57,8 @@ const GATEWAY_OPTIONS: OptionTypes<Partial<GatewayOptions>> = {
 export interface Gateway {
   /**
    * Whether the gateway reaches the cluster. Use it for the health check of your server. After five seconds without
-   * the cluster, the gateway closes its pages and rejects new ones, so that they connect to another server.
+   * the cluster, the gateway closes its pages and rejects new ones, so that they connect to another server. On one host
+   * and with PostgreSQL, it keeps its connected pages for 20 seconds.
    */
   readonly isReady: boolean;
   /** Closes the connections of all pages, and stops listening to the server. Closing the client does that too. */

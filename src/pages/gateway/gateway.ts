@@ -106,8 +106,11 @@ export class PageGateway implements Shared {
       // Each page checks its token before it sends anything.
       onRevoked: () => this.#wakeAll(this.#pages),
       onCurrent: () => this.#wakeAll(this.#due),
-      onLost: () => {
-        for (const page of this.#pages) page.sendAway();
+      onLost: (canPagesWait: boolean) => {
+        for (const page of this.#pages) {
+          if (canPagesWait && page.subject !== null) page.keepAlive();
+          else page.sendAway();
+        }
       },
     };
     this.cluster = new ClusterView(this.context, listener, signal);

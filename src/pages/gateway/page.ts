@@ -217,6 +217,14 @@ export class Page implements Requester {
     this.#socket.close(event.code, reason);
   }
 
+  /**
+   * Keeps the page connected while the gateway may send it nothing. A page waits 8 s for the response to a probe. Unlike
+   * a heartbeat, an empty chunk needs no place in the output, which might have stopped in the middle of a message.
+   */
+  keepAlive(): void {
+    if (this.#checkToken()) this.#socket.send(new Uint8Array());
+  }
+
   /** Closes the connection, because the gateway has lost the cluster. */
   sendAway(): void {
     const { warn: ownWarn = warn } = this.shared.context.environment;
