@@ -87,6 +87,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     revocations: { afterIndex: 0 },
     list: { ...actor, slot: 0 },
     executors: undefined,
+    pageAccess: undefined,
     counts: undefined,
   },
   barriers: { enter: { ...owner, parties: 2 }, withdraw: { ...owner, departures: 0 }, inspect: { name: "a" } },

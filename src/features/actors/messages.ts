@@ -123,6 +123,8 @@ export interface CallMessage extends CallAttempt {
   readonly onBehalfOf?: CallingUser | undefined;
   /** True if a page loads the data for a subscription. The result is then an encoded `Positioned`. */
   readonly isLoad?: boolean | undefined;
+  /** True if a user who can only read has made this call, or a call that has led to it. It must change nothing. */
+  readonly isViewer?: boolean | undefined;
 }
 
 /**
@@ -191,6 +193,10 @@ export interface FailedCall {
 
 /** An error that reveals nothing about the method's internals, so that every caller gets its message. */
 export class InvalidCall extends ConclaveError {}
+
+/** Returns the error for the call of a viewer that tries to have an effect. */
+export const viewerError = ({ name, method }: ActorCall, action: string): ConclaveError =>
+  new InvalidCall("FORBIDDEN", `${name}.${method} can't ${action}, because the caller's token allows only reading.`);
 
 /**
  * Returns the response for an error. An error that is neither a `Rejection` nor a `ConclaveError` becomes

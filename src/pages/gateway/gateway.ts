@@ -6,7 +6,6 @@
 import type { Client, GatewayContext } from "../../features/client.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../platform/limits.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
 import { linkAbort } from "../../platform/runtime/async/abort.ts";
 import { Alarm } from "../../platform/runtime/async/alarm.ts";
 import type { AcceptedSocket } from "../../platform/runtime/environment.ts";
@@ -17,6 +16,7 @@ import { SharedRate, TOKEN_LIMITS, TokenLimit, TokenRate } from "../../platform/
 import { type Authenticate, TokenVerifier } from "../../platform/security/tokens.ts";
 import type { ActorEvent } from "../../transport/mailbox/index.ts";
 import { HEARTBEAT_MS, MAX_CHUNK_BYTES, MAX_OPENING_BYTES } from "../protocol.ts";
+import { ActorTypes } from "./actor-types.ts";
 import { ClusterView } from "./cluster-view.ts";
 import { Feeds } from "./feeds.ts";
 import { Page, type Shared } from "./page.ts";
@@ -41,8 +41,6 @@ const BEAT_PRECISION_MS = 250;
 /** The buffers of all pages together, without those up to `SMALL_BUFFER_BYTES`. See `updateBuffers`. */
 const MAX_BUFFERED_BYTES = 64 * 1024 * 1024;
 const SMALL_BUFFER_BYTES = 16 * 1024;
-/** This many types of actors need no process that runs them, because pages can be back before the executors have started. */
-const MAX_UNCHECKED_TYPES = 64;
 /** Extra space for the headers of WebSocket frames, and for control frames. */
 const FRAMING_BYTES = 8 * 1024;
 const MAX_EVENTS_PER_MINUTE = 100;
@@ -56,13 +54,13 @@ export class PageGateway implements Shared {
   readonly cluster: ClusterView;
   readonly feeds: Feeds;
   readonly users: UserReports;
+  readonly actorTypes: ActorTypes;
   readonly verifier: TokenVerifier;
   readonly limits: Shared["limits"];
   readonly work: SharedRate;
   readonly receiving: TokenRate;
   readonly sending: TokenRate;
   readonly joining: TokenRate;
-  readonly #actorTypes = new Set<string>();
   readonly #onEvent: PageGatewayOptions["onEvent"];
   readonly #closing = new AbortController();
   /** All pages, in the order of their next heartbeats. */
@@ -116,6 +114,7 @@ export class PageGateway implements Shared {
     this.cluster = new ClusterView(this.context, listener, signal);
     this.feeds = new Feeds(this.context, this.cluster);
     this.users = new UserReports(this.context);
+    this.actorTypes = new ActorTypes(this.context);
     signal.addEventListener("abort", () => {
       for (const page of this.#pages) page.close("UNREACHABLE", CLOSING);
     });
@@ -178,18 +177,6 @@ export class PageGateway implements Shared {
     for (const [largest] of ranked.sort(([, a], [, b]) => b - a)) {
       if (this.#bufferedBytes > (3 / 4) * MAX_BUFFERED_BYTES) largest.terminate();
     }
-  }
-
-  admitActorType(type: string): boolean {
-    if (this.#actorTypes.size < MAX_UNCHECKED_TYPES) this.#actorTypes.add(type);
-    return this.#actorTypes.has(type);
-  }
-
-  async readActorTypes(): Promise<void> {
-    const { environment, machine, closed: signal } = this.context;
-    const read = () => machine().executors(undefined, { signal });
-    const executors = await retryUntilAvailable(environment, read, signal).catch(() => []);
-    for (const { name } of executors.flatMap(({ types }) => types)) this.#actorTypes.add(name);
   }
 
   report(event: ActorEvent): void {

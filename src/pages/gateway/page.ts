@@ -28,12 +28,15 @@ import {
   REQUEST_WINDOW,
   type ToPage,
 } from "../protocol.ts";
+import type { ActorTypes } from "./actor-types.ts";
 import { PageOutput, SOCKET_BYTES_PER_MS } from "./page-output.ts";
 import {
   accessOf,
+  type CallRequest,
   encodeFailure,
   Following,
   isActorName,
+  isFromViewer,
   type OpenRequest,
   PageCall,
   type PageRequest,
@@ -67,6 +70,7 @@ type Waiting = PageRequest | Extract<FromPage, { type: "token" }>;
 /** The parts of a gateway that all its pages use. */
 export interface Shared extends Services {
   readonly verifier: TokenVerifier;
+  readonly actorTypes: ActorTypes;
   readonly limits: Readonly<Record<Resource | "connections", TokenLimit>>;
   /** The rate of requests. Above it, requests wait. */
   readonly work: SharedRate;
@@ -76,10 +80,6 @@ export interface Shared extends Services {
   readonly sending: TokenRate;
   /** The rate of subscriptions to actors. Only a user's own rate counts, because all pages return at once after a restart. */
   readonly joining: TokenRate;
-  /** Returns true if a token for all actors can use this type. Those are the first few, and those that processes run. */
-  admitActorType(type: string): boolean;
-  /** Reads which types of actors the processes run. Never rejects. */
-  readActorTypes(): Promise<void>;
   /** Calls `work` of the page soon. */
   wake(page: Page): void;
   /** Records `bufferedBytes` of the page. */
@@ -325,12 +325,10 @@ export class Page implements Requester {
     const [request] = this.#waiting;
     const user = this.#user;
     if (request === undefined || user === null || !this.#canStart(request)) return false;
-    const actorType = request.type === "token" ? null : findUnnamedType(user, request);
-    const unknownType = actorType === null || this.shared.admitActorType(actorType) ? null : actorType;
-    if (unknownType !== null && this.#checked !== request) {
+    if (request.type !== "token" && this.#checked !== request && this.#needsActorTypes(user, request)) {
       this.#checked = request;
       this.addBytes(0);
-      void this.#check(this.shared.readActorTypes());
+      void this.#check(this.shared.actorTypes.read());
       return false;
     }
     this.#waiting.shift();
@@ -342,8 +340,30 @@ export class Page implements Requester {
       // because all pages renew at about the same time after a restart, and the requests of all users would wait.
       this.shared.receiving.add(user.subject, COST_MS.connection + this.#open.size * COST_MS.request);
       void this.#check(this.#acceptToken(request.token));
-    } else this.#start(user, request, unknownType);
+    } else this.#start(user, request);
     return true;
+  }
+
+  /** Whether the known types of actors do not allow a request, although the current types might. */
+  #needsActorTypes(user: User, request: PageRequest): boolean {
+    const isUnlisted = request.type === "call" && isFromViewer(user, request) && this.#isForViewers(request) !== true;
+    return isUnlisted || this.#findUnknownType(user, request) !== null;
+  }
+
+  /** Returns undefined if no process runs the type. The call then waits for a process, which checks it in any case. */
+  #isForViewers({ name, method }: CallRequest): boolean | undefined {
+    return this.shared.actorTypes.find(splitName(name)[0])?.forViewers.includes(method);
+  }
+
+  /**
+   * Returns the type of the request's actor if no process runs it, and the token allows that actor only by the name "".
+   * The client of this process watches each type indefinitely, so such a token must not make up many types.
+   */
+  #findUnknownType(user: User, request: PageRequest): string | null {
+    const [action, name] = accessOf(user, request);
+    if ((action !== "callActor" && action !== "subscribeToActor") || !isActorName(name)) return null;
+    const [type] = splitName(name);
+    return user.names[action].includes("") && !this.shared.actorTypes.admit(type) ? type : null;
   }
 
   #canStart(request: Waiting): boolean {
@@ -362,25 +382,18 @@ export class Page implements Requester {
   }
 
   /** @throws RangeError if the page breaks the protocol */
-  #start(user: User, request: PageRequest, unknownType: string | null): void {
+  #start(user: User, request: PageRequest): void {
     const { id } = request;
     if (id === 0 || this.#open.has(id)) throw new RangeError("a request has the id of another");
-    const reason = findDenial(user, ...accessOf(request));
+    const isUnlisted = request.type === "call" && isFromViewer(user, request) && this.#isForViewers(request) === false;
+    const reason = isUnlisted
+      ? `${findDenial(user, "callActor", request.name)} A viewer can call only the methods in \`forViewers\`.`
+      : findDenial(user, ...accessOf(user, request));
     if (reason !== null) {
-      const { address: remoteAddress } = this.#socket.channel;
-      const caller = user.subject;
-      this.shared.report({
-        type: "access-denied",
-        actor: "gateway",
-        peer: "page",
-        caller,
-        remoteAddress,
-        reason,
-        count: 1,
-      });
-      this.send({ type: "forbidden", id, reason });
+      this.#forbid(id, reason);
       return;
     }
+    const unknownType = this.#findUnknownType(user, request);
     const { limits, joining } = this.shared;
     const isFollowing = request.type === "subscribe" || request.type === "watch";
     if (request.type === "subscribe" && request.isActor) joining.add(user.subject, JOINING_MS);
@@ -398,6 +411,12 @@ export class Page implements Requester {
       const failure = mayHaveRun ? new ConclaveError("UNKNOWN_OUTCOME", messageOf(error)) : error;
       this.send({ type: "failed", id, value: encodeFailure(failure, failure instanceof ConclaveError) });
     }
+  }
+
+  #forbid(id: number, reason: string): void {
+    const who = { peer: "page", caller: this.subject ?? "", remoteAddress: this.#socket.channel.address };
+    this.shared.report({ type: "access-denied", actor: "gateway", ...who, reason, count: 1 });
+    this.send({ type: "forbidden", id, reason });
   }
 
   async #check(checking: Promise<void>): Promise<void> {
@@ -474,14 +493,4 @@ function sizeOf(request: Waiting): number {
   let bytes = WAITING_BYTES;
   for (const field of Object.values(request)) bytes += (field as { length?: number }).length ?? 0;
   return bytes;
-}
-
-/**
- * Returns the type of the request's actor if the token allows that actor only by the name "". The client of this
- * process watches each type indefinitely, so such a token must not make up many types.
- */
-function findUnnamedType({ names }: User, request: PageRequest): string | null {
-  const [action, name] = accessOf(request);
-  if (action !== "callActor" && action !== "subscribeToActor") return null;
-  return names[action].includes("") && isActorName(name) ? splitName(name)[0] : null;
 }

@@ -11,7 +11,7 @@ import { ConclaveError, type ErrorCode, hasCode, invalidArgument, messageOf } fr
 import { MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
 import { isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
-import type { Action, User } from "../../platform/security/tokens.ts";
+import { type Action, findDenial, type User } from "../../platform/security/tokens.ts";
 import { type Failure, type FromPage, NO_VALUE, type ToPage } from "../protocol.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import type { FeedKind, Feeds, FeedValue, Follower } from "./feeds.ts";
@@ -19,6 +19,7 @@ import type { PageOutput } from "./page-output.ts";
 import { reportBytesOf, type UserReports } from "./user-reports.ts";
 
 export type PageRequest = Extract<FromPage, { type: "get" | "list" | "watch" | "subscribe" | "call" }>;
+export type CallRequest = Extract<PageRequest, { type: "call" }>;
 export type Resource = "requests" | "requestBytes" | "reads" | "subscriptions" | "reportBytes";
 
 /** The services through which a gateway reaches the cluster. */
@@ -62,9 +63,13 @@ export interface OpenRequest {
 
 export type Access = readonly [action: Action, name: string];
 
-export function accessOf(request: PageRequest): Access {
+/** Whether a call is from a user who can only subscribe to its actor. */
+export const isFromViewer = (user: User, { name }: CallRequest): boolean =>
+  findDenial(user, "callActor", name) !== null && findDenial(user, "subscribeToActor", name) === null;
+
+export function accessOf(user: User, request: PageRequest): Access {
   if (request.type === "get") return ["readKey", request.key];
-  if (request.type === "call") return ["callActor", request.name];
+  if (request.type === "call") return [isFromViewer(user, request) ? "subscribeToActor" : "callActor", request.name];
   if (request.type !== "subscribe") return ["readPrefix", request.prefix];
   return [request.isActor ? "subscribeToActor" : "subscribeToTopic", request.name];
 }
@@ -86,7 +91,7 @@ export const requestBytesOf = (args: Uint8Array): number => (args.length > SMALL
 /** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`, `BUSY` */
 export function startRequest(page: Requester, user: User, request: PageRequest): OpenRequest {
   const { client } = page.shared.context;
-  const access = accessOf(request);
+  const access = accessOf(user, request);
   const [action, name] = access;
   if (action.endsWith("Actor") && !isActorName(name)) {
     throw invalidArgument(`An actor needs a type and an id, with at most ${MAX_TOPIC_LENGTH} characters together.`);
@@ -291,18 +296,18 @@ export class PageCall implements OpenRequest {
   #hasOutcome = false;
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */
-  constructor(page: Requester, user: User, request: Extract<PageRequest, { type: "call" }>) {
-    const { id, name, value: args, conversation, method, repetition } = request;
+  constructor(page: Requester, user: User, request: CallRequest) {
+    const { id, value: args, conversation, method, repetition } = request;
     const isValid = conversation.length <= MAX_CONVERSATION_LENGTH && repetition < ATTEMPTS_PER_REPETITION;
     if (!isValid || method.length > MAX_TOPIC_LENGTH) throw invalidArgument("The name of the call is too long.");
-    this.access = ["callActor", name];
+    this.access = accessOf(user, request);
     this.#page = page;
     this.#id = id;
     this.#argumentBytes = args.length;
     this.#releaseRequest = page.use("requests");
     this.#releaseBytes = page.use("requestBytes", requestBytesOf(args));
     this.call = page.shared.context.forward(
-      { ...request, user, page, number: id, args },
+      { ...request, user, page, number: id, args, isViewer: this.access[0] !== "callActor" },
       {
         onStream: () => {
           this.#isStreaming = true;

@@ -136,7 +136,8 @@ export class ActorCalls implements CallOwner {
       const timer = from?.timer ?? null;
       const root = isOwnConversation({ number }) && timeoutMs > LONG_MS ? idOf({ conversation, number }) : from?.root;
       const chain = from?.chain ?? [];
-      const fields = { kind, conversation, number, timer, name, version, method, args, chain, traceparent };
+      const viewer = from?.call.isViewer && { isViewer: true };
+      const fields = { kind, conversation, number, timer, name, version, method, args, chain, traceparent, ...viewer };
       return new Call(start, this, root === undefined ? fields : { ...fields, root }, from, signal);
     });
   }

@@ -18,7 +18,7 @@ import { Call, type PagePart } from "./open-call.ts";
 import { StreamReceiver, type StreamSink } from "./stream-receiver.ts";
 
 export interface UserCall
-  extends Pick<CallMessage, "conversation" | "number" | "isLoad" | "method" | "args" | "timeoutMs">,
+  extends Pick<CallMessage, "conversation" | "number" | "isLoad" | "isViewer" | "method" | "args" | "timeoutMs">,
     Pick<PagePart, "page" | "isStreaming"> {
   readonly user: CallingUser;
   /** The actor, such as `room/lobby`. */
@@ -73,6 +73,7 @@ export class ForwardedCall {
       args: given.isCancelled ? new Uint8Array() : args,
       onBehalfOf,
       ...(isLoad === true && { isLoad }),
+      ...(given.isViewer === true && { isViewer: true }),
     } as const;
     const attempt = repetition * ATTEMPTS_PER_REPETITION;
     const released = withResolvers<void>();

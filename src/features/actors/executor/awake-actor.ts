@@ -476,7 +476,8 @@ export class AwakeActor {
       // A scheduled or one-way call is always saved, because the save deletes it. A call from a user with an access
       // token is saved if its method has called other actors. Otherwise the user could repeat it, and only some of the
       // method's calls would take effect again.
-      const mustSave = timer !== null || (call.user !== null && from.hasCalled && from.stream === null);
+      const mustSave =
+        timer !== null || (call.user !== null && !call.isViewer && from.hasCalled && from.stream === null);
       let isSaved = this.#store.commit(outcome, mustSave, call);
       // A join is saved if its hook has had a lasting effect, in this actor or in another.
       const isJoin = call.method === "onJoin";

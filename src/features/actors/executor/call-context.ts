@@ -23,7 +23,7 @@ import {
 } from "../definition.ts";
 import { MAX_TIMERS, SENT_CALL } from "../machine/arguments.ts";
 import { type ActorTimer, type SentCall, splitName } from "../machine/state.ts";
-import type { Broadcast } from "../messages.ts";
+import { type Broadcast, viewerError } from "../messages.ts";
 import type { Rows } from "../rows.ts";
 import { CallRows, type RowChanges } from "./call-rows.ts";
 import { encode } from "./encode.ts";
@@ -164,6 +164,8 @@ export class CallContext implements ActorContext<object> {
 
   readonly broadcast = (message: unknown, options?: BroadcastOptions): void => {
     if (!this.#checkRunning()) return;
+    const { call } = this.#options.run;
+    if (call.isViewer) throw viewerError(call, "broadcast");
     // The option is required, so that a private message whose `to` is undefined by mistake does not reach all users.
     if (options !== undefined) checkOptions<BroadcastOptions>("broadcast", options, { to: "string or string[]" });
     const to = options && [options.to].flat();

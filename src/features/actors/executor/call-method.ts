@@ -81,7 +81,7 @@ const MAX_ARGS = 1_000;
 
 /** Returns the arguments for the method. @throws InvalidCall `INVALID_ARGUMENT`, `FORBIDDEN`, `MACHINE_INACTIVE` */
 function checkCall(definition: AnyActor, call: ActorCall, isScheduled: boolean): readonly unknown[] {
-  const { name: type, version = 1, methods, private: hidden = [] } = definition;
+  const { name: type, version = 1, methods, private: hidden = [], forViewers = [] } = definition;
   const { method, chain } = call;
   if (!Object.hasOwn(methods, method)) {
     const missing = `Version ${version} of the actors "${type}" has no method "${method}"`;
@@ -92,6 +92,9 @@ function checkCall(definition: AnyActor, call: ActorCall, isScheduled: boolean):
   }
   if (hidden.includes(method) && !isScheduled && chain.length === 0) {
     throw new InvalidCall("FORBIDDEN", `${type}.${method} is private: only \`schedule\` and other actors can call it.`);
+  }
+  if (call.isViewer && !forViewers.includes(method)) {
+    throw new InvalidCall("FORBIDDEN", `A viewer can't call ${type}.${method}, because it is not in \`forViewers\`.`);
   }
   const args = decodeArgs(call);
   try {

@@ -246,12 +246,15 @@ export class ExecutorRegistration {
 
   #join(definitions: readonly AnyActor[]): Promise<readonly string[]> {
     const { environment, zone, machine } = this.#options;
-    const types = definitions.map(({ name, version = 1, downgrade, prefer = null }) => ({
-      name,
-      version,
-      hasDowngrade: downgrade !== undefined,
-      prefer,
-    }));
+    const types = definitions.map(
+      ({ name, version = 1, downgrade, prefer = null, forViewers = [], volatile = false }) => ({
+        name,
+        version,
+        hasDowngrade: downgrade !== undefined,
+        prefer,
+        ...((forViewers.length > 0 || volatile) && { pages: { forViewers, volatile } }),
+      }),
+    );
     const options = { lease: this.#lease, signal: this.#lease.signal };
     const process = environment.processName;
     const join = () => translateRejections(machine().join({ executor: this.id, types, zone, process }, options));

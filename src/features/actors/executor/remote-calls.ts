@@ -50,6 +50,7 @@ const callSchema = v.object({
   traceparent: v.fallback(v.nullable(v.pipe(v.string(), v.check(isTraceparent))), null),
   onBehalfOf: v.optional(v.object({ subject: v.string(), secretIds: v.array(v.string()) })),
   isLoad: v.optional(v.boolean()),
+  isViewer: v.optional(v.boolean()),
 });
 
 /** Returns null if the body is not a valid call. */
@@ -222,7 +223,7 @@ export function withoutInternals(response: ActorResponse, { name, method }: Acto
   if (response.type !== "failed" || response.error.isPublic) return response;
   const code = isErrorCode(response.error.code) ? response.error.code : "ACTOR_FAILED";
   // Only the program can correct such a mistake of its method, and no other process learns the reason.
-  if (code === "INVALID_ARGUMENT")
+  if (code === "INVALID_ARGUMENT" || code === "FORBIDDEN" || code === "TOO_LARGE")
     warn("actor-invalid-argument", `${name}.${method} has failed: ${response.error.message}`);
   const message = `${name}.${method}: ${ERROR_CODES[code]}`;
   return { type: "failed", error: { ...response.error, code, message, details: {} } };

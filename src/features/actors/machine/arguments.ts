@@ -23,6 +23,7 @@ import { MAX_LOADED_BYTES, MAX_ROW_KEY_LENGTH } from "./pages.ts";
 import { type ActorTimer, type JoinChange, MAX_KEPT, type SentCall, SLOTS } from "./state.ts";
 
 export const MAX_TYPES = 100;
+export const MAX_VIEWER_METHODS = 100;
 /** The maximum number of scheduled calls that one actor can have. */
 export const MAX_TIMERS = 100;
 const MAX_ACTOR_NAME_LENGTH = 1_024;
@@ -45,6 +46,7 @@ const RELEASED_SLOT = fields({
   kept: v.optional(list(KEPT_SLOT, MAX_KEPT)),
 });
 const TIME = number(0, MAX_TIME_MS);
+const PAGE_ACCESS = fields({ forViewers: list(NAME, MAX_VIEWER_METHODS), volatile: BOOLEAN });
 const NO_ARGUMENTS = declare(v.undefined("there must be no arguments"));
 
 const CALLING_TIMER = v.nullable(fields({ name: ACTOR, id: NAME, failures: COUNT }));
@@ -75,7 +77,13 @@ export const ACTOR_ARGS = {
   join: args({
     executor: NAME,
     types: list(
-      fields({ name: TYPE, version: VERSION, hasDowngrade: v.optional(BOOLEAN), prefer: v.nullable(NAME) }),
+      fields({
+        name: TYPE,
+        version: VERSION,
+        hasDowngrade: v.optional(BOOLEAN),
+        prefer: v.nullable(NAME),
+        pages: v.optional(PAGE_ACCESS),
+      }),
       MAX_TYPES,
     ),
     zone: v.nullable(NAME),
@@ -125,6 +133,7 @@ export const ACTOR_ARGS = {
   revocations: args({ afterIndex: COUNT }),
   list: args({ name: ACTOR, slot: SLOT, after: v.optional(text(MAX_ACTOR_NAME_LENGTH)) }),
   executors: NO_ARGUMENTS,
+  pageAccess: NO_ARGUMENTS,
   sentCounts: NO_ARGUMENTS,
   counts: NO_ARGUMENTS,
 };

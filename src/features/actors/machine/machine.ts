@@ -51,6 +51,7 @@ import {
   type JoinChange,
   type LastSave,
   type OwnedSlot,
+  type PageAccess,
   type SavedActor,
   type SentCall,
   type SlotChange,
@@ -404,6 +405,17 @@ export const actors = defineMachine({
       [...state.executors.valuesOf(NO_NAME)].map(
         ({ id, ...described }): ExecutorRequest => ({ ...described, executor: id }),
       ),
+
+    /** Returns each type that an executor runs, with all that any of its definitions allows pages. */
+    pageAccess(state): readonly (readonly [type: string, access: PageAccess])[] {
+      const all = new Map<string, PageAccess>();
+      for (const { name, pages } of [...state.executors.valuesOf(NO_NAME)].flatMap(({ types }) => types)) {
+        const both = [all.get(name), pages];
+        const forViewers = [...new Set(both.flatMap((one) => one?.forViewers ?? []))];
+        all.set(name, { forViewers, volatile: both.some((one) => one?.volatile) });
+      }
+      return [...all];
+    },
 
     /** Returns the number of saved actors of each type. */
     counts: (state) => countActors(state),

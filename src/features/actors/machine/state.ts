@@ -21,6 +21,13 @@ export interface SupportedType {
   readonly hasDowngrade?: boolean | undefined;
   /** A zone, or the id of an executor. Only matching executors get slots of this type, as long as there are any. */
   readonly prefer: string | null;
+  readonly pages?: PageAccess | undefined;
+}
+
+/** The options of a definition that gateways need. */
+export interface PageAccess {
+  readonly forViewers: readonly string[];
+  readonly volatile: boolean;
 }
 
 /** A process that runs actors. */
