@@ -3,6 +3,8 @@
  * WebSocket. It connects to your own server, which you pass to `join`, or whose sockets you pass to a gateway from
  * `createGateway`.
  *
+ * This entry is experimental: its API and its protocol can change in a minor release.
+ *
  * @example
  * ```ts
  * import { connect } from "conclave/browser";
@@ -29,7 +31,7 @@ export type { Subscription } from "./features/topics/client.ts";
 export { Rejection } from "./machine/typed/definition.ts";
 export type { PageActor, PageClient } from "./pages/client/client.ts";
 export type { PageState } from "./pages/client/connection.ts";
-export type { PageSubscribeOptions } from "./pages/client/subscription.ts";
+export type { PageSubscribeOptions, Sender } from "./pages/client/subscription.ts";
 export { ConclaveError, type ErrorCode, hasCode } from "./platform/errors.ts";
 
 /** The options of `connect` in a page. */

@@ -25,6 +25,18 @@ export const MAX_REQUEST_BYTES = 1024 * 1024;
 export const MAX_OPENING_BYTES = 24 * 1024;
 /** A page has at most this many requests without a response. */
 export const REQUEST_WINDOW = 256;
+/** The largest encoded volatile message. */
+export const MAX_VOLATILE_BYTES = 4 * 1024;
+/** A `mark` follows this much of items and volatile messages. */
+export const MARK_BYTES = 8 * 1024;
+/** At least this much of items and volatile messages can be unconfirmed. */
+export const MIN_WINDOW_BYTES = 4 * MARK_BYTES;
+
+/** Returns the approximate size of an item in the stream. */
+export const wireBytesOf = (value: Uint8Array): number => value.length + 8;
+
+/** A volatile message as its receivers get it. */
+export type Volatile = readonly [user: string, tab: string, value: Uint8Array];
 
 /** The WebSocket close codes of a gateway, by the code of the page's error. Before `accepted`, no request has started. */
 export const CLOSE_CODES = {
@@ -35,6 +47,9 @@ export const CLOSE_CODES = {
   BUSY: 4004,
   UNREACHABLE: 4005,
 } as const;
+
+/** Flow control, in both directions. The receiver of a `mark` responds with a `confirm` for the same bytes. */
+const FLOW_CONTROL = { mark: { bytes: "count" }, confirm: { bytes: "count" } } as const;
 
 const FROM_PAGE = {
   hello: { version: "count", token: "text" },
@@ -65,6 +80,9 @@ const FROM_PAGE = {
   consumed: { id: "count", consumed: "count" },
   /** Cancels a request. For a call that has its outcome, it says that the page will not repeat the call. */
   end: { id: "count" },
+  /** `tabId` is the same for all connections of a page. The only response is `forbidden` with the id 0. */
+  volatile: { name: "text", tabId: "text", value: "value" },
+  ...FLOW_CONTROL,
 } as const;
 
 const TO_PAGE = {
@@ -81,6 +99,9 @@ const TO_PAGE = {
   failed: { id: "count", value: "value" },
   /** The token does not allow the request, which has not started. */
   forbidden: { id: "count", reason: "text" },
+  /** A `Volatile`, for the subscription to an actor. */
+  volatile: { id: "count", value: "value" },
+  ...FLOW_CONTROL,
 } as const;
 
 /** An error as a page gets it: a `Rejection`, or a `ConclaveError`. */

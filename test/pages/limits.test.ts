@@ -483,7 +483,7 @@ test.virtual.slow(
   "all users together can wake only a limited number of actors in a minute by subscribing",
   withGateway(async ({ gateway }) => {
     const feeds = new Feeds({ ...gateway.context, listen: () => new Promise(() => {}) }, gateway.cluster);
-    const follower = { prefix: "", onValue: () => {}, onActive: () => {}, onError: () => {} };
+    const follower = { prefix: "", onValue: () => {}, onVolatile: () => {}, onActive: () => {}, onError: () => {} };
     const visit = async (i: number) => feeds.follow("actor", `sink/${i}`, { ...follower, subject: `${i % 100}` })();
     assert.equal(await exhaust((i) => outcomeOf(visit(i))), [64_000, "BUSY"]);
     await sleep(60_000);

@@ -74,7 +74,10 @@ export class RawPage {
       },
       endHandshake: () => {},
       send: (chunk) => {
-        for (const message of inbox.add(chunk)) this.#events.add(message);
+        for (const message of inbox.add(chunk)) {
+          if (message.type === "mark") queueMicrotask(() => this.send({ ...message, type: "confirm" }));
+          else this.#events.add(message);
+        }
       },
       close: (code, reason) => end(Object.entries(CLOSE_CODES).find(([, one]) => one === code)?.[0] ?? "", reason),
       terminate: () => end("broken"),

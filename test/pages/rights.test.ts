@@ -36,8 +36,10 @@ const RULES: Record<FromPage["type"], readonly Rule[]> = {
     ["its name", "actors.read", (name) => ({ type: "subscribe", name, isActor: true })],
   ],
   call: [["its name", "actors.write", (name) => callOf(name, "greet")]],
+  // `viewers.test.ts` has the calls with "actors.read", and `volatile.test.ts` this message, which has no response.
+  volatile: [],
   // These concern only the connection, and the requests that it has started.
-  ...{ hello: [], token: [], heartbeat: [], consumed: [], end: [] },
+  ...{ hello: [], token: [], heartbeat: [], consumed: [], end: [], mark: [], confirm: [] },
 };
 
 const NAMES = ["a/1", "a/", ""];

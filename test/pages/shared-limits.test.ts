@@ -12,6 +12,7 @@ import { type ActorCall, type ActorResponse, FROM_THIS_PROCESS } from "../../src
 import { defineActor } from "../../src/index.ts";
 import { Feeds } from "../../src/pages/gateway/feeds.ts";
 import { PageGateway } from "../../src/pages/gateway/gateway.ts";
+import { VolatileSender } from "../../src/pages/gateway/volatile.ts";
 import { HEARTBEAT_MS, MAX_CHUNK_BYTES, MAX_REQUEST_BYTES, REQUEST_WINDOW } from "../../src/pages/protocol.ts";
 import { encodeValue } from "../../src/platform/codec/value-codec.ts";
 import { standardClock } from "../../src/platform/runtime/clock.ts";
@@ -140,7 +141,7 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
   }),
   actorsOfSubscriptions({ gateway }) {
     const feeds = new Feeds({ ...gateway.context, listen: () => new Promise(() => {}) }, gateway.cluster);
-    const follower = { prefix: "", onValue: () => {}, onActive: () => {}, onError: () => {} };
+    const follower = { prefix: "", onValue: () => {}, onVolatile: () => {}, onActive: () => {}, onError: () => {} };
     const visit = async (user: string, i: number) =>
       feeds.follow("actor", `room/${user}-${i}`, { ...follower, subject: user })();
     return {
@@ -172,6 +173,19 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
     },
     serve: () => ask({ type: "get", key: "a" }),
   }),
+  volatileBytes({ gateway }) {
+    const sent = new Set<string>();
+    const sendVolatile = (_name: string, user: string) => new Promise<void>(() => sent.add(user));
+    const actorTypes = { find: () => ({ volatile: true }) } as never;
+    const sender = new VolatileSender({ ...gateway, actorTypes, context: { ...gateway.context, sendVolatile } });
+    const request = { type: "volatile", name: "room/1", tabId: "", value: encodeValue("x".repeat(4_000)) } as const;
+    const send = async (subject: string): Promise<string> => {
+      const user = await gateway.verifier.verify(tokenFor(subject, ALL));
+      while (sender.admit(subject)) void sender.send(user, "", request);
+      return sent.has(subject) ? "done" : "dropped";
+    };
+    return { take: send, serve: () => send(HONEST) };
+  },
   calls: ({ call, run }) => ({
     take: (account) => void numbers(500).map(() => call(account, "hang")),
     serve: () => run("read"),

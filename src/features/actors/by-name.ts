@@ -4,14 +4,15 @@
 const PROBED_NAME = /^(then$|toJSON$|asymmetricMatch$|\$|@|__)/;
 
 /** Whether a method can't have this name, because it has another meaning on the object that `client.actor` returns. */
-export const isReservedName = (name: string): boolean => name === "subscribe" || name in {} || PROBED_NAME.test(name);
+export const isReservedName = (name: string): boolean =>
+  name === "subscribe" || name === "sendVolatile" || name in {} || PROBED_NAME.test(name);
 
-/** Returns an object that has `subscribe`, and a method for every name that is not reserved. */
-export function createActorProxy(subscribe: unknown, call: (method: string, args: unknown[]) => unknown): unknown {
+/** Returns an object that has these members, and a method for every name that is not reserved. */
+export function createActorProxy(members: object, call: (method: string, args: unknown[]) => unknown): unknown {
   // A method keeps its identity, so that it can be a dependency of an effect in React.
   const methods = new Map<string, unknown>();
   return new Proxy<Record<string | symbol, unknown>>(
-    { subscribe },
+    { ...members },
     {
       get(target, name) {
         if (typeof name !== "string" || name in target || isReservedName(name)) return target[name];

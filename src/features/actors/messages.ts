@@ -15,7 +15,7 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
 import { BYTES, COUNT } from "../shared/arguments.ts";
-import type { Channel, Route, SubscribeOptions, Subscription } from "../topics/client.ts";
+import type { Channel, ListenOptions, Route, Subscription } from "../topics/client.ts";
 import type { Presence, PresenceOptions } from "../topics/presence.ts";
 import type { Forwarded } from "../topics/protocol.ts";
 import type { actors } from "./machine/machine.ts";
@@ -34,7 +34,7 @@ export interface Messenger {
   /** See `Topics.send`. */
   send(route: Route, message: unknown, options?: CallOptions & { onOpen?(sending: Sending): void }): Promise<number>;
   /** See `Topics.listen`. */
-  listen(channel: Channel, onMessage: (message: never) => void, options?: SubscribeOptions): Promise<Subscription>;
+  listen(channel: Channel, onMessage: (message: never) => void, options?: ListenOptions): Promise<Subscription>;
   /** See `Topics.presence`. */
   presence(topic: string, options: PresenceOptions): Promise<Presence>;
 }
@@ -256,7 +256,7 @@ export interface ResponseMessage {
  */
 export type KeepAlive = Omit<ResponseMessage, "response">;
 
-/** Reads `Forwarded.body`. Returns null if it does not match the schema. */
+/** Reads a value from another process, such as `Forwarded.body`. Returns null if it does not match the schema. */
 export function readBody<T>(schema: v.GenericSchema<unknown, T>, body: Uint8Array): T | null {
   try {
     return v.parse(schema, decodeUntrusted(body), { abortEarly: true });

@@ -52,7 +52,13 @@ export interface Subscription {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-interface Listener {
+/** The options of `Topics.listen`. */
+export interface ListenOptions extends SubscribeOptions {
+  /** Gets the encoded volatile messages that accompany the broadcasts of an actor. */
+  readonly onVolatile?: ((value: Uint8Array) => void) | undefined;
+}
+
+interface Listener extends Pick<ListenOptions, "onVolatile"> {
   readonly onMessage: (message: never) => void;
   readonly onGap: () => void;
   /** True once `subscribe` has resolved. `onGap` is not called before that. */
@@ -126,12 +132,12 @@ export class Topics {
   async listen(
     channel: Channel,
     onMessage: (message: never) => void,
-    options: SubscribeOptions = {},
+    options: ListenOptions = {},
   ): Promise<Subscription> {
     const { kind, topic } = channel;
     checkTopic(topic);
-    const { signal, onGap = () => {} } = options;
-    const listener: Listener = bindCallbacks({ onMessage, onGap, isActive: false });
+    const { signal, onGap = () => {}, onVolatile } = options;
+    const listener: Listener = bindCallbacks({ onMessage, onGap, onVolatile, isActive: false });
     const listeners = this.#listeners.get(idOf(channel))?.all ?? new Set();
     this.#listeners.set(idOf(channel), { kind, topic, all: listeners.add(listener) });
     const close = async (): Promise<void> => {
@@ -151,6 +157,11 @@ export class Topics {
     listener.isActive = true;
     if (signal !== undefined) removeListener = onAbort(signal, () => void close());
     return { topic, close, [Symbol.asyncDispose]: close };
+  }
+
+  /** Sends a volatile message of a user. Resolves when the leader has it, or when it is lost. */
+  sendVolatile(topic: string, user: string, value: Uint8Array): Promise<void> {
+    return this.#requests.askOnce({ type: "volatile", topic, id: user, value });
   }
 
   /** See `Client.presence`. */
@@ -222,6 +233,11 @@ export class Topics {
         for (const { onMessage } of [...(listeners ?? [])]) deliver(onMessage, () => decodeUntrusted(value));
         return;
       }
+      case "volatile":
+        for (const { onVolatile } of this.#listeners.get(idOf({ kind: "broadcast", topic }))?.all ?? []) {
+          if (onVolatile !== undefined) callListener(onVolatile, value);
+        }
+        return;
       case "messages-dropped":
         for (const { all } of this.#listeners.values()) reportGap(all);
         this.#memberLists.reload(this.#restoring.signal);

@@ -65,6 +65,8 @@ const MAX_LINKS_PER_TURN = 200;
  * to half of that limit.
  */
 const BUFFER_SHARE = 1 / 8;
+/** Volatile messages stop at this share of that limit, so that they never cause other messages to be dropped. */
+const VOLATILE_SHARE = 1 / 32;
 const BUFFER_CHECK_MS = 50;
 const WITHOUT_RESPONSE: readonly TopicRequest["type"][] = ["unsubscribe", "unwatch-members", "leave"];
 
@@ -240,6 +242,10 @@ export class Topics implements SoftState {
       case "broadcast":
         if (name === REVOCATIONS) throw new ConclaveError("FORBIDDEN", "Only the leader announces revocations.");
         return yield* this.#publish("broadcast", name, value);
+      case "volatile":
+        if ((peer.identity.caller ?? id) !== id)
+          throw new ConclaveError("FORBIDDEN", "The secret has another subject.");
+        return yield* this.#publishVolatile(name, value);
       case "call":
       case "signal":
         if (type === "signal") checkSize("value", value.byteLength, MAX_SIGNAL_BYTES);
@@ -284,6 +290,16 @@ export class Topics implements SoftState {
   *#publish(kind: MessageKind, name: string, value: Uint8Array): Work<number> {
     const topic = this.#topics.get(idOf(kind, name));
     return topic === undefined ? 0 : yield* this.#broadcast(topic, encode(kind, name, "", value));
+  }
+
+  *#publishVolatile(name: string, value: Uint8Array): Work<number> {
+    const encoded = encode("volatile", name, "", value);
+    for (const subscriber of this.#topics.get(idOf("broadcast", name))?.subscribers ?? []) {
+      if (subscriber.peer.bufferedBytes <= this.#maxBufferedBytes * VOLATILE_SHARE) this.#send(subscriber, encoded);
+      else this.counts.dropped++;
+      if (this.#isTurnOver) yield;
+    }
+    return 0;
   }
 
   /**

@@ -71,6 +71,8 @@ export const TOPIC_RIGHTS = {
    */
   "subscribe-responses": "read",
   "subscribe-broadcasts": "read",
+  /** Sends a message of the user in `id` to those subscribers of an actor's broadcasts whose links are not busy. */
+  volatile: "write",
 } as const satisfies Record<string, Right>;
 
 export type TopicRequestType = keyof typeof TOPIC_RIGHTS;
@@ -94,7 +96,15 @@ export const REVOCATIONS = "revocations";
 /** The topic of the responses that a client gets. */
 export const RESPONSES = "responses";
 
-const SENDING_TYPES: readonly string[] = ["publish", "call", "signal", "ask-executor", "response", "broadcast"];
+const SENDING_TYPES: readonly string[] = [
+  "publish",
+  "call",
+  "signal",
+  "ask-executor",
+  "response",
+  "broadcast",
+  "volatile",
+];
 
 /** Whether a request sends a message, and so must not be repeated. All other requests are idempotent. */
 export const isSending = (type: TopicRequestType): boolean => SENDING_TYPES.includes(type);
@@ -118,13 +128,14 @@ export interface Forwarded extends Principal {
  * The notifications to a client. Besides the kinds of messages, these are:
  *
  * - `signal`: a message of the kind `call`, which the request `signal` has sent.
+ * - `volatile`: a message for the subscribers of the kind `broadcast`. Its loss is not reported.
  * - `joined`, `left`: a member of the topic has joined or left.
  * - `messages-dropped`: some messages were not sent, because the client reads too slowly.
  * - `stepped-down`: the sender is no longer the leader, and has dropped all subscriptions.
  */
 const NOTIFICATION_TYPES = [
   ...(Object.keys(SUBSCRIPTIONS) as MessageKind[]),
-  ...(["signal", "joined", "left", "messages-dropped", "stepped-down"] as const),
+  ...(["signal", "joined", "left", "messages-dropped", "stepped-down", "volatile"] as const),
 ];
 export type TopicNotification = TopicMessage<(typeof NOTIFICATION_TYPES)[number]>;
 

@@ -15,6 +15,9 @@ const CONNECT_MS = 1;
 const PUBLISH: RequestKind = { isRepeatable: false, isWrite: true };
 /** Subscribing does not count as a write, because after a failure the caller unsubscribes in any case. */
 const SUBSCRIBE: RequestKind = { isRepeatable: true, isWrite: false };
+/** A link to the leader with more unsent bytes than this is busy. */
+const MAX_IDLE_BYTES = 128 * 1024;
+const ASK_ONCE = { timeoutMs: 30_000 };
 
 /** A request, without the fields that its type does not have. */
 export type RequestFields = Partial<TopicRequest> & Pick<TopicRequest, "type" | "topic">;
@@ -61,6 +64,15 @@ export class TopicRequests {
     const message = { id: "", value: NO_VALUE, ...request };
     const queue = request.type === "signal" ? this.#signals : this.#queue;
     return this.#calls.open(options, (start: CallStart<number>) => queue.add(new OpenRequest(start, message)));
+  }
+
+  /** Sends a request at once or not at all, so that it neither waits nor delays other requests. Never rejects. */
+  async askOnce(message: TopicRequest): Promise<void> {
+    const { leader, bufferedBytes } = this.#options.leaderTracker;
+    if (leader !== null && bufferedBytes <= MAX_IDLE_BYTES)
+      await this.#actorAt(leader.url)
+        .ask(message, ASK_ONCE)
+        .catch(() => {});
   }
 
   /** Repeats a subscription or join at a new leader. Retries until a leader has accepted it. */

@@ -114,7 +114,7 @@ export class Calls {
 }
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
-function encodeArguments(title: string, args: readonly unknown[]): Uint8Array {
+export function encodeArguments(title: string, args: unknown): Uint8Array {
   try {
     return encodeValue(args);
   } catch (cause) {

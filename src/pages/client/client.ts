@@ -10,18 +10,29 @@ import type { Change, KeyValueEntry, KeyValuePage } from "../../features/key-val
 import type { Subscription } from "../../features/topics/client.ts";
 import { textBytes } from "../../platform/codec/bytes.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
-import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";
-import type { FromPage } from "../protocol.ts";
-import { Calls } from "./call.ts";
+import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import { type FromPage, MAX_VOLATILE_BYTES } from "../protocol.ts";
+import { Calls, encodeArguments } from "./call.ts";
 import type { ConnectionOptions, PageEnvironment, PageState } from "./connection.ts";
 import { type RequestOptions, Requests } from "./requests.ts";
-import { type PageSubscribeOptions, subscribe } from "./subscription.ts";
+import { type PageSubscribeOptions, subscribe, type VolatileOptions } from "./subscription.ts";
 import { watch } from "./watch.ts";
 
-/** The result of a page's `actor`, as in `PageActor<typeof room>`: the public methods of the actor, and `subscribe`. */
+/** The result of a page's `actor`, as in `PageActor<typeof room>`: the public methods of the actor, and two functions. */
 export type PageActor<A extends AnyActor = AnyActor> = PublicMethods<A> & {
   /** Calls a function for each message that the actor broadcasts. With `load`, it first loads the current data. */
-  readonly subscribe: Subscribe<MessageOf<A>, PageSubscribeOptions & (LoadOptions<PublicMethods<A>> | NoLoad)>;
+  readonly subscribe: Subscribe<
+    MessageOf<A>,
+    PageSubscribeOptions & VolatileOptions & (LoadOptions<PublicMethods<A>> | NoLoad)
+  >;
+  /**
+   * Sends a message, such as the position of a cursor, to `onVolatile` of the other pages that subscribe to the actor.
+   * The actor's definition needs `volatile: true`, and the token has to allow calls. Otherwise the console shows an error.
+   * The message is dropped while a page is offline or behind, under load, and beyond 60 a second for each user.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`; `TOO_LARGE` above 4 KiB
+   */
+  readonly sendVolatile: (message: unknown) => void;
 };
 
 type PublicMethods<A extends AnyActor, Private = NonNullable<A["private"]>[number]> = CalledMethods<
@@ -70,6 +81,7 @@ export class PageClient {
   readonly #environment: PageEnvironment;
   readonly #timeoutMs: number | undefined;
   readonly #listeners = new Set<(state: PageState) => void>();
+  #tabId: string | undefined;
   readonly #stopListening: (() => void) | undefined;
 
   /**
@@ -173,7 +185,10 @@ export class PageClient {
     const name = `${type}/${id}`;
     const settings = this.#optionsOf(options, CALL_TIMEOUT_MS);
     return createActorProxy(
-      (onMessage: (message: unknown) => void, given = {}) => this.#subscribe(name, true, onMessage, given),
+      {
+        subscribe: (onMessage: (message: unknown) => void, given = {}) => this.#subscribe(name, true, onMessage, given),
+        sendVolatile: (message: unknown) => this.#sendVolatile(name, message),
+      },
       (method, args) => this.#calls.call({ name, method, isLoad: false }, args, settings),
     ) as PageActor<A>;
   }
@@ -187,6 +202,18 @@ export class PageClient {
   /** Closes the client at the end of a block. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  #sendVolatile(name: string, message: unknown): void {
+    const value = encodeArguments("sendVolatile", message);
+    if (value.length > MAX_VOLATILE_BYTES) {
+      throw new ConclaveError(
+        "TOO_LARGE",
+        `A volatile message can have 4 KiB, but this one has ${value.length} bytes.`,
+      );
+    }
+    this.#tabId ??= this.#environment.random.id();
+    this.#requests.connection.sendVolatile({ type: "volatile", name, tabId: this.#tabId, value });
   }
 
   #optionsOf({ timeoutMs = this.#timeoutMs, signal }: CallOptions, defaultMs: number): RequestOptions {
@@ -207,9 +234,12 @@ export class PageClient {
     name: string,
     isActor: boolean,
     onMessage: (message: T) => void,
-    options: PageSubscribeOptions & Partial<Load<string, unknown>>,
+    options: PageSubscribeOptions & VolatileOptions & Partial<Load<string, unknown>>,
   ): Promise<Subscription> {
-    checkArguments("subscribe", [name], options, [...SUBSCRIBE_OPTIONS, ...(isActor ? ["load", "onLoad"] : [])]);
+    checkArguments("subscribe", [name], options, [
+      ...SUBSCRIBE_OPTIONS,
+      ...(isActor ? ["load", "onLoad", "onVolatile"] : []),
+    ]);
     const { load: method, onLoad, timeoutMs, signal } = options;
     const source = { requests: this.#requests, name, isActor };
     if (method === undefined && onLoad === undefined) {

@@ -15,11 +15,14 @@ import {
   type FromPage,
   HEARTBEAT_MS,
   Inbox,
+  MARK_BYTES,
   MAX_CHUNK_BYTES,
+  MIN_WINDOW_BYTES,
   Outbox,
   PROTOCOL_VERSION,
   TO_PAGE_CODEC,
   type ToPage,
+  wireBytesOf,
 } from "../protocol.ts";
 
 /**
@@ -79,6 +82,9 @@ interface Attempt {
   isProbing: boolean;
   /** The next token while it is fetched, and then until the gateway has responded. */
   renewal: Token | "fetching" | null;
+  /** The volatile messages that the gateway has not confirmed, and those of them that no `mark` follows yet. */
+  unconfirmedBytes: number;
+  unmarkedBytes: number;
 }
 
 const FIRST_DELAY_MS = 500;
@@ -147,6 +153,21 @@ export class Connection {
     if (this.#attempt?.phase !== "dialing") this.#attempt?.outbox.add(message);
   }
 
+  /** Sends a message unless the page is offline, or its link is so slow that the message would delay others. */
+  sendVolatile(message: Extract<FromPage, { type: "volatile" }>): void {
+    const attempt = this.#attempt;
+    if (attempt?.phase !== "accepted" || attempt.unconfirmedBytes >= MIN_WINDOW_BYTES) return;
+    const bytes = wireBytesOf(message.value) + message.name.length + message.tabId.length;
+    attempt.outbox.add(message);
+    attempt.unconfirmedBytes += bytes;
+    attempt.unmarkedBytes += bytes;
+    if (attempt.unmarkedBytes >= MARK_BYTES) {
+      attempt.outbox.add({ type: "mark", bytes: attempt.unmarkedBytes });
+      attempt.unmarkedBytes = 0;
+    }
+    this.flush();
+  }
+
   /** Sends the queued messages and the waiting requests, together with all others of this task. */
   flush(): void {
     if (this.#willFlush) return;
@@ -207,6 +228,8 @@ export class Connection {
       silentAtMs: Number.POSITIVE_INFINITY,
       isProbing: true,
       renewal: null,
+      unconfirmedBytes: 0,
+      unmarkedBytes: 0,
     };
     this.#attempt = attempt;
     const isExpired = environment.clock.timeMs() >= (this.token?.times?.expiresAt ?? Number.POSITIVE_INFINITY);
@@ -278,6 +301,11 @@ export class Connection {
   }
 
   #receive(attempt: Attempt, message: ToPage): void {
+    if (message.type === "confirm") attempt.unconfirmedBytes -= message.bytes;
+    if (message.type === "mark") {
+      this.add({ type: "confirm", bytes: message.bytes });
+      this.flush();
+    }
     if (message.type === "failed" && message.id === 0) this.#keepToken(attempt);
     if (message.type === "heartbeat" && message.isReceiving) this.transferMs = this.#nowMs;
     if (message.type === "accepted") {

@@ -30,6 +30,7 @@ export interface RequestHandler {
   toMessage(request: Request, leftMs: number): FromPage;
   onOpened?(value: Uint8Array): void;
   onItem?(value: Uint8Array): void;
+  onVolatile?(value: Uint8Array): void;
   onResult?(value: Uint8Array): void;
   onError(error: Error): void;
 }
@@ -73,6 +74,11 @@ const MAX_REQUESTS = 100_000;
 const abortedError = (signal: AbortSignal): ConclaveError =>
   new ConclaveError("ABORTED", "The call was aborted.", { cause: signal.reason });
 
+/** Every runtime has this global, but the type check of JSR does not know it. */
+declare const console: { error(error: unknown): void };
+
+export const logError = (error: ConclaveError): void => console.error(error);
+
 export class Requests implements ConnectionUser {
   readonly connection: Connection;
   readonly #clock: Clock;
@@ -83,6 +89,7 @@ export class Requests implements ConnectionUser {
   #lastId = 0;
   #subject = "";
   #sinceMs = 0;
+  #volatileReason = "";
   #closedError: ConclaveError | null = null;
 
   constructor(options: ConnectionOptions) {
@@ -185,6 +192,8 @@ export class Requests implements ConnectionUser {
       if (message.type === "accepted") this.#handleAccepted(message.subject);
       return;
     }
+    if (!("id" in message)) return;
+    if (message.type === "forbidden" && message.id === 0) this.#reportVolatile(message.reason);
     const request = this.#all.get(message.id);
     if (request === undefined) {
       if (message.type !== "result" && message.type !== "failed") return;
@@ -192,8 +201,15 @@ export class Requests implements ConnectionUser {
       this.connection.add({ type: "end", id: message.id });
       this.connection.flush();
     } else if (message.type === "item") request.handler.onItem?.(message.value);
+    else if (message.type === "volatile") request.handler.onVolatile?.(message.value);
     else if (message.type === "forbidden") this.#handleForbidden(request, message.reason);
     else this.#handleResponse(request, message);
+  }
+
+  /** No caller waits for this error. It is not repeated for each move of a cursor. */
+  #reportVolatile(reason: string): void {
+    if (reason !== this.#volatileReason) logError(new ConclaveError("FORBIDDEN", `sendVolatile has failed. ${reason}`));
+    this.#volatileReason = reason;
   }
 
   #handleResponse(request: Request, message: Extract<ToPage, { type: "opened" | "result" | "failed" }>): void {

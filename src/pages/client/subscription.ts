@@ -9,9 +9,10 @@ import { textBytes } from "../../platform/codec/bytes.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
+import type { Volatile } from "../protocol.ts";
 import type { PageEnvironment } from "./connection.ts";
 import { Items } from "./items.ts";
-import type { RequestOptions, Requests } from "./requests.ts";
+import { logError, type RequestOptions, type Requests } from "./requests.ts";
 
 /** The options of a page's `subscribe`. */
 export interface PageSubscribeOptions extends SubscribeOptions {
@@ -22,6 +23,19 @@ export interface PageSubscribeOptions extends SubscribeOptions {
   readonly onError?: (error: ConclaveError) => void;
 }
 
+/** The page that has sent a volatile message. The server has added both fields, so they can be trusted. */
+export interface Sender {
+  /** The subject of the page's token. */
+  readonly user: string;
+  /** An id of the page's client, which stays the same when it reconnects. No other user has the same id. */
+  readonly tab: string;
+}
+
+export interface VolatileOptions {
+  /** Gets the messages that other pages pass to `sendVolatile`. Another user has chosen the content, so check it. */
+  readonly onVolatile?: (message: unknown, sender: Sender) => void;
+}
+
 interface Source {
   readonly requests: Requests;
   /** A topic, or an actor such as `room/7`. */
@@ -30,15 +44,12 @@ interface Source {
   readonly loading?: Pick<LoaderOptions, "environment" | "load"> & { onLoad(data: unknown): void };
 }
 
-/** Every runtime has this global, but the type check of JSR does not know it. */
-declare const console: { error(error: unknown): void };
-
 export function subscribe<T>(
   { requests, name, isActor, loading }: Source,
   onMessage: (message: T) => void,
-  options: Pick<PageSubscribeOptions, "onGap" | "onError"> & RequestOptions,
+  options: Pick<PageSubscribeOptions, "onGap" | "onError"> & VolatileOptions & RequestOptions,
 ): Promise<Subscription> {
-  const { timeoutMs, hasDefaultTimeout, signal, onGap = () => {}, onError = (error) => console.error(error) } = options;
+  const { timeoutMs, hasDefaultTimeout, signal, onGap = () => {}, onError = logError, onVolatile } = options;
   return new Promise((resolve, reject) => {
     let isActive = false;
     const close = async (): Promise<void> => {
@@ -76,6 +87,10 @@ export function subscribe<T>(
         toMessage: ({ id }) => ({ type: "subscribe", id, name, isActor }),
         onOpened: () => (loader === undefined ? activate() : loader.load()),
         onItem,
+        onVolatile: (bytes) => {
+          const [user, tab, value] = decodeValue(bytes) as Volatile;
+          if (isActive) callListener(() => onVolatile?.(decodeValue(value), { user, tab }), undefined);
+        },
         onError: (error) => {
           loader?.stop();
           if (!isActive) reject(error);

@@ -9,17 +9,20 @@
  * it, two accounts could start feeds for each other without end.
  */
 
+import * as v from "valibot";
 import { OWN_REQUEST } from "../../client/call.ts";
-import type { Positioned, SentBroadcast } from "../../features/actors/messages.ts";
+import { type Positioned, readBody, type SentBroadcast } from "../../features/actors/messages.ts";
 import type { GatewayContext } from "../../features/client.ts";
 import type { Change } from "../../features/key-value/responses.ts";
+import { BYTES } from "../../features/shared/arguments.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
-import { TOKEN_LIMITS, TokenLimit } from "../../platform/security/token-limits.ts";
+import { SharedRate, TOKEN_LIMITS, TokenLimit } from "../../platform/security/token-limits.ts";
 import { compact } from "../protocol.ts";
 import type { ClusterView } from "./cluster-view.ts";
+import { SOCKET_BYTES_PER_MS } from "./page-output.ts";
 
 export type FeedKind = "topic" | "actor" | "prefix";
 
@@ -36,6 +39,8 @@ export interface Follower {
   /** Only the changes of keys that begin with this prefix are passed on. It is empty for a subscription. */
   readonly prefix: string;
   onValue(value: FeedValue): void;
+  /** @param tab the sender */
+  onVolatile(value: Uint8Array, tab: string): void;
   /** The feed is active, and might have missed values before. */
   onActive(): void;
   onError(error: unknown): void;
@@ -50,6 +55,10 @@ interface Feed {
 }
 
 const MINUTE_MS = 60_000;
+/** An estimate of the time for passing a volatile message to one page. */
+const DELIVERY_MS = 0.01;
+
+const volatileSchema = v.strictTuple([v.string(), v.string(), BYTES]);
 
 /** A list after this key has the revision of the store, and no values. */
 const LAST_KEY = "\u{10ffff}";
@@ -60,12 +69,15 @@ export class Feeds {
   readonly #feeds = new SeededMap<Feed>();
   readonly #subscriptions = new TokenLimit(TOKEN_LIMITS.subscriptionFeeds);
   readonly #watches = new TokenLimit(TOKEN_LIMITS.watchFeeds);
+  /** The rate at which the volatile messages of each sender are delivered, whose cost grows with the room. */
+  readonly #deliveries: SharedRate;
   #newActors = new TokenLimit(TOKEN_LIMITS.actors);
   #minuteEndMs = Number.NEGATIVE_INFINITY;
 
   constructor(context: GatewayContext, cluster: ClusterView) {
     this.#context = context;
     this.#cluster = cluster;
+    this.#deliveries = new SharedRate(context.environment.clock);
   }
 
   /** Returns a function that stops following the feed. @throws ConclaveError `BUSY` */
@@ -123,10 +135,22 @@ export class Feeds {
       const followers = [...feed.followers].filter(({ subject }) => users?.has(subject) ?? true);
       pass(followers, [token, sequence, value] satisfies Positioned, 0);
     };
+    const onVolatile = (bytes: Uint8Array): void => this.#passVolatile(feed, bytes);
     const subscribe = () =>
-      kind === "topic" ? client.subscribe(name, onMessage, options) : listen(name, onBroadcast, options);
+      kind === "topic"
+        ? client.subscribe(name, onMessage, options)
+        : listen(name, onBroadcast, { ...options, onVolatile });
     await retryUntilAvailable(environment, subscribe, options.signal);
     activate(feed);
+  }
+
+  #passVolatile({ followers }: Feed, bytes: Uint8Array): void {
+    const [user, tab] = readBody(volatileSchema, bytes) ?? [];
+    if (user === undefined || tab === undefined) return;
+    if (!this.#cluster.isCurrent || this.#deliveries.waitMs(user) > 0) return;
+    this.#deliveries.add(user, followers.size * (DELIVERY_MS + bytes.length / SOCKET_BYTES_PER_MS));
+    const value = compact(bytes);
+    for (const follower of followers) follower.onVolatile(value, tab);
   }
 
   async #watch(prefix: string, feed: Feed): Promise<void> {

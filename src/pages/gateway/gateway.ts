@@ -21,6 +21,7 @@ import { ClusterView } from "./cluster-view.ts";
 import { Feeds } from "./feeds.ts";
 import { Page, type Shared } from "./page.ts";
 import { UserReports } from "./user-reports.ts";
+import { VolatileSender } from "./volatile.ts";
 
 export interface PageGatewayOptions {
   readonly authenticate?: Authenticate | undefined;
@@ -55,6 +56,7 @@ export class PageGateway implements Shared {
   readonly feeds: Feeds;
   readonly users: UserReports;
   readonly actorTypes: ActorTypes;
+  readonly volatile: VolatileSender;
   readonly verifier: TokenVerifier;
   readonly limits: Shared["limits"];
   readonly work: SharedRate;
@@ -115,6 +117,7 @@ export class PageGateway implements Shared {
     this.feeds = new Feeds(this.context, this.cluster);
     this.users = new UserReports(this.context);
     this.actorTypes = new ActorTypes(this.context);
+    this.volatile = new VolatileSender(this);
     signal.addEventListener("abort", () => {
       for (const page of this.#pages) page.close("UNREACHABLE", CLOSING);
     });

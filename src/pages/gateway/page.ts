@@ -28,7 +28,6 @@ import {
   REQUEST_WINDOW,
   type ToPage,
 } from "../protocol.ts";
-import type { ActorTypes } from "./actor-types.ts";
 import { PageOutput, SOCKET_BYTES_PER_MS } from "./page-output.ts";
 import {
   accessOf,
@@ -46,6 +45,7 @@ import {
   type Services,
   startRequest,
 } from "./requests.ts";
+import { tabOf, type VolatileRequest, type VolatileSender } from "./volatile.ts";
 
 /** The page sends a message about once in each interval of heartbeats. */
 const MAX_SILENT_BEATS = 2;
@@ -70,7 +70,7 @@ type Waiting = PageRequest | Extract<FromPage, { type: "token" }>;
 /** The parts of a gateway that all its pages use. */
 export interface Shared extends Services {
   readonly verifier: TokenVerifier;
-  readonly actorTypes: ActorTypes;
+  readonly volatile: VolatileSender;
   readonly limits: Readonly<Record<Resource | "connections", TokenLimit>>;
   /** The rate of requests. Above it, requests wait. */
   readonly work: SharedRate;
@@ -94,6 +94,7 @@ export class Page implements Requester {
   readonly output: PageOutput;
   /** The time of the next heartbeat. */
   beatAtMs = 0;
+  tab: string | null = null;
   readonly #socket: AcceptedSocket;
   readonly #inbox = new Inbox(FROM_PAGE_CODEC, MAX_REQUEST_BYTES);
   /** Null until the gateway has accepted a token. */
@@ -118,7 +119,7 @@ export class Page implements Requester {
   constructor(shared: Shared, socket: AcceptedSocket) {
     this.shared = shared;
     this.#socket = socket;
-    this.output = new PageOutput(socket, {
+    this.output = new PageOutput(socket, shared.context.environment.clock, {
       add: (workMs) => shared.sending.add(this.subject ?? "", workMs),
       isExceeded: () => shared.sending.waitMs(this.subject ?? "") > 0,
     });
@@ -139,10 +140,20 @@ export class Page implements Requester {
     return this.#inbox.bufferedBytes + this.#heldBytes + this.output.bufferedBytes;
   }
 
-  send(message: ToPage, userCount = 1): void {
+  send(message: ToPage): void {
     if (this.#isClosed) return;
-    this.output.add(message, userCount);
+    this.output.add(message);
+    this.wake();
+  }
+
+  wake(): void {
     this.shared.wake(this);
+  }
+
+  setLoadBytes(name: string, bytes: number): void {
+    for (const request of this.#open.values()) {
+      if (request instanceof Following && request.access[1] === name) request.setLoadBytes(bytes);
+    }
   }
 
   setBehind(request: Following, isBehind: boolean): void {
@@ -190,7 +201,8 @@ export class Page implements Requester {
     });
     if (this.#isClosed) return false;
     this.shared.updateBuffers(this);
-    return !this.output.isEmpty || this.#behind.size > 0 || (this.#waiting.length > 0 && !this.#isChecking);
+    const hasOutput = !this.output.isEmpty || this.output.hasHeldItems;
+    return hasOutput || this.#behind.size > 0 || (this.#waiting.length > 0 && !this.#isChecking);
   }
 
   /** Closes the connection, and returns false, if its token has expired or is revoked. */
@@ -272,7 +284,8 @@ export class Page implements Requester {
 
   /** A `consumed` goes to the executor at once, and an `end` might have to search the waiting requests. */
   #costMsOf(message: FromPage): number {
-    const isCostly = message.type === "consumed" || (message.type === "end" && !this.#open.has(message.id));
+    const isCostly =
+      message.type === "consumed" || message.type === "mark" || (message.type === "end" && !this.#open.has(message.id));
     return isCostly ? COST_MS.request : COST_MS.message;
   }
 
@@ -297,11 +310,29 @@ export class Page implements Requester {
       case "end":
         this.#endRequest(message.id);
         break;
+      case "volatile":
+        this.#sendVolatile(message);
+        break;
+      case "mark":
+        this.send({ type: "confirm", bytes: message.bytes });
+        break;
+      case "confirm":
+        this.output.confirm(message.bytes);
+        this.wake();
+        break;
       default:
         if (this.#waiting.push(message) > 2 * REQUEST_WINDOW) throw new RangeError("it has too many requests");
         this.#heldBytes += sizeOf(message);
         this.shared.wake(this);
     }
+  }
+
+  #sendVolatile(request: VolatileRequest): void {
+    const { volatile } = this.shared;
+    const user = this.#user;
+    if (user === null || !this.#checkToken() || !volatile.admit(user.subject)) return;
+    this.tab ??= tabOf(user.subject, request.tabId);
+    void volatile.send(user, this.tab, request).then((reason) => reason !== null && this.#forbid(0, reason));
   }
 
   #endRequest(id: number): void {
@@ -460,6 +491,7 @@ export class Page implements Requester {
     this.shared.limits.connections.add(before?.subject ?? null, -1);
     this.shared.limits.connections.add(user.subject, 1);
     this.#user = user;
+    if (before?.subject !== user.subject) this.tab = null;
     for (const [id, request] of [...this.#open].reverse()) {
       const reason = findDenial(user, ...request.access);
       if (request instanceof PageCall && before?.subject !== user.subject) {

@@ -13,9 +13,10 @@ import { isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import { type Action, findDenial, type User } from "../../platform/security/tokens.ts";
 import { type Failure, type FromPage, NO_VALUE, type ToPage } from "../protocol.ts";
+import type { ActorTypes } from "./actor-types.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import type { FeedKind, Feeds, FeedValue, Follower } from "./feeds.ts";
-import type { PageOutput } from "./page-output.ts";
+import type { ItemSource, PageOutput } from "./page-output.ts";
 import { reportBytesOf, type UserReports } from "./user-reports.ts";
 
 export type PageRequest = Extract<FromPage, { type: "get" | "list" | "watch" | "subscribe" | "call" }>;
@@ -28,6 +29,7 @@ export interface Services {
   readonly cluster: ClusterView;
   readonly feeds: Feeds;
   readonly users: UserReports;
+  readonly actorTypes: ActorTypes;
 }
 
 /** The parts of a page that its requests need. */
@@ -35,9 +37,14 @@ export interface Requester {
   readonly shared: Services;
   /** Null until the gateway has accepted a token. */
   readonly subject: string | null;
-  readonly output: Pick<PageOutput, "isCongested" | "canCatchUp">;
-  /** @param userCount the number of users that share the memory of the message's value */
-  send(message: ToPage, userCount?: number): void;
+  /** The name of the page in its volatile messages; null until it has sent one. */
+  readonly tab: string | null;
+  readonly output: Pick<PageOutput, "isCongested" | "canCatchUp" | "addItem" | "addVolatile" | "loadBytes">;
+  send(message: ToPage): void;
+  /** Sends soon what was added to `output`. */
+  wake(): void;
+  /** Records the size of a load for the page's subscriptions to an actor. */
+  setLoadBytes(name: string, bytes: number): void;
   /** Asks for a call of `catchUp` as soon as the page can catch up, and its limits allow it. */
   setBehind(request: Following, isBehind: boolean): void;
   /** While a subscription is joining, the page's calls to its actor wait. */
@@ -169,7 +176,9 @@ export class Following implements OpenRequest, Follower {
   #phase:
     | { readonly type: "starting" | "behind" | "ended" }
     | { readonly type: "reading"; readonly changes: FeedValue[]; stop(): void }
-    | { readonly type: "open"; readonly revision: number } = { type: "starting" };
+    | ({ readonly type: "open"; readonly revision: number } & ItemSource) = { type: "starting" };
+  /** This request's part of `PageOutput.loadBytes`. */
+  #loadBytes = 0;
 
   /** @throws ConclaveError `BUSY` */
   constructor(page: Requester, id: number, kind: FeedKind, access: Access) {
@@ -222,7 +231,19 @@ export class Following implements OpenRequest, Follower {
     if (phase.type === "reading") phase.changes.push(value);
     if (phase.type !== "open" || (this.isWatch && value.revision <= phase.revision)) return;
     if (page.output.isCongested) this.onActive();
-    else page.send({ type: "item", id: this.#id, value: value.bytes }, value.userCount);
+    else page.output.addItem({ type: "item", id: this.#id, value: value.bytes }, value.userCount, phase);
+    page.wake();
+  }
+
+  onVolatile(value: Uint8Array, tab: string): void {
+    if (this.#phase.type !== "open" || tab === this.#page.tab) return;
+    this.#page.output.addVolatile({ type: "volatile", id: this.#id, value });
+    this.#page.wake();
+  }
+
+  setLoadBytes(bytes: number): void {
+    this.#page.output.loadBytes += bytes - this.#loadBytes;
+    this.#loadBytes = bytes;
   }
 
   onError(error: unknown): void {
@@ -266,6 +287,7 @@ export class Following implements OpenRequest, Follower {
   leave(): void {
     if (this.#phase.type === "reading") this.#phase.stop();
     this.#phase = { type: "ended" };
+    this.setLoadBytes(0);
     this.#page.setBehind(this, false);
     this.#page.setJoining(this, false);
     this.#withdraw?.();
@@ -273,7 +295,10 @@ export class Following implements OpenRequest, Follower {
   }
 
   #open(value: Uint8Array, revision: number, changes: readonly FeedValue[] = []): void {
-    this.#phase = { type: "open", revision };
+    const hasEnded = (): boolean => this.#phase !== phase;
+    const phase = { type: "open", revision, hasEnded, skip: () => this.onActive() } as const;
+    this.#phase = phase;
+    if (this.isWatch) this.setLoadBytes(value.length);
     this.#page.send({ type: "opened", id: this.#id, value });
     for (const change of changes) this.onValue(change);
   }
@@ -316,6 +341,7 @@ export class PageCall implements OpenRequest {
         onItem: (value) => page.send({ type: "item", id, value }),
         onEnd: (error) => this.#finish(error === null ? "result" : "failed", error && encodeFailure(error, true)),
         onResponse: (response: ActorResponse | Error) => {
+          if (request.isLoad && "result" in response) page.setLoadBytes(request.name, response.result.length);
           if (response instanceof Error)
             this.#finish("failed", encodeFailure(response, hasCode(response, ...CALL_CODES)));
           else if (response.type === "done") this.#finish("result", response.result);

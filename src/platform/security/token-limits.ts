@@ -48,6 +48,8 @@ export const TOKEN_LIMITS = {
   watchFeeds: { subject: 1_000, all: 4_096 },
   /** For the subscriptions to actors: the names of the actors and users, which each process that runs the type keeps. */
   reportBytes: { subject: MiB / 4, all: 8 * MiB },
+  /** The volatile messages that a gateway has sent, and that the leader has not confirmed. */
+  volatileBytes: { subject: MiB / 8, all: MiB },
   /** The calls that run or wait in one process that runs actors. */
   calls: { subject: 256, all: 4_000 },
   callBytes: { subject: 8 * MiB, all: 64 * MiB },
@@ -111,18 +113,20 @@ const MAX_WORK_MS = 250;
 export class TokenRate {
   readonly #clock: Pick<Clock, "nowMs">;
   readonly #fraction: number;
+  readonly #burstMs: number;
   /** By subject: the time from which its work so far is within its rate. Reconnecting does not reset this time. */
   readonly #readyMs = new Map<string, number>();
   #sweptMs = Number.NEGATIVE_INFINITY;
 
   /** @param fraction the part of the time that one subject gets */
-  constructor(clock: Pick<Clock, "nowMs">, fraction = SUBJECT_FRACTION) {
+  constructor(clock: Pick<Clock, "nowMs">, fraction = SUBJECT_FRACTION, burstMs = BURST_MS) {
     this.#clock = clock;
     this.#fraction = fraction;
+    this.#burstMs = burstMs;
   }
 
   add(subject: string, workMs: number): void {
-    const earliestMs = this.#clock.nowMs() - BURST_MS;
+    const earliestMs = this.#clock.nowMs() - this.#burstMs;
     if (this.#sweptMs < earliestMs) this.#forgetIdle(earliestMs);
     const startMs = Math.max(this.#readyMs.get(subject) ?? earliestMs, earliestMs);
     this.#readyMs.set(subject, startMs + Math.min(workMs, MAX_WORK_MS) / this.#fraction);

@@ -299,8 +299,9 @@ test("a user gets the text of a rejection, and of no other error", () =>
   withRooms(async ({ server, user }) => {
     const textOf = (call: Promise<unknown>) => call.catch((error) => `${error.code} ${error.message}`);
     const own = (await user("ann", "room/")).actor<typeof room>("room", "1");
+    type Failing = Pick<typeof own, "fail" | "failInOther">;
     assert.is(await textOf(own.reject()), "FULL The room is full.");
-    for (const call of [(one: typeof own) => one.fail(), (one: typeof own) => one.failInOther("2")]) {
+    for (const call of [(one: Failing) => one.fail(), (one: Failing) => one.failInOther("2")]) {
       assert.match(String(await textOf(call(server.actor(room, "1")))), /^ACTOR_FAILED .*password/);
       assert.match(String(await textOf(call(own))), /^ACTOR_FAILED (?!.*password)/);
     }

@@ -25,13 +25,14 @@ const UNUSED = undefined as never;
 
 const relay: conclave.Actor<
   object,
-  Record<"pass" | "plan" | "list", (context: conclave.ActorContext<object>, options: never) => undefined>
+  Record<"pass" | "plan" | "list" | "tell", (context: conclave.ActorContext<object>, options: never) => undefined>
 > = conclave.defineActor({
   name: "relay",
   state: () => ({}),
   methods: {
     pass: (context, options: never) => void context.actor(relay, "other", options),
     plan: ({ schedule }, when: never) => void schedule(when, "pass"),
+    tell: ({ broadcast }, options: never) => void broadcast(1, options),
     list: ({ rows }, options: never) => void rows.list("", options),
   },
 });
@@ -157,6 +158,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "QueueWorker.close(options)": (o) => worker.close(o),
     "ActorClient.subscribe(options)": (o) => client.actor(relay, "a").subscribe(run, o),
     "ActorContext.actor(options)": (o) => client.actor(relay, "a").pass(o),
+    "ActorContext.broadcast(options)": (o) => client.actor(relay, "a").tell(o),
     "ActorContext.schedule(when)": (o) => client.actor(relay, "a").plan(o),
     "Rows.list(options)": (o) => client.actor(relay, "a").list(o),
     "ActorsStatus.abort(options)": (o) => client.actors.abort(relay, "a", o),
