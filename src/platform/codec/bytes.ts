@@ -1,12 +1,26 @@
-/** Reads and writes binary data, little-endian. */
+/**
+ * Reads and writes binary data, little-endian.
+ *
+ * Text is UTF-8, in which a lone surrogate becomes U+FFFD, so names and keys must be checked with `isWellFormed` first.
+ * Plain values use WTF-8 instead: UTF-8 that encodes a lone surrogate like any other code point, in three bytes.
+ */
 
 const encoder = new TextEncoder();
 // A byte order mark is part of the text: without `ignoreBOM`, two different keys would become one.
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+/** Replaces invalid bytes with U+FFFD. */
+const lenientDecoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const U32 = 2 ** 32;
 const MAX_ASCII = 0x7f;
 /** UTF-8 takes at most three bytes per UTF-16 code unit. */
 const MAX_UTF8_BYTES_PER_UNIT = 3;
+
+/** The high bits of the first byte of a code point in UTF-8, by the number of bytes that follow. */
+const FIRST_BYTES = [0, 0xc0, 0xe0, 0xf0] as const;
+const FIRST_BYTE_OF_SURROGATES = 0xed;
+const MAX_CODE_POINT = 0x10ffff;
+/** The arguments of a call are on the stack, so their number has to be bounded. */
+const MAX_SPREAD_LENGTH = 1_024;
 
 /** Up to this length, a loop encodes text faster than `TextEncoder`. */
 const MAX_LOOP_LENGTH = 64;
@@ -77,6 +91,9 @@ export function allocate(bytes: number): Uint8Array {
   return slab.subarray(slabUsed - bytes, slabUsed);
 }
 
+/** Returns false if text has a lone surrogate. Browsers from before 2023 lack the method, which is faster. */
+export const isWellFormed = (text: string): boolean => text.isWellFormed?.() ?? !/\p{Surrogate}/u.test(text);
+
 /** Encodes text as UTF-8. */
 export function encodeText(text: string): Uint8Array {
   if (text.length > MAX_LOOP_LENGTH) return encoder.encode(text);
@@ -99,8 +116,41 @@ function textAt(bytes: Uint8Array, start: number, end: number): string {
   } catch {
     // Throw a fixed message, because the runtime's own message could differ between nodes, and might end up in the
     // replicated state.
-    throw new TypeError("a text is not valid UTF-8");
+    throw invalidText();
   }
+}
+
+const invalidText = (): TypeError => new TypeError("a text is not valid UTF-8");
+
+/** Decodes WTF-8. @throws TypeError if `ByteWriter.wtf8` would not write these bytes */
+export function wtf8At(bytes: Uint8Array, start: number, end: number): string {
+  if (latin1Slice !== undefined && isShortAscii(bytes, start, end)) return latin1Slice.call(bytes, start, end);
+  const encoded = bytes.subarray(start, end);
+  // Does not try the strict decoder first, because an exception for each of many short strings would be slow.
+  const lenient = lenientDecoder.decode(encoded);
+  if (!lenient.includes("\ufffd")) return lenient;
+  if (!encoded.includes(FIRST_BYTE_OF_SURROGATES)) return textAt(bytes, start, end);
+  const text = decodeUnchecked(encoded);
+  // Rejects all other encodings of the text, such as a pair that is encoded as two surrogates.
+  if (!isSameBytes(new ByteWriter(encoded.length).wtf8(text).finish(), encoded)) throw invalidText();
+  return text;
+}
+
+/** Decodes WTF-8. Invalid bytes give some other text. */
+function decodeUnchecked(bytes: Uint8Array): string {
+  let text = "";
+  for (let at = 0; at < bytes.length; ) {
+    const points: number[] = [];
+    while (at < bytes.length && points.length < MAX_SPREAD_LENGTH) {
+      const first = bytes[at++] ?? 0;
+      const following = first < 0xc0 ? 0 : first < 0xe0 ? 1 : first < 0xf0 ? 2 : 3;
+      let point = first - FIRST_BYTES[following];
+      for (let left = following; left > 0; left--) point = (point << 6) | ((bytes[at++] ?? 0) & 0x3f);
+      points.push(Math.min(point, MAX_CODE_POINT));
+    }
+    text += String.fromCodePoint(...points);
+  }
+  return text;
 }
 
 function isShortAscii(bytes: Uint8Array, start: number, end: number): boolean {
@@ -112,7 +162,7 @@ function isShortAscii(bytes: Uint8Array, start: number, end: number): boolean {
 const isHighSurrogate = (unit: number): boolean => unit >= 0xd800 && unit < 0xdc00;
 const isLowSurrogate = (unit: number): boolean => unit >= 0xdc00 && unit < 0xe000;
 
-/** Returns the length of text in UTF-8. A lone surrogate counts as the replacement character, as in `encodeText`. */
+/** Returns the length of text in UTF-8, which equals its length in WTF-8. */
 export function textBytes(text: string): number {
   let bytes = text.length;
   if (bytes > MAX_LOOP_LENGTH && !/[\u0080-\uffff]/.test(text)) return bytes;
@@ -229,6 +279,18 @@ export class ByteWriter {
     const at = this.#advance(bytes);
     if (bytes > text.length || bytes > MAX_LOOP_LENGTH) encoder.encodeInto(text, this.#bytes.subarray(at));
     else asciiInto(this.#bytes, at, text);
+    return this;
+  }
+
+  /** Like `rawText`, but keeps lone surrogates. It is slower, and writes the same bytes for all other text. */
+  wtf8(text: string): this {
+    for (let i = 0; i < text.length; i++) {
+      const point = text.codePointAt(i) ?? 0;
+      const following = point <= MAX_ASCII ? 0 : point < 0x800 ? 1 : point < 0x10000 ? 2 : 3;
+      if (following === 3) i++;
+      this.u8(FIRST_BYTES[following] | (point >> (6 * following)));
+      for (let left = following - 1; left >= 0; left--) this.u8(0x80 | ((point >> (6 * left)) & 0x3f));
+    }
     return this;
   }
 
@@ -392,9 +454,10 @@ export class ByteReader {
     return this.rawText(this.count());
   }
 
-  rawText(length: number): string {
+  /** @param decode is `wtf8At` for text that can have lone surrogates */
+  rawText(length: number, decode = textAt): string {
     const at = this.#advance(length);
-    return textAt(this.#bytes, at, at + length);
+    return decode(this.#bytes, at, at + length);
   }
 
   /**
@@ -403,9 +466,9 @@ export class ByteReader {
    *
    * @param length is passed if the text has no length before it, as for `rawText`
    */
-  knownText(length: number = this.count()): string {
+  knownText(length: number = this.count(), decode = textAt): string {
     if (length === 0) return "";
-    if (length > MAX_KNOWN_TEXT_BYTES) return this.rawText(length);
+    if (length > MAX_KNOWN_TEXT_BYTES) return this.rawText(length, decode);
     const at = this.#advance(length);
     // A few bytes are enough for a hash: the whole text is compared below.
     const first = this.#bytes[at] ?? 0;
@@ -417,7 +480,9 @@ export class ByteReader {
     let same = 0;
     while (same < length && bytes[at + same] === knownBytes[start + same]) same++;
     if (same === length && knownLengths[slot] === length) return knownTexts[slot] ?? "";
-    const text = textAt(bytes, at, at + length);
+    const text = decode(bytes, at, at + length);
+    // The cache must not give a lone surrogate to a later reader of UTF-8.
+    if (text.length < length && !isWellFormed(text)) return text;
     for (; same < length; same++) knownBytes[start + same] = bytes[at + same] ?? 0;
     knownLengths[slot] = length;
     knownTexts[slot] = text;

@@ -67,11 +67,6 @@ export const isObject = (value: unknown): value is object => typeof value === "o
 /** @throws TypeError if a value that is not an object can't be stored */
 export function checkPrimitive(value: unknown, position: ValuePosition | null): void {
   switch (typeof value) {
-    case "string":
-      // Browsers from before 2023 lack `isWellFormed`, which is faster.
-      if (!(value.isWellFormed?.() ?? !/\p{Surrogate}/u.test(value)))
-        throw notStorable(position, "a string with a lone surrogate");
-      break;
     case "bigint":
       if (value >= BIGINT_END || value <= -BIGINT_END) {
         throw notStorable(position, `a bigint of more than ${MAX_BIGINT_BYTES} bytes`);
@@ -125,7 +120,6 @@ export function keysOf(object: PlainObject, position: ValuePosition): string[] {
   const keys = Object.keys(object);
   for (const key of keys) {
     position.key = key;
-    checkPrimitive(key, position);
     const property = Object.getOwnPropertyDescriptor(object, key);
     if (property !== undefined && !("value" in property)) throw notStorable(position, "an accessor property");
   }

@@ -11,16 +11,26 @@
  *     5    negative integer, negated          14   Date: f64
  *     6    any other number: f64              15   ArrayBuffer: count, bytes
  *     7    bigint: count, bytes               16   typed array or DataView: type, count, bytes
- *     8    negative bigint, negated           64-  text of 0 to 63 bytes: UTF-8
- *     9    text: count, UTF-8                 128- integers 0 to 127
+ *     8    negative bigint, negated           64-  text of 0 to 63 bytes: WTF-8
+ *     9    text: count, WTF-8                 128- integers 0 to 127
  *     10   array: count, elements             17   a payload, whose handle is kept beside the bytes
  *     11   object: count, keys (as text       18   Node's Buffer: count, bytes
  *          without a tag) with their values
  *
- * Integers and counts are encoded as LEB128, see `ByteWriter.count`.
+ * Integers and counts are encoded as LEB128, see `ByteWriter.count`. WTF-8 is UTF-8 with lone surrogates.
  */
 
-import { asNodeBuffer, asPlainBytes, ByteReader, ByteWriter, decodeAll, isNodeBuffer, textBytes } from "./bytes.ts";
+import {
+  asNodeBuffer,
+  asPlainBytes,
+  ByteReader,
+  ByteWriter,
+  decodeAll,
+  isNodeBuffer,
+  isWellFormed,
+  textBytes,
+  wtf8At,
+} from "./bytes.ts";
 import { type KeyLimit, limitProgramKeys, limitUserKeys } from "./key-limits.ts";
 import { type Hole, type MissingPayload, PayloadHandle } from "./payload.ts";
 import {
@@ -175,7 +185,7 @@ function write(writer: ByteWriter, value: unknown, at: ValuePosition | null, opt
       writeNumber(writer, value);
       break;
     case "string":
-      writeText(writer, value, at);
+      writeText(writer, value);
       break;
     case "bigint":
       writeBigint(writer, value, at);
@@ -198,13 +208,20 @@ function writeNumber(writer: ByteWriter, value: number): void {
   else writer.u8(Tag.integer).count(value);
 }
 
-function writeText(writer: ByteWriter, text: string, at: ValuePosition | null): void {
+function writeText(writer: ByteWriter, text: string): void {
   const bytes = textBytes(text);
-  if (bytes > text.length) checkPrimitive(text, at);
   if (bytes < SHORT_TEXT_END) writer.u8(Tag.shortText + bytes);
   else writer.u8(Tag.text).count(bytes);
-  writer.rawText(text, bytes);
+  if (bytes === text.length || isWellFormed(text)) writer.rawText(text, bytes);
+  else writer.wtf8(text);
 }
+
+function writePropertyName(writer: ByteWriter, name: string): void {
+  if (isWellFormed(name)) writer.shortText(name);
+  else writer.count(textBytes(name)).wtf8(name);
+}
+
+const readPropertyName = (reader: ByteReader): string => reader.knownText(reader.count(), wtf8At);
 
 function writeBigint(writer: ByteWriter, value: bigint, at: ValuePosition | null): void {
   checkPrimitive(value, at);
@@ -268,7 +285,7 @@ function writePlainObject(writer: ByteWriter, object: PlainObject, here: ValuePo
   writer.u8(Tag.object).count(keys.length);
   for (const key of keys) {
     here.key = key;
-    if (options.keyNumbers === undefined) writer.shortText(key);
+    if (options.keyNumbers === undefined) writePropertyName(writer, key);
     else writeNumberedKey(writer, key, options.keyNumbers);
     write(writer, object[key], here, options);
   }
@@ -278,7 +295,7 @@ function writeNumberedKey(writer: ByteWriter, key: string, numbers: Map<string, 
   const number = numbers.get(key);
   writer.u8(number ?? 0);
   if (number !== undefined) return;
-  writer.shortText(key);
+  writePropertyName(writer, key);
   if (numbers.size < MAX_NUMBERED_KEYS) numbers.set(key, numbers.size + 1);
 }
 
@@ -373,8 +390,8 @@ const maxObjects = ({ remaining }: ByteReader): number => MIN_OBJECTS + Math.flo
 function read(reader: ByteReader, state: DecodingState, depth: number): unknown {
   const tag = reader.u8();
   if (tag >= Tag.smallInteger) return tag - Tag.smallInteger;
-  if (tag > Tag.shortText + MAX_WORD_BYTES) return reader.rawText(tag - Tag.shortText);
-  if (tag >= Tag.shortText) return reader.knownText(tag - Tag.shortText);
+  if (tag > Tag.shortText + MAX_WORD_BYTES) return reader.rawText(tag - Tag.shortText, wtf8At);
+  if (tag >= Tag.shortText) return reader.knownText(tag - Tag.shortText, wtf8At);
   switch (tag) {
     case Tag.undefined:
       return undefined;
@@ -395,7 +412,7 @@ function read(reader: ByteReader, state: DecodingState, depth: number): unknown 
     case Tag.negativeBigint:
       return -readBigint(reader);
     case Tag.text:
-      return reader.shortText();
+      return reader.rawText(reader.count(), wtf8At);
     case Tag.payload:
       return nextPayload(state.payloads);
     default:
@@ -445,7 +462,7 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
     case Tag.object: {
       const object: PlainObject = {};
       for (let left = readCount(reader, state); left > 0; left--) {
-        const key = state.keys === null ? reader.knownText() : readNumberedKey(reader, state.keys);
+        const key = state.keys === null ? readPropertyName(reader) : readNumberedKey(reader, state.keys);
         state.keyLimit?.addProperty(key);
         setProperty(object, key, read(reader, state, depth));
       }
@@ -469,7 +486,7 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
 
 function readNumberedKey(reader: ByteReader, keys: string[]): string {
   const number = reader.u8();
-  const key = number === 0 ? reader.knownText() : keys[number - 1];
+  const key = number === 0 ? readPropertyName(reader) : keys[number - 1];
   if (key === undefined) throw new RangeError(`no key has the number ${number}`);
   if (number === 0 && keys.length < MAX_NUMBERED_KEYS) keys.push(key);
   return key;

@@ -9,6 +9,8 @@ const BYTES = { buffer: Buffer.from("a"), array: Uint8Array.of(1) };
 
 const ACCEPTED: readonly unknown[] = [
   { json: ["text", 1.5, true, null] },
+  { "\ude00": ["\ud83d", "\ud83d".repeat(300)] },
+  new Map([["\ud83d", { "\ude00": new Set(["\ud83d", "\ud83e"]) }]]),
   BYTES.buffer,
   BYTES.array,
   [undefined, Number.NaN, -0, Number.POSITIVE_INFINITY, 1n, new Date(5), { gone: undefined }],
@@ -30,7 +32,6 @@ const REJECTED: readonly (readonly [unknown, RegExp])[] = [
   [Object.defineProperty({}, "part", { get: () => 1, enumerable: true }), /part: an accessor/],
   [{ part: cycle }, /part\[0\]: a cycle/],
   [{ part: Array(1) }, /part\[0\]: a hole/],
-  [{ part: "\ud800", notJson: 1n }, /part: a string with a lone surrogate/],
   [JSON.parse("[".repeat(101) + "]".repeat(101)), /nested in 100 others/],
 ];
 

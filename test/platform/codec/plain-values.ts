@@ -49,6 +49,13 @@ const view = fc.tuple(fc.constantFrom(...VIEWS), bytes).map(([type, part]) => {
 
 const buffer = bytes.map((part) => Buffer.from(part));
 
+/** Strings with lone surrogates, pairs, and characters at the limits of each length in UTF-8. */
+export const anyString: fc.Arbitrary<string> = fc.string({
+  unit: fc.constantFrom(..."a\x7f\x80\u07ff\u0800\ud7ff\ue000\ufeff\ufffd\uffff\udc00\udfff\ud800\udbff"),
+  maxLength: 30,
+  size: "max",
+});
+
 const primitive: fc.Arbitrary<unknown> = fc.oneof(
   fc.constantFrom(undefined, null, true, false),
   fc.nat(300),
@@ -57,6 +64,7 @@ const primitive: fc.Arbitrary<unknown> = fc.oneof(
   fc.bigInt(),
   fc.string({ unit: "binary", maxLength: 5 }),
   fc.string({ maxLength: 80 }),
+  anyString,
 );
 const leaf: fc.Arbitrary<unknown> = fc.oneof({ weight: 6, arbitrary: primitive }, buffer, {
   weight: 1,

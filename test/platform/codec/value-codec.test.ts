@@ -18,7 +18,7 @@ import {
 import { cpuMs } from "../../support/cpu-time.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { assertHandlesRandomBytes, assertInvalid, assertTruncationsInvalid } from "./invalid-bytes.ts";
-import { formatValue, plainValue } from "./plain-values.ts";
+import { anyString, formatValue, plainValue } from "./plain-values.ts";
 import { HARMLESS_VALUES, POLLUTING_VALUES } from "./prototype-keys.ts";
 
 const test = suite("codec: value codec");
@@ -53,6 +53,39 @@ test("plain values are decoded as they were encoded", () =>
     }),
     { numRuns: runs(2_000) },
   ));
+
+test("any string is decoded as it was encoded: as a value, a property name, a key and a member", () => {
+  const long = ["\ud83d".repeat(3_000), `${"😀".repeat(3_000)}\ud83d`, `\ude00${"a".repeat(100_000)}`];
+  const property = fc.property(anyString, (text) => {
+    const value = [text, { [text]: 1 }, { [text]: 2 }, new Map([[text, 1]]), new Set([text])];
+    assert.is(formatValue(decodeUntrusted(encodeValue(value))), formatValue(value));
+    const numbered = encodeValue(value, { keyNumbers: new Map(), isTrusted: true });
+    assert.is(formatValue(readState(new ByteReader(numbered), [])), formatValue(value));
+  });
+  return fc.assert(property, { numRuns: runs(500), examples: long.map((text) => [text]) });
+});
+
+test("a lone surrogate takes three bytes, and the rest of its string is UTF-8", () => {
+  assert.is(hexOf("\ud83d"), "43eda0bd");
+  assert.is(hexOf({ "\udfff": 0 }), "0b0103edbfbf80");
+  assert.is(hexOf("aü\ufffd😀\ude00\ud83d"), `50${Buffer.from("aü\ufffd😀").toString("hex")}edb880eda0bd`);
+});
+
+test("each string has only one encoding of its characters", () => {
+  const pairInSixBytes = "eda0bdedb880";
+  const overlong = ["c080", "e08080", "f08da0bd"];
+  const invalid = [pairInSixBytes, ...overlong, "eda0", "eda041", "ed", "80", "ff", "f4908080", "f888808080"];
+  for (const hex of invalid.flatMap((one) => [one, `edb880${one}`, `${one}edb880`])) {
+    const bytes = Buffer.from(hex, "hex");
+    assertInvalid(decodeUntrusted, Uint8Array.of(64 + bytes.length, ...bytes));
+    assertInvalid(decodeUntrusted, Uint8Array.of(11, 1, bytes.length, ...bytes, 0));
+  }
+});
+
+test("a name outside of a value can't have a lone surrogate, even after a value with the same bytes was decoded", () => {
+  assert.is(decodeValue(encodeValue("\ud83d")), "\ud83d");
+  assertInvalid((bytes) => new ByteReader(bytes).knownText(), Buffer.from("03eda0bd", "hex"));
+});
 
 test("numbers at the limits of each encoding are decoded as they were encoded", () => {
   const edges = [0, 127, 128, 2 ** 14, 2 ** 31, 2 ** 32, 2 ** 35, 2 ** 49, 2 ** 52, 2 ** 53, 2 ** 54, 1e300];
@@ -169,9 +202,7 @@ test("the error for a value that is not plain contains its path and type", () =>
     [{ "odd key": { 7: /x/ } }, `["odd key"]["7"]: a class instance (RegExp) can't be stored`],
     [new Map([[5n, new Error("e")]]), "[5n]: a class instance (Error) can't be stored"],
     [new Map([[new Person(), 1]]), "[…]: a class instance (Person) can't be stored"],
-    [new Set(["ok", "\ud800"]), `["\\ud800"]: a string with a lone surrogate can't be stored`],
-    [{ a: "\udc00" }, "a: a string with a lone surrogate can't be stored"],
-    [{ a: { "\udc00": 1 } }, `a["\\udc00"]: a string with a lone surrogate can't be stored`],
+    [{ a: { "\udc00": () => 1 } }, `a["\\udc00"]: a function can't be stored`],
     [
       {
         a: {
