@@ -34,7 +34,7 @@ export function describeThrown(thrown: unknown): string {
     const text = describeValue(error);
     if (text !== UNKNOWN_OBJECT && !messages.some((earlier) => earlier.includes(text))) messages.push(text);
   }
-  return messages.join(": ").toWellFormed();
+  return messages.join(": ");
 }
 
 function describeValue(value: unknown): string {

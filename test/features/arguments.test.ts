@@ -251,7 +251,7 @@ const SIGNED = ["logs.start", "logs.end", "waitForChildren.descendants.0.parent"
 const HUGE = "x".repeat(20_000);
 /** Too long for the text of a rejection. A query with a longer key is rejected already when it is decoded. */
 const LONG_KEY = "x".repeat(1_000);
-const WRONG = [new Date(0), 1n, HUGE, Number.NaN, -1, new Map(), { toString: 1 }];
+const WRONG = ["a/\ud83d", new Date(0), 1n, HUGE, Number.NaN, -1, new Map(), { toString: 1 }];
 /** The value of a lock may be any plain data that the state can hold, and that observers can decode. */
 const WRONG_VALUES = [HUGE, Array.from({ length: 98 }).reduce((inner) => [inner], 1)];
 

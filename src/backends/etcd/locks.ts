@@ -82,7 +82,6 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
   /** Creates the record of an owner whose lease is open. Returns null if the lock is not free, and `wait` is false. */
   const enter = async ({ name, owner, permits, value, wait }: LockRequest, options: CallOptions) => {
     checkInteger("permits", permits, 1, MAX_PERMITS);
-    if (!name.isWellFormed()) throw invalidArgument("A name must not have lone surrogates.");
     // Without `wait`, the record is created only if the lock is free, because it would otherwise delay other clients.
     const condition = wait ? [] : [{ ...records.range(prefixOf(name)), target: "CREATE", create_revision: "0" }];
     const record = { owner, key: keyOf({ name, owner }), value: { permits, value } };

@@ -81,7 +81,7 @@ export class OutboxTable implements Outbox {
       const options = { ...others, descendants: descendants && encodeBase64(encodeValue(descendants)) };
       const json = typeof data === "string" ? data : decodeValue(data);
       const columns = typeof json === "object" ? { encoded: encodeBase64(data as Uint8Array) } : { data: json };
-      return { queue: queue.toWellFormed(), id, ...columns, options: JSON.stringify({ ...options, ...shared }) };
+      return { queue, id, ...columns, options: JSON.stringify({ ...options, ...shared }) };
     });
     const text = `
       INSERT INTO ${this.name} (queue, id, data, encoded, options)

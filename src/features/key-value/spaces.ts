@@ -4,7 +4,6 @@
  * of changes. Commands address a space by its name, as they address a machine.
  */
 
-import { invalidArgument } from "../../platform/errors.ts";
 import { checkName, SEPARATOR } from "../shared/checks.ts";
 
 export const CACHES = "caches";
@@ -19,8 +18,7 @@ export const SERVICES = "services";
  */
 export function prefixOf(name: string): string {
   checkName(name);
-  if (name.isWellFormed()) return name + SEPARATOR;
-  throw invalidArgument("A name must not contain lone surrogates.");
+  return name + SEPARATOR;
 }
 
 /**

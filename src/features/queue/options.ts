@@ -382,12 +382,12 @@ export const JOB_LIMITS: OptionTypes<JobLimits> = { concurrency: "number or null
 export const QUEUE_LIMITS: OptionTypes<QueueLimits> = { ...JOB_LIMITS, group: JOB_LIMITS };
 
 /**
- * Converts an id to a well-formed string, so that 7 and "7" are the same id, as they are in BullMQ.
+ * Converts an id to a string, so that 7 and "7" are the same id, as they are in BullMQ.
  *
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
 export function toId(id: string | number): string {
-  if (typeof id === "string" || typeof id === "number") return String(id).toWellFormed();
+  if (typeof id === "string" || typeof id === "number") return String(id);
   throw invalidArgument(
     `An id must be a string or a number, not ${id === null ? id : typeof id}. For a job, pass \`job.id\`.`,
   );
@@ -417,7 +417,7 @@ export function toSentOptions(owner: string, options: JobOptions, defaults: JobO
   const { group = defaults.group, ordered = defaults.ordered } = options;
   const { maxRunMs = defaults.maxRunMs, mayOverlap = defaults.mayOverlap } = options;
   return withoutUndefined({
-    name: name?.toWellFormed(),
+    name,
     group: group === undefined || group === null ? undefined : toId(group),
     ordered: ordered || undefined,
     priority: priority === 0 ? undefined : priority,

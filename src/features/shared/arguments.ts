@@ -7,7 +7,7 @@
 import * as v from "valibot";
 import type { StandardSchema } from "../../machine/typed/definition.ts";
 import { MAX_TTL_MS, MIN_TTL_MS } from "../../transport/protocol/leases.ts";
-import { isName, MAX_NAME_LENGTH, NAME_RULE } from "./checks.ts";
+import { isName, isText, MAX_NAME_LENGTH, NAME_RULE } from "./checks.ts";
 
 type Schema<T> = v.GenericSchema<T>;
 type Fields<Entries extends v.ObjectEntries> = v.InferInput<v.StrictObjectSchema<Entries, undefined>>;
@@ -61,10 +61,12 @@ export const integer = (min: number, max: number): Schema<number> =>
 
 export const text = (maxLength: number): Schema<string> =>
   matching(
-    (value) => typeof value === "string" && value.length <= maxLength,
-    `a string with at most ${maxLength} characters`,
+    (value) => isText(value, maxLength),
+    `a string with at most ${maxLength} characters, without a lone surrogate`,
   );
 
+/** Like `text`, of any length. */
+export const TEXT: Schema<string> = matching(isText, "a string without a lone surrogate");
 export const NAME: Schema<string> = matching(isName, NAME_RULE);
 /** A prefix of names. "" matches all names. */
 export const PREFIX: Schema<string> = text(MAX_NAME_LENGTH);

@@ -22,10 +22,17 @@ export function checkInteger(name: string, value: number, min: number, max: numb
   throw invalid(`${name} must be an integer from ${min} to ${max}.`);
 }
 
-export const NAME_RULE = `a string with 1 to ${MAX_NAME_LENGTH} characters, without a NUL character`;
+/**
+ * Returns true for a string without lone surrogates. Only plain values may have such surrogates. Other strings can pass
+ * through UTF-8, for example in a snapshot, where different names would become equal.
+ */
+export const isText = (text: unknown, maxLength = Number.POSITIVE_INFINITY): text is string =>
+  typeof text === "string" && text.length <= maxLength && text.isWellFormed();
+
+export const NAME_RULE = `a string with 1 to ${MAX_NAME_LENGTH} characters, without a NUL character or a lone surrogate`;
 
 export const isName = (name: unknown, maxLength = MAX_NAME_LENGTH): name is string =>
-  typeof name === "string" && name !== "" && name.length <= maxLength && !name.includes("\0");
+  isText(name, maxLength) && name !== "" && !name.includes("\0");
 
 /**
  * Checks a name that a user has chosen. It may exceed `MAX_NAME_LENGTH` a little if a feature has added a suffix.

@@ -18,6 +18,7 @@ import { bindCallbacks } from "../../platform/runtime/async/async-context.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import type { Peer } from "../../transport/mailbox/index.ts";
+import { isText } from "../shared/checks.ts";
 import { MemberLists, type Presence, type PresenceOptions } from "./presence.ts";
 import {
   MAX_MEMBER_BYTES,
@@ -254,9 +255,8 @@ export class Topics {
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 function checkTopic(topic: unknown): void {
-  const isText = typeof topic === "string" && topic !== "" && topic.isWellFormed();
-  if (isText && fitsWithSuffix(topic, MAX_TOPIC_LENGTH)) return;
-  throw invalidArgument(`A topic must be a string with 1 to ${MAX_TOPIC_LENGTH} characters.`);
+  if (isText(topic) && topic !== "" && fitsWithSuffix(topic, MAX_TOPIC_LENGTH)) return;
+  throw invalidArgument(`A topic must be a string with 1 to ${MAX_TOPIC_LENGTH} characters, without a lone surrogate.`);
 }
 
 /** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */

@@ -8,7 +8,7 @@ import { createActorProxy } from "../../features/actors/by-name.ts";
 import type { AnyActor, CalledMethods, MessageOf, Subscribe } from "../../features/actors/definition.ts";
 import type { Change, KeyValueEntry, KeyValuePage } from "../../features/key-value/responses.ts";
 import type { Subscription } from "../../features/topics/client.ts";
-import { textBytes } from "../../platform/codec/bytes.ts";
+import { isWellFormed, textBytes } from "../../platform/codec/bytes.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { type FromPage, MAX_VOLATILE_BYTES } from "../protocol.ts";
@@ -181,7 +181,7 @@ export class PageClient {
     if (typeof type !== "string") {
       throw invalidArgument('In a page, actor needs the name of the type, as in client.actor("room", id).');
     }
-    checkArguments("actor", [id], options, CALL_OPTIONS);
+    checkArguments("actor", [type, id], options, CALL_OPTIONS);
     const name = `${type}/${id}`;
     const settings = this.#optionsOf(options, CALL_TIMEOUT_MS);
     return createActorProxy(
@@ -273,6 +273,7 @@ export function checkArguments(
 ): void {
   const wrong = strings.findIndex((one) => typeof one !== "string");
   if (wrong >= 0) throw invalidArgument(`${title} needs a string, but got a value of type ${typeof strings[wrong]}.`);
+  if (!(strings as string[]).every(isWellFormed)) throw invalidArgument(`${title} got a string with a lone surrogate.`);
   if (typeof options !== "object" || options === null)
     throw invalidArgument(`The options of ${title} must be an object.`);
   const [name] = Object.entries(options).find(([one, value]) => value !== undefined && !known.includes(one)) ?? [];

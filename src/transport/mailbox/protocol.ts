@@ -65,16 +65,29 @@ export function variants<M extends { readonly type: string }>(
     return type;
   };
   return {
-    write: (writer, { type, ...fields }) => writeValue(writer.shortText(type), fields),
+    write: (writer, { type, ...fields }) => writeValue(writer.shortText(type), checkStrings(fields)),
     rightOf: (bytes) => rights[readType(new ByteReader(bytes))],
     decode: (bytes) => {
       const reader = new ByteReader(bytes);
       const type = readType(reader);
       const fields = decodeFromUser(reader.raw(reader.remaining));
       if (!isObject(fields) || !isPlainObject(fields)) throw new RangeError("the message has no fields");
-      return v.parse(schema, { ...fields, type }, FIRST_ISSUE_ONLY);
+      return checkStrings(v.parse(schema, { ...fields, type }, FIRST_ISSUE_ONLY));
     },
   };
+}
+
+/**
+ * Returns a part of a message. Its strings are names, ids and addresses, which the receiver might store as UTF-8.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT` if a string has a lone surrogate
+ */
+function checkStrings<T>(part: T): T {
+  if (typeof part === "string" && !part.isWellFormed()) {
+    throw invalidArgument("A name, an id or an address must not contain a lone surrogate.");
+  }
+  if (isObject(part) && !ArrayBuffer.isView(part)) for (const inner of Object.values(part)) checkStrings(inner);
+  return part;
 }
 
 /** The response codec of actors that never respond. */
@@ -98,7 +111,7 @@ export function encodeError(thrown: unknown): Uint8Array {
   try {
     return encodeValue({ code, message, details });
   } catch {
-    return encodeValue({ code, message: message.toWellFormed(), details: {} });
+    return encodeValue({ code, message, details: {} });
   }
 }
 

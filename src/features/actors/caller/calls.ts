@@ -9,7 +9,7 @@ import type { CallOptions } from "../../../client/options.ts";
 import { nameCaller, nameCallerIfAwaited } from "../../../platform/caller.ts";
 import { convertValue } from "../../../platform/codec/program-values.ts";
 import { decodeValue, encodeValue } from "../../../platform/codec/value-codec.ts";
-import { ConclaveError, messageOf } from "../../../platform/errors.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { Backoff, isRetryable, outcomeOf, retryUntilAvailable } from "../../../platform/retry.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
@@ -130,6 +130,8 @@ export class ActorCalls implements CallOwner {
     { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
   ): Promise<unknown> {
     if (from?.signal.aborted === true) throw abortedError(from.signal);
+    // An executor would drop such a call without a response.
+    if (!method.isWellFormed()) throw invalidArgument("The name of a method must not contain a lone surrogate.");
     const args = convertValue(`arguments of ${name}.${method}`, () => encodeValue(given));
     return this.open({ timeoutMs, signal }, isOrdered, (start) => {
       const { conversation, number } = from?.placeOf(name, method, args) ?? this.#conversations.take();

@@ -5,6 +5,7 @@ import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../../platform/options.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
+import { isText } from "../../shared/checks.ts";
 import { bytesOfRow, DELETED, type EncodedRow, MAX_ROW_KEY_LENGTH, MAX_WRITTEN_BYTES } from "../machine/pages.ts";
 import type { CallUsage } from "../messages.ts";
 import type { ListRowsOptions, Rows } from "../rows.ts";
@@ -85,7 +86,7 @@ export class CallRows {
   }
 
   #find(key: string): Uint8Array | undefined {
-    if (typeof key !== "string" || key.length > MAX_ROW_KEY_LENGTH || !key.isWellFormed()) {
+    if (!isText(key, MAX_ROW_KEY_LENGTH)) {
       throw invalidArgument(`The key of a row must be a valid string with at most ${MAX_ROW_KEY_LENGTH} characters.`);
     }
     const value = this.#unmerged.get(key) ?? this.#getBase().get(key) ?? DELETED;

@@ -11,7 +11,7 @@ import type { ClientEnvironment } from "../../../platform/runtime/environment.ts
 import { warn } from "../../../platform/runtime/process/warning.ts";
 import { HANDLED_BYTES_PER_MS, SharedRate, TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
 import { isTraceparent } from "../../../transport/protocol/entry.ts";
-import { BYTES, COUNT, list, text } from "../../shared/arguments.ts";
+import { BYTES, COUNT, list, TEXT, text } from "../../shared/arguments.ts";
 import type { Forwarded } from "../../topics/protocol.ts";
 import { CALL_FIELDS } from "../machine/arguments.ts";
 import { GENERATION_MS } from "../machine/saved-calls.ts";
@@ -48,7 +48,7 @@ const callSchema = v.object({
   timeoutMs: v.number(),
   chain: list(text(512), MAX_CHAIN),
   traceparent: v.fallback(v.nullable(v.pipe(v.string(), v.check(isTraceparent))), null),
-  onBehalfOf: v.optional(v.object({ subject: v.string(), secretIds: v.array(v.string()) })),
+  onBehalfOf: v.optional(v.object({ subject: TEXT, secretIds: v.array(TEXT) })),
   isLoad: v.optional(v.boolean()),
   isViewer: v.optional(v.boolean()),
 });

@@ -15,9 +15,10 @@ import {
   NAME,
   number,
   PROCESS,
+  TEXT,
   text,
 } from "../../shared/arguments.ts";
-import { isName } from "../../shared/checks.ts";
+import { isName, isText } from "../../shared/checks.ts";
 import { MAX_TAKEN_ACTORS, MAX_TAKEN_CALLS } from "./due-actors.ts";
 import { MAX_LOADED_BYTES, MAX_ROW_KEY_LENGTH } from "./pages.ts";
 import { type ActorTimer, type JoinChange, MAX_KEPT, type SentCall, SLOTS } from "./state.ts";
@@ -33,7 +34,7 @@ const MAX_ROOT_LENGTH = 512;
 const TYPE = matching<string>((type) => isName(type) && !type.includes("/"), 'a name without "/"');
 /** The type and the id of an actor, such as `room/lobby`, or only `room/`. */
 const ACTOR = matching<string>(
-  (name) => typeof name === "string" && name.length <= MAX_ACTOR_NAME_LENGTH && name.indexOf("/") > 0,
+  (name) => isText(name, MAX_ACTOR_NAME_LENGTH) && name.indexOf("/") > 0,
   `a type, "/" and an id, with at most ${MAX_ACTOR_NAME_LENGTH} characters`,
 );
 const VERSION = integer(1, 2 ** 31);
@@ -111,7 +112,7 @@ export const ACTOR_ARGS = {
     timeMs: TIME,
     results: list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT),
     overtaken: v.optional(list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT)),
-    secretIds: v.optional(list(v.string("must be a string"))),
+    secretIds: v.optional(list(TEXT)),
     sent: v.optional(list<SentCall>(SENT_CALL)),
     setAside: v.optional(list(fields({ id: NAME, failures: COUNT }))),
     receipts: v.optional(list(RECEIPT)),

@@ -20,7 +20,7 @@ import {
   TTL,
   text,
 } from "../../shared/arguments.ts";
-import { isName, MAX_NAME_LENGTH, NAME_RULE } from "../../shared/checks.ts";
+import { isName, isText, MAX_NAME_LENGTH, NAME_RULE } from "../../shared/checks.ts";
 import { PAGE } from "../../shared/named-page.ts";
 import {
   MAX_ADDED_JOBS,
@@ -75,8 +75,7 @@ const MAX_JOB_ID_LENGTH = MAX_NAME_LENGTH + jobIdOf("", Number.MAX_SAFE_INTEGER)
 export const isJobId = (id: unknown): id is string => isName(id, MAX_JOB_ID_LENGTH);
 
 const isOwnId = (id: unknown): boolean => isName(id) && !id.startsWith(SCHEDULED) && !id.startsWith(EARLIER);
-const isData = (data: unknown): boolean =>
-  data instanceof Uint8Array || (typeof data === "string" && data.length <= MAX_TEXT_LENGTH);
+const isData = (data: unknown): boolean => data instanceof Uint8Array || isText(data, MAX_TEXT_LENGTH);
 
 function isSimilarJob(job: unknown): job is SimilarJob {
   const [id, data, delayMs] = Array.isArray(job) && job.length === 3 ? job : [];

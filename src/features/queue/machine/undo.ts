@@ -45,7 +45,7 @@ export function endUndoing(queue: QueueState, job: OpenJob, context: Context): O
   const original = failure?.reason ?? "";
   const note = `${NOT_UNDONE}${names}. \`queue.retry\` repeats the undoing.)`;
   const reason = names === "" ? original : `${shorten(original, MAX_REASON_LENGTH - note.length - 1)}${note}`;
-  return { ...job, ...failure, reason: reason.toWellFormed(), journal: { ...journal, failure: {} } };
+  return { ...job, ...failure, reason, journal: { ...journal, failure: {} } };
 }
 
 /** Warns if a job ends although some of its steps are not undone. Returns their names, or "". */
@@ -59,5 +59,5 @@ export function warnOfNotUndone({ state, name }: QueueState, { id, journal }: Op
 
 function toNames(counts: ReadonlyMap<string, number>): string {
   const names = Array.from(counts, ([name, count]) => (count === 1 ? `"${name}"` : `"${name}" (${count} times)`));
-  return shorten(names.join(", "), MAX_NAMES_LENGTH).toWellFormed();
+  return shorten(names.join(", "), MAX_NAMES_LENGTH);
 }

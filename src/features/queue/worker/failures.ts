@@ -28,7 +28,7 @@ export const toThrown = (error: unknown): Thrown => ({
   isUnrecoverable: isUnrecoverable(error),
 });
 
-/** Shortens an error message to the length that the cluster stores. */
+/** Shortens an error message to the length that the cluster stores. Commands reject lone surrogates in it. */
 export const toReason = (text: string): string => text.slice(0, MAX_REASON_LENGTH).toWellFormed();
 
 export class Failures<T> {

@@ -17,7 +17,7 @@ const MAX = Number.MAX_SAFE_INTEGER;
 export const COUNTS = [0, 1, 2, 2 ** 31, 2 ** 32, Math.floor(MAX / 2), MAX - 1, MAX];
 const NUMBERS = [...COUNTS, -0, -1, -MAX, 0.5, Number.MIN_VALUE, 2 ** 53, Number.POSITIVE_INFINITY, Number.NaN];
 /** Some of these strings look like the ids that features build internally. */
-const STRINGS = ["", "a", "a 0", "a/", "a\0a", "0", "__proto__", "\u{10ffff}"];
+const STRINGS = ["", "a", "a 0", "a/", "a\0a", "0", "__proto__", "\u{10ffff}", "a/\ud83d", "a/\ud83e"];
 const NESTED_JSON = "[".repeat(600) + "]".repeat(600);
 const BINARIES = [new Uint8Array(), Uint8Array.of(255), encodeValue("null"), encodeValue(NESTED_JSON)];
 /**

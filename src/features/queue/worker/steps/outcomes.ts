@@ -39,8 +39,7 @@ export function isProgrammingError(error: unknown, causesLeft = MAX_CAUSES): boo
   }
 }
 
-export const toStepReason = (error: unknown): string =>
-  shorten(describeThrown(error), MAX_STEP_REASON_LENGTH - 1).toWellFormed();
+export const toStepReason = (error: unknown): string => shorten(describeThrown(error), MAX_STEP_REASON_LENGTH - 1);
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export const encodeStepResult = ({ name }: Step, result: unknown): JobData | undefined =>

@@ -127,8 +127,7 @@ export class Steps {
   #call<R>(type: StepName["type"], name: string, toRequest: (occurrence: number) => Request): Promise<R> {
     if (this.#misuse !== null) return this.#refuse(this.#misuse);
     try {
-      if (!isName(name) || !name.isWellFormed())
-        throw invalidArgument(`The first argument of job.${type} is a name: ${NAME_RULE}.`);
+      if (!isName(name)) throw invalidArgument(`The first argument of job.${type} is a name: ${NAME_RULE}.`);
       const occurrence = this.#occurrences.get(`${type} ${name}`) ?? 0;
       const request = toRequest(occurrence);
       this.#checkPlace({ type, name, occurrence });
