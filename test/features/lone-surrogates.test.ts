@@ -30,11 +30,12 @@ const room = defineActor({
     getRow: ({ rows }) => rows.get(CUT),
     call: ({ actor }) => actor(other, CUT).run(),
     send: ({ send }) => send(other, CUT).run(),
+    whisper: ({ broadcast }) => broadcast(1, { to: CUT }),
     schedule: ({ schedule }) => schedule({ delayMs: 1 }, CUT as never),
   },
 });
 
-const ALLOW = { keys: { read: [""] }, topics: { read: [""] }, actors: [""] };
+const ALLOW = { keys: [""], topics: [""], actors: [""] };
 
 const connectPage = (cluster: TestCluster) =>
   cluster.connectPage({
@@ -139,6 +140,7 @@ async function createCalls(cluster: TestCluster): Promise<readonly (() => unknow
     () => actor.getRow(),
     () => actor.call(),
     () => actor.send(),
+    () => actor.whisper(),
     () => actor.schedule(),
 
     () => page.get(CUT),

@@ -96,7 +96,7 @@ test("an error is sent without its details if they can't be encoded", () => {
   const full = decodeError(encodeError(new ConclaveError("LOST", "no", { details: { left: new Map([["a", 1n]]) } })));
   assert.equal(full.details, { left: new Map([["a", 1n]]) });
   const rest = decodeError(encodeError(new ConclaveError("LOST", "half \ud800", { details: { retry: () => {} } })));
-  assert.equal([rest.code, rest.message, rest.details], ["LOST", "half \ufffd", {}]);
+  assert.equal([rest.code, rest.message, rest.details], ["LOST", "half \ud800", {}]);
 });
 
 test("an error with an unknown code becomes ACTOR_FAILED, with its message and details", () => {

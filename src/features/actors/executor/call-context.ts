@@ -169,6 +169,7 @@ export class CallContext implements ActorContext<object> {
     // The option is required, so that a private message whose `to` is undefined by mistake does not reach all users.
     if (options !== undefined) checkOptions<BroadcastOptions>("broadcast", options, { to: "string or string[]" });
     const to = options && [options.to].flat();
+    if (to?.some((user) => !user.isWellFormed())) throw invalidArgument("A subject must not contain a lone surrogate.");
     const maxBytes = Math.min(MAX_MESSAGE_BYTES, this.#bytesLeft);
     const toBytes = to ? encode("list of users", to, maxBytes).byteLength : 0;
     const bytes = checkDecodable(encode("message", message, maxBytes - toBytes));
