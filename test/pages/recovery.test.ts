@@ -3,8 +3,10 @@
 import * as assert from "uvu/assert";
 import { defineActor } from "../../src/index.ts";
 import { standardClock } from "../../src/platform/runtime/clock.ts";
+import { outcomeOf } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
+import { collectWarningsStartingWith } from "../support/warnings.ts";
 import { startSite, stateOf } from "./site.ts";
 
 const test = virtualSuite("pages: recovery");
@@ -59,5 +61,114 @@ for (const [everyMs, roundTripMs] of [
     assert.ok(isOrdered && last > number - roundTripMs / everyMs - 2);
   });
 }
+
+/** Opens a board on a link with 50 kB/s. Each message has the time of its method. */
+async function openBoard(loadBytes: number, options: { timeoutMs?: number } = {}) {
+  const frameOf = (bytes: number) => ({ atMs: standardClock.nowMs(), data: new Uint8Array(bytes) });
+  const board = defineActor({
+    name: "board",
+    interleave: ["download"],
+    state: () => ({}),
+    methods: {
+      read: () => frameOf(loadBytes),
+      draw({ broadcast }, bytes: number, count = 1) {
+        for (let i = 0; i < count; i++) broadcast(frameOf(bytes));
+      },
+      async *download() {
+        for (;;) yield new Uint8Array(10_000);
+      },
+    },
+  });
+  const site = await startSite([board]);
+  const { tab, page } = await site.open();
+  const seen = { atMs: 0, loads: 0, messages: 0, maxAgeMs: 0 };
+  const show = (counter: "loads" | "messages") => (frame: { atMs: number }) => {
+    if (seen.loads > 0) seen.maxAgeMs = Math.max(seen.maxAgeMs, standardClock.nowMs() - seen.atMs);
+    seen.atMs = frame.atMs;
+    seen[counter]++;
+  };
+  const own = page.actor<typeof board>("board", "1");
+  await own.subscribe(show("messages"), { ...options, load: "read", onLoad: show("loads") });
+  Object.assign(tab, { bytesPerMs: 50, delayMs: 50 });
+  return { ...site, tab, own, seen, draw: site.client.actor(board, "1").draw };
+}
+
+for (const bytesPerMs of [20, 50, 90]) {
+  test(`a page with ${bytesPerMs} of the 100 kB/s that it needs skips ahead, and its calls stay quick`, async () => {
+    await using board = await openBoard(5_000);
+    const { tab, seen, own, draw } = board;
+    tab.bytesPerMs = bytesPerMs;
+    using _ = every(50, () => draw(5_000));
+    await sleep(60_000);
+    const startMs = standardClock.nowMs();
+    await own.read();
+    assert.ok(standardClock.nowMs() - startMs < 4_000);
+    assert.ok(seen.maxAgeMs < 10_000 && seen.loads > 1 && seen.loads < 25, JSON.stringify(seen));
+  });
+}
+
+test("a large load on a slow link causes no further load, even if it outlasts the chosen timeout", async () => {
+  await using board = await openBoard(900_000, { timeoutMs: 5_000 });
+  const { tab, seen, draw } = board;
+  using _ = every(200, () => draw(5_000));
+  tab.drop();
+  await sleep(90_000);
+  assert.is(seen.loads, 2);
+  assert.ok(standardClock.nowMs() - seen.atMs < 1_000);
+});
+
+test("a large message arrives on a slow link, and so do the messages behind it", async () => {
+  await using board = await openBoard(0);
+  const { seen, draw } = board;
+  await draw(900_000);
+  for (let i = 0; i < 100; i++) await Promise.all([draw(2_000), sleep(200)]);
+  await sleep(10_000);
+  assert.equal([seen.loads, seen.messages], [1, 101]);
+});
+
+test("a burst reaches a distant page with a fast link without a gap", async () => {
+  await using board = await openBoard(0);
+  const { tab, seen, draw } = board;
+  Object.assign(tab, { bytesPerMs: 10_000, delayMs: 300 });
+  await draw(2_000, 1_000);
+  await sleep(10_000);
+  assert.equal([seen.loads, seen.messages], [1, 1_000]);
+});
+
+test("an endless stream that fills the link does not starve a subscription", async () => {
+  await using board = await openBoard(0);
+  const { seen, own, draw } = board;
+  using _ = every(200, () => draw(1_000));
+  let count = 0;
+  for await (const _ of own.download()) if (++count === 300) break;
+  assert.ok(seen.loads === 1 && seen.maxAgeMs < 5_000, JSON.stringify(seen));
+});
+
+test("a load above maxValueBytes causes a warning at the server, and a higher limit opens the room", async () => {
+  const warnings = collectWarningsStartingWith("The result of large/1.read can't be sent.");
+  const large = defineActor({ name: "large", state: () => ({}), methods: { read: () => new Uint8Array(3_000_000) } });
+  const outcomes = [];
+  for (const options of [{}, { maxValueBytes: 3_100_000 }]) {
+    await using site = await startSite([large], options);
+    const { page } = await site.open();
+    outcomes.push(await outcomeOf(page.actor("large", "1").subscribe(() => {}, { load: "read", onLoad() {} })));
+  }
+  assert.equal(outcomes, ["TOO_LARGE", "done"]);
+  assert.match(warnings.join(), /^[^,]*maxValueBytes[^,]*$/);
+});
+
+test("a broadcast above maxValueBytes causes a warning and a gap", async () => {
+  const warnings = collectWarningsStartingWith('A broadcast of "loud/1"');
+  const loud = defineActor({
+    name: "loud",
+    state: () => ({}),
+    methods: { shout: ({ broadcast }) => broadcast(new Uint8Array(200_000)) },
+  });
+  await using site = await startSite([loud], { maxValueBytes: 100_000 });
+  const own = (await site.open()).page.actor<typeof loud>("loud", "1");
+  await own.shout();
+  await new Promise<void>((onGap) => own.subscribe(assert.unreachable, { onGap }).then(() => own.shout()));
+  assert.match(warnings.join(), "maxValueBytes");
+});
 
 test.run();

@@ -36,7 +36,7 @@ const RULES: Record<FromPage["type"], readonly Rule[]> = {
     ["its name", "actors.read", (name) => ({ type: "subscribe", name, isActor: true })],
   ],
   call: [["its name", "actors.write", (name) => callOf(name, "greet")]],
-  // `viewers.test.ts` has the calls with "actors.read", and `volatile.test.ts` this message, which has no response.
+  // This message has no response, so `volatile.test.ts` checks it.
   volatile: [],
   // These concern only the connection, and the requests that it has started.
   ...{ hello: [], token: [], heartbeat: [], consumed: [], end: [], mark: [], confirm: [] },
@@ -66,7 +66,9 @@ test(
           const [needed, neededPart, toRequest] = rule;
           const isCovered =
             listed === "" || (listed === "a/" && name !== "") || (needed === "its name" && listed === name);
-          const isPromised = part === neededPart && isCovered && (right === "write" || part !== "actors.write");
+          // No process runs these actors, so the call of a viewer waits for one. `viewers.test.ts` has the rest.
+          const hasPart = part === neededPart || (part === "actors.read" && neededPart === "actors.write");
+          const isPromised = hasPart && isCovered && (right === "write" || part !== "actors.write");
           const what = `${toRequest(name).type} of "${name}", with "${right}" and "${listed}" in ${part}`;
           assert.is(page.outcomeOf(id) !== "FORBIDDEN", isPromised, what);
         }

@@ -53,10 +53,14 @@ test(
     const tokens = [shop, other, SECRET].map((secret) => deriveSecret(parseSecret(secret), { allow: ALL }));
     const outcomes = await Promise.all(tokens.map((token) => new RawPage(gateway).greet(token)));
     assert.equal(outcomes, ["accepted", "WRONG_SECRET", "WRONG_SECRET"]);
-    assert.is(
-      await outcomeOf((await connectPage(tokens[0] ?? "")).actor<typeof room>("room", "1").greet()),
-      "FORBIDDEN",
-    );
+    const shown = defineActor({ ...room, name: "shown", forViewers: ["greet"] });
+    await cluster.connect({ secret: SECRET, actors: [room, shown] });
+    const page = await connectPage(tokens[0] ?? "");
+    assert.is(await outcomeOf(page.actor("room", "1")["greet"]()), "FORBIDDEN");
+    assert.is(await outcomeOf(page.actor("shown", "1")["greet"]()), "done");
+    const warnings = collectWarningsStartingWith("The request of a page has failed");
+    const limited = await connectTo(gateway, { accessToken: tokens[0] ?? "" });
+    assert.equal([await outcomeOf(limited.actor("shown", "1")["greet"]()), warnings.length], ["FORBIDDEN", 1]);
   }),
 );
 

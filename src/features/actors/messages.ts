@@ -256,7 +256,7 @@ export interface ResponseMessage {
  */
 export type KeepAlive = Omit<ResponseMessage, "response">;
 
-/** Reads a value from another process, such as `Forwarded.body`. Returns null if it does not match the schema. */
+/** Reads a value from another process. Returns null if it does not match the schema. */
 export function readBody<T>(schema: v.GenericSchema<unknown, T>, body: Uint8Array): T | null {
   try {
     return v.parse(schema, decodeUntrusted(body), { abortEarly: true });
@@ -338,6 +338,11 @@ const statusSchema = v.object({
 });
 
 const broadcastSchema = v.strictTuple([COUNT, COUNT, BYTES, v.optional(v.array(v.string()))]);
+
+const volatileSchema = v.strictTuple([v.array(v.string()), v.string(), BYTES]);
+
+/** Reads a volatile message from another gateway: the `secretIds` of its sender, the sender's tab, and the content. */
+export const readVolatile = (value: Uint8Array) => readBody(volatileSchema, value);
 
 export const isBroadcast = (message: unknown): message is SentBroadcast => v.is(broadcastSchema, message);
 export const isResponseMessage = (message: unknown): message is ResponseMessage => v.is(responseSchema, message);

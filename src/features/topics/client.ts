@@ -55,8 +55,8 @@ export interface Subscription {
 
 /** The options of `Topics.listen`. */
 export interface ListenOptions extends SubscribeOptions {
-  /** Gets the encoded volatile messages that accompany the broadcasts of an actor. */
-  readonly onVolatile?: ((value: Uint8Array) => void) | undefined;
+  /** Gets the volatile messages that accompany the broadcasts of an actor. It must not throw. */
+  readonly onVolatile?: ((user: string, value: Uint8Array) => void) | undefined;
 }
 
 interface Listener extends Pick<ListenOptions, "onVolatile"> {
@@ -236,7 +236,7 @@ export class Topics {
       }
       case "volatile":
         for (const { onVolatile } of this.#listeners.get(idOf({ kind: "broadcast", topic }))?.all ?? []) {
-          if (onVolatile !== undefined) callListener(onVolatile, value);
+          onVolatile?.(notification.id, value);
         }
         return;
       case "messages-dropped":

@@ -245,7 +245,7 @@ export class Topics implements SoftState {
       case "volatile":
         if ((peer.identity.caller ?? id) !== id)
           throw new ConclaveError("FORBIDDEN", "The secret has another subject.");
-        return yield* this.#publishVolatile(name, value);
+        return yield* this.#publishVolatile(name, id, value);
       case "call":
       case "signal":
         if (type === "signal") checkSize("value", value.byteLength, MAX_SIGNAL_BYTES);
@@ -292,8 +292,8 @@ export class Topics implements SoftState {
     return topic === undefined ? 0 : yield* this.#broadcast(topic, encode(kind, name, "", value));
   }
 
-  *#publishVolatile(name: string, value: Uint8Array): Work<number> {
-    const encoded = encode("volatile", name, "", value);
+  *#publishVolatile(name: string, user: string, value: Uint8Array): Work<number> {
+    const encoded = encode("volatile", name, user, value);
     for (const subscriber of this.#topics.get(idOf("broadcast", name))?.subscribers ?? []) {
       if (subscriber.peer.bufferedBytes <= this.#maxBufferedBytes * VOLATILE_SHARE) this.#send(subscriber, encoded);
       else this.counts.dropped++;

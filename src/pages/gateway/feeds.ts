@@ -9,18 +9,16 @@
  * it, two accounts could start feeds for each other without end.
  */
 
-import * as v from "valibot";
 import { OWN_REQUEST } from "../../client/call.ts";
-import { type Positioned, readBody, type SentBroadcast } from "../../features/actors/messages.ts";
+import { type Positioned, readVolatile, type SentBroadcast } from "../../features/actors/messages.ts";
 import type { GatewayContext } from "../../features/client.ts";
 import type { Change } from "../../features/key-value/responses.ts";
-import { BYTES } from "../../features/shared/arguments.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
 import { SharedRate, TOKEN_LIMITS, TokenLimit } from "../../platform/security/token-limits.ts";
-import { compact } from "../protocol.ts";
+import { compact, type Volatile } from "../protocol.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import { SOCKET_BYTES_PER_MS } from "./page-output.ts";
 
@@ -57,8 +55,6 @@ interface Feed {
 const MINUTE_MS = 60_000;
 /** An estimate of the time for passing a volatile message to one page. */
 const DELIVERY_MS = 0.01;
-
-const volatileSchema = v.strictTuple([v.string(), v.string(), BYTES]);
 
 /** A list after this key has the revision of the store, and no values. */
 const LAST_KEY = "\u{10ffff}";
@@ -135,7 +131,7 @@ export class Feeds {
       const followers = [...feed.followers].filter(({ subject }) => users?.has(subject) ?? true);
       pass(followers, [token, sequence, value] satisfies Positioned, 0);
     };
-    const onVolatile = (bytes: Uint8Array): void => this.#passVolatile(feed, bytes);
+    const onVolatile = (user: string, bytes: Uint8Array): void => this.#passVolatile(feed, user, bytes);
     const subscribe = () =>
       kind === "topic"
         ? client.subscribe(name, onMessage, options)
@@ -144,12 +140,14 @@ export class Feeds {
     activate(feed);
   }
 
-  #passVolatile({ followers }: Feed, bytes: Uint8Array): void {
-    const [user, tab] = readBody(volatileSchema, bytes) ?? [];
-    if (user === undefined || tab === undefined) return;
-    if (!this.#cluster.isCurrent || this.#deliveries.waitMs(user) > 0) return;
+  #passVolatile({ followers }: Feed, user: string, bytes: Uint8Array): void {
+    const message = this.#cluster.isCurrent && this.#deliveries.waitMs(user) <= 0 ? readVolatile(bytes) : null;
+    if (message === null) return;
+    const [secretIds, tab, content] = message;
+    // The sender's gateway might have sent the message before it has learned of the revocation.
+    if (this.#cluster.isRevoked(secretIds)) return;
     this.#deliveries.add(user, followers.size * (DELIVERY_MS + bytes.length / SOCKET_BYTES_PER_MS));
-    const value = compact(bytes);
+    const value = compact(encodeValue([user, tab, content] satisfies Volatile));
     for (const follower of followers) follower.onVolatile(value, tab);
   }
 

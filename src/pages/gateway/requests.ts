@@ -386,6 +386,9 @@ export class PageCall implements OpenRequest {
 const PUBLIC_CODES: readonly ErrorCode[] = ["INVALID_ARGUMENT", "TOO_LARGE", "ABORTED"];
 const CALL_CODES: readonly ErrorCode[] = ["TIMEOUT", "UNKNOWN_OUTCOME"];
 
+const NOT_FOR_SERVER: Failure = { code: "FORBIDDEN", message: "The secret of the server does not allow the request." };
+const NOT_NOW: Failure = { code: "BUSY", message: "The server can't carry out the request now." };
+
 /** Returns an error as a page gets it. */
 export function encodeFailure(error: unknown, isPublic = false): Uint8Array {
   const isKnown = error instanceof ConclaveError || error instanceof Rejection;
@@ -396,5 +399,5 @@ export function encodeFailure(error: unknown, isPublic = false): Uint8Array {
   }
   if (!isRetryable(error) && !hasCode(error, "CLOSED"))
     warn("page-request-failed", `The request of a page has failed: ${messageOf(error)}`);
-  return encodeValue({ code: "BUSY", message: "The server can't carry out the request now." } satisfies Failure);
+  return encodeValue(hasCode(error, "FORBIDDEN") ? NOT_FOR_SERVER : NOT_NOW);
 }

@@ -9,7 +9,7 @@ import { decodeFromUser, encodeValue } from "../../platform/codec/value-codec.ts
 import { messageOf, shorten } from "../../platform/errors.ts";
 import { TOKEN_LIMITS, TokenLimit, TokenRate } from "../../platform/security/token-limits.ts";
 import { findDenial, type User } from "../../platform/security/tokens.ts";
-import { type FromPage, MAX_VOLATILE_BYTES, type Volatile } from "../protocol.ts";
+import { type FromPage, MAX_VOLATILE_BYTES } from "../protocol.ts";
 import { isActorName, type Services } from "./requests.ts";
 
 export type VolatileRequest = Extract<FromPage, { type: "volatile" }>;
@@ -60,7 +60,7 @@ export class VolatileSender {
         const isLate = context.environment.clock.nowMs() - startMs > SECOND_MS;
         if (access === undefined || isLate || !cluster.isCurrent) return null;
       }
-      await context.sendVolatile(name, user.subject, encodeValue([user.subject, tab, value] satisfies Volatile));
+      await context.sendVolatile(name, user.subject, encodeValue([user.secretIds, tab, value]));
       return null;
     } finally {
       this.#open.add(user.subject, -bytes);

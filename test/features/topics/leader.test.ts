@@ -106,6 +106,27 @@ test("a client that reads slowly gets no messages, and one notification as soon 
   assert.is(fast.received.length, 5);
 });
 
+test("volatile messages stop long before a slow client loses other messages, and their loss is not reported", async () => {
+  const { clock, connect } = createHub();
+  const [fast, slow] = [connect("fast"), connect("slow")];
+  for (const client of [fast, slow]) await client.ask("subscribe-broadcasts", "room/7");
+  for (const share of [1 / 100, 1]) {
+    slow.bufferedBytes = DEFAULT_LIMITS.maxSendBufferBytes * share;
+    await fast.ask("volatile", "room/7");
+  }
+  slow.bufferedBytes = DEFAULT_LIMITS.maxSendBufferBytes / 100;
+  await fast.ask("broadcast", "room/7");
+  clock.advance(1_000);
+  assert.equal([fast.received.length, slow.received], [3, ["broadcast room/7"]]);
+});
+
+test("a secret with a subject can't send the volatile messages of another user", async () => {
+  const client = createHub().connect("a");
+  Object.assign(client.peer, { identity: { ...UNRESTRICTED, caller: "eve" } });
+  const outcomes = await Promise.all(["eve", "ann"].map((id) => client.ask("volatile", "room/7", { id })));
+  assert.equal(outcomes, [0, "FORBIDDEN"]);
+});
+
 test("subscriptions are limited for each client, and removed with its link", async () => {
   const { connect, watched } = createHub();
   const [greedy, other] = [connect("greedy"), connect("other")];
