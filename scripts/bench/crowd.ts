@@ -141,6 +141,14 @@ async function measureCosts(crowd: Crowd): Promise<Pick<CrowdColumn, "all" | "le
     all.missing += rounds * pages - deliveries;
   }
 
+  await crowd.pages("moveCursors", rounds);
+  let moved = { deliveries: 0, expected: 0 };
+  const moving = await crowd.measure(async () => {
+    moved = await crowd.pages("moveCursors", rounds);
+  });
+  add("volatile_cpu_us", subtractIdle(moving, idle), "cpuUs", moved.deliveries);
+  all.missing += moved.expected - moved.deliveries;
+
   const { returned } = await crowd.pages("getCounts");
   if (returned > 0) onProgress(`The figures are disturbed, because ${returned} pages had a gap.`);
   if (leaderIndex !== (await crowd.findLeader()))

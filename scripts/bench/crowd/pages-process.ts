@@ -20,6 +20,8 @@ interface Page {
   /** Joins a room, also again after each loss of the connection. */
   enter(room: string): Promise<unknown>;
   say(room: string): Promise<unknown>;
+  /** Sends a volatile message to the other pages of a room. */
+  move(room: string): unknown;
   close(): unknown;
 }
 
@@ -32,6 +34,8 @@ type Room = Actor<
   never
 >;
 const TEXT = "x".repeat(100);
+const CURSOR = { x: 120, y: 345 };
+const FRAME_MS = 1_000 / 60;
 const LARGE_ROOM = "all";
 const ROUND_TRIP_MS = 400;
 const WARM_UP_PAGES = 30;
@@ -80,8 +84,10 @@ async function openConclavePage(port: number, user: number): Promise<Page> {
   const actorOf = (room: string) => client.actor<Room>("room", room);
   return {
     hello: () => actorOf(LARGE_ROOM).hello(),
-    enter: (room) => actorOf(room).subscribe(countDelivery, { onGap: () => countReturn(user) }),
+    enter: (room) =>
+      actorOf(room).subscribe(countDelivery, { onGap: () => countReturn(user), onVolatile: countDelivery }),
     say: (room) => actorOf(room).say(TEXT),
+    move: (room) => actorOf(room).sendVolatile(CURSOR),
     close: () => client.close(),
   };
 }
@@ -89,7 +95,7 @@ async function openConclavePage(port: number, user: number): Promise<Page> {
 async function openSocketIoPage(port: number, user: number): Promise<Page> {
   const auth = { token: tokens[user] };
   const socket = io(`ws://127.0.0.1:${port}`, { transports: ["websocket"], forceNew: true, auth });
-  socket.on("said", countDelivery);
+  socket.on("said", countDelivery).on("moved", countDelivery);
   return {
     hello: () => socket.emitWithAck("hello"),
     enter: async (room) => {
@@ -97,6 +103,7 @@ async function openSocketIoPage(port: number, user: number): Promise<Page> {
       socket.on("connect", () => socket.emit("enter", room, () => countReturn(user)));
     },
     say: (room) => socket.emitWithAck("say", room, TEXT),
+    move: (room) => socket.emit("move", room, CURSOR),
     close: () => socket.close(),
   };
 }
@@ -167,6 +174,17 @@ const functions = {
       await waitUntil(() => deliveries >= expected, 10_000);
     }
     return deliveries - before;
+  },
+  /** Like `broadcast` in small rooms, but with volatile messages, which their senders do not receive. */
+  async moveCursors(rounds: number) {
+    const before = deliveries;
+    const senders = [...pages.keys()].filter((user) => user % SMALL_ROOM_SIZE === 0);
+    for (let round = 0; round < rounds; round++) {
+      const expected = deliveries + pages.length - senders.length;
+      for (const user of senders) pages[user]?.move(smallRoomOf(user));
+      await Promise.all([waitUntil(() => deliveries >= expected, 10_000), sleep(FRAME_MS)]);
+    }
+    return { deliveries: deliveries - before, expected: rounds * (pages.length - senders.length) };
   },
   waitForReturns: () => waitUntil(() => returned.size === pages.length, TIMEOUT_MS),
   getCounts: () => ({ returned: returned.size, logins }),

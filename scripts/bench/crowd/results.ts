@@ -18,6 +18,7 @@ const ROWS = {
   large_bytes: "one room: other bytes for a delivery",
   small_cpu_us: "rooms of ten: µs of CPU for a delivery",
   small_bytes: "rooms of ten: other bytes for a delivery",
+  volatile_cpu_us: "cursors in rooms of ten: µs of CPU for a delivery",
   missing: "missing messages",
   start_s: "restart: s until the server listens",
   back_s: "restart: s until all pages are back",

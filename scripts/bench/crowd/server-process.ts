@@ -42,6 +42,7 @@ async function startConclave(): Promise<Rooms> {
   const room = defineActor({
     name: "room",
     state: () => ({}),
+    volatile: true,
     methods: { hello: () => "hello", say: ({ broadcast }, text: string) => void broadcast(text) },
   });
   const node = await join({ ...joinOptions, server, actors: [room] });
@@ -66,6 +67,7 @@ async function startSocketIo(): Promise<Rooms> {
       void socket.join(room);
       response();
     });
+    socket.on("move", (room, cursor) => socket.volatile.to(room).emit("moved", cursor, socket.id));
     socket.on("say", (room, text, response) => {
       io.to(room).emit("said", text);
       response();
