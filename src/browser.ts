@@ -3,7 +3,7 @@
  * WebSocket. It connects to your own server, which you pass to `join`, or whose sockets you pass to a gateway from
  * `createGateway`.
  *
- * This entry is experimental: its API and its protocol can change in a minor release.
+ * @experimental Any release can change this API and its protocol.
  *
  * @example
  * ```ts

@@ -237,4 +237,30 @@ test("chat: a user can log in 100 times a day, because each login stores a key",
   assert.is(await attempt("ann"), "done");
 });
 
+test("a user whom the guide's function kicks loses that room, and keeps the other rooms", async () => {
+  type Functions = { createToken(...args: unknown[]): string; kick(...args: unknown[]): Promise<void> };
+  const { createToken, kick } = await load<Functions>(
+    ROOM_GUIDE,
+    "{ createToken, kick }",
+    /^type Account[\s\S]*?(?=^```)/m,
+  );
+  await using cluster = await startCluster([ROOMS.get(ROOM_GUIDE) as AnyActor]);
+  const account = { name: "eve", rooms: new Set(["a", "b"]), kicks: 0 };
+  const page = await cluster.connectPage({ accessToken: () => createToken(cluster.client, account) });
+  const ended = Promise.withResolvers<string>();
+  await page.actor("room", "a").subscribe(() => {}, { onError: ({ code }) => ended.resolve(code) });
+  await kick(cluster.client, account, "a");
+  assert.equal([await ended.promise, await outcomeOf(page.actor("room", "b")["say"]("hi"))], ["FORBIDDEN", "done"]);
+});
+
+test("a page reads the whole history of the guide, 50 lines at a time", async () => {
+  await using cluster = await startCluster([await load(ROOM_GUIDE, "history")]);
+  const accessToken = cluster.client.accessToken({ allow: { actors: ["history/1"] }, expiresInMs: 60_000 });
+  const { add, read } = (await cluster.connectPage({ accessToken })).actor("history", "1");
+  await Promise.all(Array.from({ length: 70 }, (_, i) => add(`${i}`)));
+  const newest = await read();
+  const older = await read(newest.at(-1)[0]);
+  assert.equal([newest.length, newest[0][1], older.length, older.at(-1)[1]], [50, "69", 20, "0"]);
+});
+
 test.run();

@@ -11,7 +11,7 @@ const INTRODUCTION = `# The API on one page
 
 This page lists every function, class and type of the package, without the comments that your editor shows for them. Use
 it to find a name. [The guides](../README.md) show how to use the names, and [Errors](errors.md) lists the error codes.
-The client for etcd and the adapters for cron packages are [experimental](stability.md).
+The clients for browsers and for etcd, and the adapters for cron packages are [experimental](stability.md).
 
 Each name is listed once, under the first entry that has it. A type without \`export\` has no import of its own: the other
 declarations mention it. \`API=write npx node test/package/api.test.ts\` writes this page from the sources.`;
