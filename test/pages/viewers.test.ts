@@ -6,6 +6,7 @@ import { outcomeOf } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";
+import { callOf, RawPage } from "./raw-page.ts";
 import { startSite } from "./site.ts";
 
 const test = virtualSuite("pages: viewers and private broadcasts");
@@ -16,15 +17,17 @@ const TRICKS = ["state", "row", "schedule", "destroy", "send", "broadcast", "cal
 const match: AnyActor = defineActor({
   name: "match",
   state: () => ({ score: 0 }),
-  forViewers: ["read", "readOther", "try", "tryBeside", "tryInStream"],
-  interleave: ["tryBeside"],
+  forViewers: ["read", "readOther", "readSlowly", "try", "tryInStream"],
   methods: {
     read: ({ state }) => state.score,
     readOther: ({ actor }): unknown => actor(match, "other")["read"](),
     goal: ({ state, broadcast }) => broadcast(++state.score),
     tell: ({ broadcast }, message: unknown, options: never) => broadcast(message, options),
     try: (context, trick: Trick) => play(context, trick),
-    tryBeside: (context, trick: Trick) => play(context, trick),
+    readSlowly: () => sleep(10_000),
+    async *edit({ state }) {
+      for (;;) yield await sleep(100).then(() => ++state.score);
+    },
     async *tryInStream(context, trick: Trick) {
       yield await play(context, trick);
     },
@@ -71,7 +74,6 @@ test("a viewer's call changes nothing, even if its method is listed and tries to
   for (const trick of TRICKS) {
     assert.is(await outcomeOf(viewer["try"](trick)), "FORBIDDEN", trick);
     assert.is(await outcomeOf(Array.fromAsync(viewer["tryInStream"](trick))), "FORBIDDEN", trick);
-    assert.match(await outcomeOf(viewer["tryBeside"](trick)), /FORBIDDEN|INVALID_ARGUMENT/, trick);
   }
   await sleep(5_000);
   assert.equal([await one["read"](), await other["read"]()], [1, 0]);
@@ -84,6 +86,36 @@ test("a viewer's call waits for a process that runs the actor, and that process 
   await sleep(1_000);
   await site.cluster.connect({ actors: [match] });
   assert.equal(await outcomes, ["done", "FORBIDDEN"]);
+});
+
+test("a viewer's calls make no other call wait", async () => {
+  await using site = await startSite([match]);
+  const slow = (await site.open(() => site.tokenOf(VIEWER))).page.actor("match", "1")["readSlowly"]();
+  await sleep(1_000);
+  await site.client.actor("match", "1", { timeoutMs: 1_000 })["goal"]();
+  await slow;
+});
+
+test("a viewer can't continue a stream that the same user has opened as an editor", async () => {
+  await using site = await startSite([match]);
+  const open = (grant: object) => RawPage.open(site.gateways[0] as never, site.tokenOf(grant));
+  const [editor, viewer] = [await open({}), await open(VIEWER)];
+  await editor.ask(callOf("match/1", "edit"));
+  editor.close();
+  viewer.call({ name: "match/1", method: "read", isStreaming: true, repetition: 1 });
+  await sleep(1_000);
+  assert.equal([viewer.itemsOf(1), viewer.received.at(-1)?.type], [[], "failed"]);
+});
+
+test("a viewer's repeated call saves nothing for the calls that its method makes", async () => {
+  await using site = await startSite([match]);
+  const viewer = await RawPage.open(site.gateways[0] as never, site.tokenOf(VIEWER));
+  const getLastIndex = async () => Object((await site.client.cluster.status())[0]).lastIndex;
+  await site.client.actor("match", "1")["read"]();
+  const before = await getLastIndex();
+  viewer.call({ name: "match/1", method: "readOther", repetition: 1 });
+  await sleep(500);
+  assert.equal([viewer.outcomeOf(1), await getLastIndex()], ["done", before + 1]);
 });
 
 test("a viewer who has become an editor gets a new token at the first write", async () => {

@@ -194,10 +194,6 @@ export interface FailedCall {
 /** An error that reveals nothing about the method's internals, so that every caller gets its message. */
 export class InvalidCall extends ConclaveError {}
 
-/** Returns the error for the call of a viewer that tries to have an effect. */
-export const viewerError = ({ name, method }: ActorCall, action: string): ConclaveError =>
-  new InvalidCall("FORBIDDEN", `${name}.${method} can't ${action}, because the caller's token allows only reading.`);
-
 /**
  * Returns the response for an error. An error that is neither a `Rejection` nor a `ConclaveError` becomes
  * `ACTOR_FAILED`, and this process warns of it.

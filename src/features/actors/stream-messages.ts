@@ -29,6 +29,8 @@ export interface StreamRequest {
   readonly round: number;
   readonly received: number;
   readonly consumed: number;
+  /** A viewer can continue only a stream that a viewer has opened. */
+  readonly isViewer?: boolean | undefined;
 }
 
 export interface StreamItems {
@@ -51,6 +53,7 @@ const requestSchema = v.object({
   round: COUNT,
   received: COUNT,
   consumed: COUNT,
+  isViewer: v.optional(v.boolean()),
 });
 
 const itemsSchema = v.object({

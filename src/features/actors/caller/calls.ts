@@ -440,9 +440,10 @@ export class ActorCalls implements CallOwner {
   #read(call: Call): void {
     const { environment, placement, messenger } = this.#options;
     const { id, executor, from, forPage, timeoutMs } = call;
-    const { name, method } = call.fields;
+    const { name, method, isViewer } = call.fields;
     const local = this.#findLocal(call, executor)?.streams;
-    const send = (request: StreamRequest): Promise<unknown> | undefined => {
+    const send = (given: StreamRequest): Promise<unknown> | undefined => {
+      const request = isViewer ? { ...given, isViewer } : given;
       if (!local) return messenger.send({ type: "signal", topic: name, id: executor }, request, OWN_REQUEST);
       return void local.read(name, request, (items) => void this.#readers.get(id)?.receive(items));
     };

@@ -83,7 +83,7 @@ export class ForwardedCall {
       return this.#receiver;
     };
     this.#calls = calls;
-    const outcome = calls.open({ timeoutMs: given.timeoutMs }, !isStreaming, (start) => {
+    const outcome = calls.open({ timeoutMs: given.timeoutMs }, !isStreaming && !given.isViewer, (start) => {
       const call = new Call(start, calls, fields, null, undefined);
       call.forPage = { page, isStreaming, receiveStream, onRelease: released.resolve };
       if (repetition > 0) Object.assign(call, { attempt, sent: 1, sinceMs: given.sinceMs });

@@ -34,7 +34,6 @@ import {
   OMITTED_RESULT,
   type Positioned,
   type SentBroadcast,
-  viewerError,
 } from "../messages.ts";
 import type { CallEffects } from "./call-context.ts";
 import type { MethodOutcome } from "./call-method.ts";
@@ -220,7 +219,6 @@ export class ActorStore {
     const hasEffects =
       effects.hasTimers || effects.isDestroyed || effects.rowChanges !== null || effects.sent.length > 0;
     const hasChanged = mustSave || hasEffects || !isSameBytes(bytes, this.#bytes);
-    if (hasChanged && call.isViewer) throw viewerError(call, "change the actor");
     if (hasChanged && call.isOvertaken) throw new InvalidCall("RESPONSE_TOO_LARGE", OVERTAKEN_MESSAGE);
     if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, MAX_RESULT_BYTES);
     this.#bytes = bytes;

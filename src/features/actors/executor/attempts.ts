@@ -73,7 +73,8 @@ export class Attempts {
 
   /** Never rejects. */
   handle(call: ActorCall): Promise<ActorResponse> {
-    if (call.attempt === 1) return this.#respond(call);
+    // No attempt of a call that a viewer's method makes can be saved, and no limit would count its `closeCall`.
+    if (call.attempt === 1 || (call.isViewer && call.user === null)) return this.#respond(call);
     // `#repeated` makes the executor read the status of a late first attempt before it runs the method. Two kinds of
     // calls need no entry in it, because their status is always read: calls made by a scheduled or one-way method,
     // which start at attempt 2, and calls that a user with an access token has caused.

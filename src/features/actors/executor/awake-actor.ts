@@ -7,7 +7,7 @@ import { waitAtMost } from "../../../client/lease.ts";
 import type { CallOptions } from "../../../client/options.ts";
 import { sizeOf } from "../../../machine/size.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
-import { ConclaveError, invalidArgument, messageOf, shorten } from "../../../platform/errors.ts";
+import { ConclaveError, messageOf, shorten } from "../../../platform/errors.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
 import { linkExpiringSignal } from "../../shared/expiring-signal.ts";
 import type { Turns } from "../../shared/turns.ts";
@@ -27,7 +27,7 @@ import {
   methodOf,
 } from "../messages.ts";
 import { ActorStore, type ActorStoreOptions, type PendingResponse } from "./actor-store.ts";
-import { CallContext, type CallContextOptions } from "./call-context.ts";
+import { CallContext, type CallContextOptions, readOnlyError } from "./call-context.ts";
 import { callMethod, warnOfFailure } from "./call-method.ts";
 import type { AcceptedCalls, CallSequencer } from "./call-sequencer.ts";
 import { DeadlockDetector, type DetectorOwner } from "./deadlocks.ts";
@@ -206,8 +206,9 @@ export class AwakeActor {
     if (this.#isLost) return MOVED;
     this.#idleTimer.restart();
     const deadlineMs = environment.clock.nowMs() + call.timeoutMs;
-    if (definition.interleave?.includes(call.method) === true) {
-      if (call.place !== null) return { type: "interleaves", method: methodOf(call) };
+    // The call of a viewer always interleaves, so that it can neither change the actor nor make other calls wait.
+    if (call.isViewer || definition.interleave?.includes(call.method) === true) {
+      if (call.place !== null && !call.isViewer) return { type: "interleaves", method: methodOf(call) };
       return this.#isMovingFor(true) && !this.isAwaiting(call.chain) ? MOVED : this.#interleave(call, deadlineMs);
     }
     if (this.#waiting.length >= MAX_WAITING) {
@@ -476,8 +477,7 @@ export class AwakeActor {
       // A scheduled or one-way call is always saved, because the save deletes it. A call from a user with an access
       // token is saved if its method has called other actors. Otherwise the user could repeat it, and only some of the
       // method's calls would take effect again.
-      const mustSave =
-        timer !== null || (call.user !== null && !call.isViewer && from.hasCalled && from.stream === null);
+      const mustSave = timer !== null || (call.user !== null && from.hasCalled && from.stream === null);
       let isSaved = this.#store.commit(outcome, mustSave, call);
       // A join is saved if its hook has had a lasting effect, in this actor or in another.
       const isJoin = call.method === "onJoin";
@@ -558,10 +558,7 @@ export class AwakeActor {
       };
       const { result, state, effects } = await callMethod(this.#options, from, context, produce);
       if (this.#isLost) return MOVED;
-      if (!this.#store.isEqual(state, saved)) {
-        const why = "it interleaves, so it can't change the state. Call another method for that";
-        throw invalidArgument(`${this.#options.name}.${call.method}: ${why}.`);
-      }
+      if (!this.#store.isEqual(state, saved)) throw readOnlyError(call, "change the state");
       this.#store.broadcast(effects.broadcasts);
       return this.#store.addPosition(call, { type: "done", result, isSaved: false }, savedSequence);
     } catch (error) {

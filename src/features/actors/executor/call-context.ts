@@ -23,7 +23,7 @@ import {
 } from "../definition.ts";
 import { MAX_TIMERS, SENT_CALL } from "../machine/arguments.ts";
 import { type ActorTimer, type SentCall, splitName } from "../machine/state.ts";
-import { type Broadcast, viewerError } from "../messages.ts";
+import { type ActorCall, type Broadcast, InvalidCall } from "../messages.ts";
 import type { Rows } from "../rows.ts";
 import { CallRows, type RowChanges } from "./call-rows.ts";
 import { encode } from "./encode.ts";
@@ -121,7 +121,7 @@ export class CallContext implements ActorContext<object> {
     const { getRows, run, timers } = this.#options;
     this.#rows ??= new CallRows(getRows, run.call.usage, (isDeletion) => {
       if (!this.#checkRunning()) return;
-      if (timers === null) throw interleavingError("change rows");
+      if (timers === null) throw readOnlyError(run.call, "change rows");
       if (this.#destroyedState !== null && !isDeletion) throw destroyedError("set a row");
     });
     return this.#rows.forMethod;
@@ -165,7 +165,7 @@ export class CallContext implements ActorContext<object> {
   readonly broadcast = (message: unknown, options?: BroadcastOptions): void => {
     if (!this.#checkRunning()) return;
     const { call } = this.#options.run;
-    if (call.isViewer) throw viewerError(call, "broadcast");
+    if (call.isViewer) throw readOnlyError(call, "broadcast");
     // The option is required, so that a private message whose `to` is undefined by mistake does not reach all users.
     if (options !== undefined) checkOptions<BroadcastOptions>("broadcast", options, { to: "string or string[]" });
     const to = options && [options.to].flat();
@@ -179,7 +179,7 @@ export class CallContext implements ActorContext<object> {
 
   readonly schedule = (when: When | DateObject, method: string, ...args: readonly unknown[]): string => {
     if (!this.#checkRunning()) return "";
-    if (this.#options.timers === null) throw interleavingError("schedule calls");
+    if (this.#options.timers === null) throw readOnlyError(this.#options.run.call, "schedule calls");
     if (this.#destroyedState !== null) throw destroyedError("schedule a call");
     const nowMs = this.#options.clock.timeMs();
     const [delayMs] = requireDelay("schedule", when, WHEN, nowMs);
@@ -208,7 +208,7 @@ export class CallContext implements ActorContext<object> {
 
   readonly destroy = (): void => {
     if (!this.#checkRunning()) return;
-    if (this.#options.timers === null) throw interleavingError("destroy the actor");
+    if (this.#options.timers === null) throw readOnlyError(this.#options.run.call, "destroy the actor");
     this.#destroyedState = this.#encodeState();
   };
 
@@ -228,7 +228,7 @@ export class CallContext implements ActorContext<object> {
 
   #send(receiver: Receiver, name: string, method: string, args: readonly unknown[]): void {
     if (!this.#checkRunning()) return;
-    if (this.#options.timers === null) throw interleavingError("send calls");
+    if (this.#options.timers === null) throw readOnlyError(this.#options.run.call, "send calls");
     const call = [name, method, encode("arguments of a one-way call", args, MAX_ARGS_BYTES)] as const;
     if (!v.is(SENT_CALL, call)) throw invalidArgument(`"${name}" can't have a method "${method}".`);
     // Checked here, because the receiver can't report invalid arguments back to this method.
@@ -255,8 +255,11 @@ export class CallContext implements ActorContext<object> {
   }
 }
 
-const interleavingError = (action: string): ConclaveError =>
-  invalidArgument(`A method that interleaves can't ${action}, because it only reads. Remove it from \`interleave\`.`);
+/** Returns the error for a call that interleaves, and tries to have an effect. */
+export const readOnlyError = ({ name, method, isViewer }: ActorCall, action: string): ConclaveError =>
+  isViewer
+    ? new InvalidCall("FORBIDDEN", `${name}.${method} can't ${action}, because the caller's token allows only reading.`)
+    : invalidArgument(`${name}.${method} can't ${action}, because it interleaves. Remove it from \`interleave\`.`);
 
 const destroyedError = (action: string): ConclaveError =>
   invalidArgument(

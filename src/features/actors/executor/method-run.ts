@@ -149,7 +149,7 @@ export class MethodRun {
     this.hasCalled = true;
     if (this.isStreaming) return null;
     const call = this.call;
-    this.#hash ??= hashOf(idOf(call), call.name, call.method, call.args);
+    this.#hash ??= hashOf(idOf(call), call.name, call.method, call.args, call.isViewer === true);
     const hash = hashOf(this.#hash, name, method, args);
     const count = (this.#counts.get(hash) ?? 0) + 1;
     this.#counts.set(hash, count);

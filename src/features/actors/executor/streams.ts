@@ -87,7 +87,8 @@ export class Streams {
 
   read(name: string, request: StreamRequest, send: SendItems): void {
     const stream = this.#open.get(request.stream);
-    if (stream?.run.call.name === name && stream.read(request, send)) return;
+    const isAllowed = stream?.run.call.name === name && (stream.run.call.isViewer || !request.isViewer);
+    if (isAllowed && stream.read(request, send)) return;
     if (request.action === "close") return;
     // Tells the caller that the stream is lost. The caller ignores this message if it has received more items by now.
     send({ stream: request.stream, name, round: request.round, start: request.received, items: [], end: MOVED })?.catch(
