@@ -482,7 +482,11 @@ test.virtual.slow(
 test.virtual.slow(
   "all users together can wake only a limited number of actors in a minute by subscribing",
   withGateway(async ({ gateway }) => {
-    const feeds = new Feeds({ ...gateway.context, listen: () => new Promise(() => {}) }, gateway.cluster);
+    const feeds = new Feeds(
+      { ...gateway.context, listen: () => new Promise(() => {}) },
+      gateway.cluster,
+      gateway.volatile,
+    );
     const follower = { prefix: "", onValue: () => {}, onVolatile: () => {}, onActive: () => {}, onError: () => {} };
     const visit = async (i: number) => feeds.follow("actor", `sink/${i}`, { ...follower, subject: `${i % 100}` })();
     assert.equal(await exhaust((i) => outcomeOf(visit(i))), [64_000, "BUSY"]);

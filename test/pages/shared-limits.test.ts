@@ -12,7 +12,7 @@ import { type ActorCall, type ActorResponse, FROM_THIS_PROCESS } from "../../src
 import { defineActor } from "../../src/index.ts";
 import { Feeds } from "../../src/pages/gateway/feeds.ts";
 import { PageGateway } from "../../src/pages/gateway/gateway.ts";
-import { VolatileSender } from "../../src/pages/gateway/volatile.ts";
+import { VolatileMessages } from "../../src/pages/gateway/volatile.ts";
 import { HEARTBEAT_MS, MAX_CHUNK_BYTES, MAX_REQUEST_BYTES, REQUEST_WINDOW } from "../../src/pages/protocol.ts";
 import { encodeValue } from "../../src/platform/codec/value-codec.ts";
 import { standardClock } from "../../src/platform/runtime/clock.ts";
@@ -140,7 +140,11 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
     serve: () => ask(subscribe("room/1", true)),
   }),
   actorsOfSubscriptions({ gateway }) {
-    const feeds = new Feeds({ ...gateway.context, listen: () => new Promise(() => {}) }, gateway.cluster);
+    const feeds = new Feeds(
+      { ...gateway.context, listen: () => new Promise(() => {}) },
+      gateway.cluster,
+      gateway.volatile,
+    );
     const follower = { prefix: "", onValue: () => {}, onVolatile: () => {}, onActive: () => {}, onError: () => {} };
     const visit = async (user: string, i: number) =>
       feeds.follow("actor", `room/${user}-${i}`, { ...follower, subject: user })();
@@ -177,7 +181,7 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
     const sent = new Set<string>();
     const sendVolatile = (_name: string, user: string) => new Promise<void>(() => sent.add(user));
     const actorTypes = { find: () => ({ volatile: true }) } as never;
-    const sender = new VolatileSender({ ...gateway, actorTypes, context: { ...gateway.context, sendVolatile } });
+    const sender = new VolatileMessages({ ...gateway, actorTypes, context: { ...gateway.context, sendVolatile } });
     const request = { type: "volatile", name: "room/1", tabId: "", value: encodeValue("x".repeat(4_000)) } as const;
     const send = async (subject: string): Promise<string> => {
       const user = await gateway.verifier.verify(tokenFor(subject, ALL));

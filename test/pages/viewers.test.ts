@@ -90,10 +90,10 @@ test("a viewer's call waits for a process that runs the actor, and that process 
 
 test("a viewer's calls make no other call wait", async () => {
   await using site = await startSite([match]);
-  const slow = (await site.open(() => site.tokenOf(VIEWER))).page.actor("match", "1")["readSlowly"]();
+  const slow = outcomeOf((await site.open(() => site.tokenOf(VIEWER))).page.actor("match", "1")["readSlowly"]());
   await sleep(1_000);
   await site.client.actor("match", "1", { timeoutMs: 1_000 })["goal"]();
-  await slow;
+  assert.is(await slow, "done");
 });
 
 test("a viewer can't continue a stream that the same user has opened as an editor", async () => {

@@ -101,6 +101,36 @@ test("the gateway limits size and rate for all pages of a user, and no user can 
   assert.ok(Math.abs(getMessages().length - 61 - 5.1 * 60) < 5, `${getMessages().length}`);
 });
 
+test("a viewer with a thousand subscriptions does not silence a sender, whose messages keep their order", async () => {
+  await using site = await startSite([room]);
+  const [ann, bob] = [await enter(site, { subject: "ann" }), await enter(site, { subject: "bob" })];
+  const allow = { actors: { read: ["room/1"] } };
+  const eve = (await site.open(() => site.tokenOf({ subject: "eve", allow }))).page.actor("room", "1");
+  await Promise.all(Array.from({ length: 1_000 }, () => eve.subscribe(() => {})));
+  for (let i = 0; i < 60; i++) await sleep(20).then(() => ann.own.sendVolatile(i));
+  await sleep(100);
+  assert.equal(bob.getMessages(), [...Array(60).keys()]);
+});
+
+test("messages that are costly to check are dropped sooner", async () => {
+  await using site = await startSite([room]);
+  const [eve, bob] = [await enter(site, { subject: "eve" }), await enter(site, { subject: "bob" })];
+  for (let i = 0; i < 100; i++)
+    await sleep(20).then(() => eve.own.sendVolatile(Array.from({ length: 2_000 }, () => [])));
+  const { length } = bob.getMessages();
+  assert.ok(length > 0 && length < 50, `${length}`);
+});
+
+test("a flood delays no call of a page whose link becomes slow", async () => {
+  await using site = await startSite([room]);
+  const [ann, eve] = [await enter(site, { subject: "ann" }), await enter(site, { subject: "eve" })];
+  for (let i = 0; i < 250; i++) {
+    if (i === 150) ann.tab.bytesPerMs = 20;
+    await sleep(20).then(() => eve.own.sendVolatile(new Uint8Array(4_000)));
+  }
+  await ann.page.actor("room", "1", { timeoutMs: 1_000 })["read"]();
+});
+
 test("a revoked user neither sends nor gets volatile messages", async () => {
   await using site = await startSite([room]);
   const [ann, bob] = [await enter(site, { subject: "ann" }), await enter(site, { subject: "bob" }, { server: 1 })];

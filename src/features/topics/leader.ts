@@ -65,8 +65,8 @@ const MAX_LINKS_PER_TURN = 200;
  * to half of that limit.
  */
 const BUFFER_SHARE = 1 / 8;
-/** Volatile messages stop at this share of that limit, so that they never cause other messages to be dropped. */
-const VOLATILE_SHARE = 1 / 32;
+/** Volatile messages stop at this share of that limit, so that other messages are neither late nor dropped. */
+const VOLATILE_SHARE = 1 / 128;
 const BUFFER_CHECK_MS = 50;
 const WITHOUT_RESPONSE: readonly TopicRequest["type"][] = ["unsubscribe", "unwatch-members", "leave"];
 

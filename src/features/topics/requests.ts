@@ -16,7 +16,7 @@ const PUBLISH: RequestKind = { isRepeatable: false, isWrite: true };
 /** Subscribing does not count as a write, because after a failure the caller unsubscribes in any case. */
 const SUBSCRIBE: RequestKind = { isRepeatable: true, isWrite: false };
 /** A link to the leader with more unsent bytes than this is busy. */
-const MAX_IDLE_BYTES = 128 * 1024;
+const MAX_IDLE_BYTES = 64 * 1024;
 const ASK_ONCE = { timeoutMs: 30_000 };
 
 /** A request, without the fields that its type does not have. */

@@ -13,7 +13,7 @@ export class ActorTypes {
   readonly #context: GatewayContext;
   readonly #admitted = new Set<string>();
   #running = new Map<string, PageAccess>();
-  #readAtMs = 0;
+  #readAtMs = Number.NEGATIVE_INFINITY;
   #reading = Promise.resolve();
   /** The read that follows `#reading`; null if none is requested. */
   #next: Promise<void> | null = null;
@@ -30,8 +30,14 @@ export class ActorTypes {
 
   /** Returns undefined if no process ran the type at the most recent read. Call `read` before denying a request. */
   find(type: string): PageAccess | undefined {
-    if (this.#context.environment.clock.nowMs() - this.#readAtMs > MAX_AGE_MS) void this.read();
+    void this.readIfOlder(MAX_AGE_MS);
     return this.#running.get(type);
+  }
+
+  /** Like `read`, but a read that was requested within this time is enough. */
+  readIfOlder(ageMs: number): Promise<void> {
+    const isOld = this.#context.environment.clock.nowMs() - this.#readAtMs > ageMs;
+    return isOld ? this.read() : (this.#next ?? this.#reading);
   }
 
   /** Resolves after a read that begins after this call. Calls share that read. Never rejects. */

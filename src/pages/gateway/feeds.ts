@@ -10,17 +10,16 @@
  */
 
 import { OWN_REQUEST } from "../../client/call.ts";
-import { type Positioned, readVolatile, type SentBroadcast } from "../../features/actors/messages.ts";
+import type { Positioned, SentBroadcast } from "../../features/actors/messages.ts";
 import type { GatewayContext } from "../../features/client.ts";
 import type { Change } from "../../features/key-value/responses.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
-import { SharedRate, TOKEN_LIMITS, TokenLimit } from "../../platform/security/token-limits.ts";
-import { compact, type Volatile } from "../protocol.ts";
+import { TOKEN_LIMITS, TokenLimit } from "../../platform/security/token-limits.ts";
+import { compact } from "../protocol.ts";
 import type { ClusterView } from "./cluster-view.ts";
-import { SOCKET_BYTES_PER_MS } from "./page-output.ts";
 
 export type FeedKind = "topic" | "actor" | "prefix";
 
@@ -44,6 +43,10 @@ export interface Follower {
   onError(error: unknown): void;
 }
 
+interface VolatileReceiver {
+  receive(followers: ReadonlySet<Follower>, user: string, bytes: Uint8Array): void;
+}
+
 interface Feed {
   /** The user who has started the feed. */
   readonly subject: string | null;
@@ -53,8 +56,6 @@ interface Feed {
 }
 
 const MINUTE_MS = 60_000;
-/** An estimate of the time for passing a volatile message to one page. */
-const DELIVERY_MS = 0.01;
 
 /** A list after this key has the revision of the store, and no values. */
 const LAST_KEY = "\u{10ffff}";
@@ -62,18 +63,17 @@ const LAST_KEY = "\u{10ffff}";
 export class Feeds {
   readonly #context: GatewayContext;
   readonly #cluster: ClusterView;
+  readonly #volatile: VolatileReceiver;
   readonly #feeds = new SeededMap<Feed>();
   readonly #subscriptions = new TokenLimit(TOKEN_LIMITS.subscriptionFeeds);
   readonly #watches = new TokenLimit(TOKEN_LIMITS.watchFeeds);
-  /** The rate at which the volatile messages of each sender are delivered, whose cost grows with the room. */
-  readonly #deliveries: SharedRate;
   #newActors = new TokenLimit(TOKEN_LIMITS.actors);
   #minuteEndMs = Number.NEGATIVE_INFINITY;
 
-  constructor(context: GatewayContext, cluster: ClusterView) {
+  constructor(context: GatewayContext, cluster: ClusterView, volatile: VolatileReceiver) {
     this.#context = context;
     this.#cluster = cluster;
-    this.#deliveries = new SharedRate(context.environment.clock);
+    this.#volatile = volatile;
   }
 
   /** Returns a function that stops following the feed. @throws ConclaveError `BUSY` */
@@ -131,24 +131,13 @@ export class Feeds {
       const followers = [...feed.followers].filter(({ subject }) => users?.has(subject) ?? true);
       pass(followers, [token, sequence, value] satisfies Positioned, 0);
     };
-    const onVolatile = (user: string, bytes: Uint8Array): void => this.#passVolatile(feed, user, bytes);
+    const onVolatile = (user: string, bytes: Uint8Array): void => this.#volatile.receive(feed.followers, user, bytes);
     const subscribe = () =>
       kind === "topic"
         ? client.subscribe(name, onMessage, options)
         : listen(name, onBroadcast, { ...options, onVolatile });
     await retryUntilAvailable(environment, subscribe, options.signal);
     activate(feed);
-  }
-
-  #passVolatile({ followers }: Feed, user: string, bytes: Uint8Array): void {
-    const message = this.#cluster.isCurrent && this.#deliveries.waitMs(user) <= 0 ? readVolatile(bytes) : null;
-    if (message === null) return;
-    const [secretIds, tab, content] = message;
-    // The sender's gateway might have sent the message before it has learned of the revocation.
-    if (this.#cluster.isRevoked(secretIds)) return;
-    this.#deliveries.add(user, followers.size * (DELIVERY_MS + bytes.length / SOCKET_BYTES_PER_MS));
-    const value = compact(encodeValue([user, tab, content] satisfies Volatile));
-    for (const follower of followers) follower.onVolatile(value, tab);
   }
 
   async #watch(prefix: string, feed: Feed): Promise<void> {
@@ -178,6 +167,12 @@ export class Feeds {
   }
 }
 
+export function countUsers(followers: Iterable<Follower>): number {
+  const users = new Set<string | null>();
+  for (const { subject } of followers) users.add(subject);
+  return users.size;
+}
+
 function activate(feed: Feed): void {
   feed.isActive = true;
   for (const follower of feed.followers) follower.onActive();
@@ -198,7 +193,6 @@ function passTransaction(feed: Feed, changes: readonly Change[]): void {
 
 function pass(followers: readonly Follower[], message: unknown, revision: number): void {
   if (followers.length === 0) return;
-  const userCount = new Set(followers.map(({ subject }) => subject)).size;
-  const value = { bytes: compact(encodeValue(message)), revision, userCount };
+  const value = { bytes: compact(encodeValue(message)), revision, userCount: countUsers(followers) };
   for (const follower of followers) follower.onValue(value);
 }

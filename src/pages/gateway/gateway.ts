@@ -21,7 +21,7 @@ import { ClusterView } from "./cluster-view.ts";
 import { Feeds } from "./feeds.ts";
 import { Page, type Shared } from "./page.ts";
 import { UserReports } from "./user-reports.ts";
-import { VolatileSender } from "./volatile.ts";
+import { VolatileMessages } from "./volatile.ts";
 
 export interface PageGatewayOptions {
   readonly authenticate?: Authenticate | undefined;
@@ -56,7 +56,7 @@ export class PageGateway implements Shared {
   readonly feeds: Feeds;
   readonly users: UserReports;
   readonly actorTypes: ActorTypes;
-  readonly volatile: VolatileSender;
+  readonly volatile: VolatileMessages;
   readonly verifier: TokenVerifier;
   readonly limits: Shared["limits"];
   readonly work: SharedRate;
@@ -114,10 +114,10 @@ export class PageGateway implements Shared {
       },
     };
     this.cluster = new ClusterView(this.context, listener, signal);
-    this.feeds = new Feeds(this.context, this.cluster);
     this.users = new UserReports(this.context);
     this.actorTypes = new ActorTypes(this.context);
-    this.volatile = new VolatileSender(this);
+    this.volatile = new VolatileMessages(this);
+    this.feeds = new Feeds(this.context, this.cluster, this.volatile);
     signal.addEventListener("abort", () => {
       for (const page of this.#pages) page.close("UNREACHABLE", CLOSING);
     });

@@ -113,10 +113,12 @@ export class PageOutput {
     }
   }
 
-  /** Drops the message if anything waits. It leaves half of the window free, so that it makes no item late. */
-  addVolatile(item: Item): void {
+  /** Returns false if it drops the message. The limit does not grow with the window, because a link can become slow. */
+  addVolatile(item: Item): boolean {
     const isBehind = this.hasHeldItems || this.#isPaused || this.#outbox.byteLength > MAX_SOCKET_BYTES;
-    if (!isBehind && this.#unconfirmedBytes < this.#freeBytes) this.#release(item, 1);
+    if (isBehind || this.#unconfirmedBytes >= MIN_WINDOW_BYTES / 2) return false;
+    this.#release(item, 1);
+    return true;
   }
 
   /** Handles the page's response to a `mark`. A page that lies only fills its own socket. */

@@ -45,7 +45,7 @@ import {
   type Services,
   startRequest,
 } from "./requests.ts";
-import { tabOf, type VolatileRequest, type VolatileSender } from "./volatile.ts";
+import { tabOf, type VolatileMessages, type VolatileRequest } from "./volatile.ts";
 
 /** The page sends a message about once in each interval of heartbeats. */
 const MAX_SILENT_BEATS = 2;
@@ -70,7 +70,7 @@ type Waiting = PageRequest | Extract<FromPage, { type: "token" }>;
 /** The parts of a gateway that all its pages use. */
 export interface Shared extends Services {
   readonly verifier: TokenVerifier;
-  readonly volatile: VolatileSender;
+  readonly volatile: VolatileMessages;
   readonly limits: Readonly<Record<Resource | "connections", TokenLimit>>;
   /** The rate of requests. Above it, requests wait. */
   readonly work: SharedRate;

@@ -237,8 +237,7 @@ export class Following implements OpenRequest, Follower {
 
   onVolatile(value: Uint8Array, tab: string): void {
     if (this.#phase.type !== "open" || tab === this.#page.tab) return;
-    this.#page.output.addVolatile({ type: "volatile", id: this.#id, value });
-    this.#page.wake();
+    if (this.#page.output.addVolatile({ type: "volatile", id: this.#id, value })) this.#page.wake();
   }
 
   setLoadBytes(bytes: number): void {

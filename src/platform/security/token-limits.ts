@@ -49,7 +49,7 @@ export const TOKEN_LIMITS = {
   /** For the subscriptions to actors: the names of the actors and users, which each process that runs the type keeps. */
   reportBytes: { subject: MiB / 4, all: 8 * MiB },
   /** The volatile messages that a gateway has sent, and that the leader has not confirmed. */
-  volatileBytes: { subject: MiB / 8, all: MiB },
+  volatileBytes: { subject: MiB / 64, all: MiB / 2 },
   /** The calls that run or wait in one process that runs actors. */
   calls: { subject: 256, all: 4_000 },
   callBytes: { subject: 8 * MiB, all: 64 * MiB },
