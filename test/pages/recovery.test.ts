@@ -33,26 +33,42 @@ function every(ms: number, act: () => unknown): Disposable {
   return { [Symbol.dispose]: () => timer.cancel() };
 }
 
-for (const [everyMs, roundTripMs] of [
-  [125, 400],
-  [33, 80],
-  [100, 1_500],
+/** The ways in which a page gives up its call with this number. */
+const LIMITS = {
+  "a timeout": () => ({ timeoutMs: 5_000 }),
+  "mixed timeouts": (number: number) => ({ timeoutMs: number % 9 === 0 ? 30_000 : 5_000 }),
+  "a signal"() {
+    const controller = new AbortController();
+    void sleep(5_000).then(() => controller.abort());
+    return { signal: controller.signal };
+  },
+};
+
+for (const [everyMs, roundTripMs, limit] of [
+  [125, 400, "a timeout"],
+  [100, 1_500, "a timeout"],
+  [33, 500, "mixed timeouts"],
+  [33, 80, "a signal"],
 ] as const) {
-  test(`a page that calls every ${everyMs} ms recovers from an outage, with round trips of ${roundTripMs} ms`, async () => {
+  test(`a page that calls every ${everyMs} ms with ${limit} recovers from an outage, with round trips of ${roundTripMs} ms`, async () => {
     await using site = await startSite([game]);
     const { tab, page } = await site.open();
-    const room = page.actor<typeof game>("game", "1", { timeoutMs: 5_000 });
+    const getRoom = () => page.actor<typeof game>("game", "1", LIMITS[limit](number));
     let [number, failures] = [0, 0];
-    await room.read();
+    await getRoom().read();
     Object.assign(tab, { delayMs: roundTripMs / 2 }).drop();
-    using _ = every(everyMs, () => room.move(++number).catch(() => failures++));
+    using _ = every(everyMs, () =>
+      getRoom()
+        .move(++number)
+        .catch(() => failures++),
+    );
     await sleep(5_000);
     Object.assign(tab, { server: null }).drop();
     await sleep(7_000);
     tab.server = 1;
     await stateOf(page, "connected");
     const patient = page.actor<typeof game>("game", "1", { timeoutMs: 60_000 }).read();
-    await sleep(5 * roundTripMs + 1_000);
+    await sleep(3 * roundTripMs + 1_000);
     const before = failures;
     await sleep(6_000);
     assert.is(failures, before);

@@ -81,9 +81,9 @@ export class Calls {
         title,
         isCall: true,
         bytes: textBytes(title) + value.length,
-        toMessage: ({ id, repetition, sinceMs, hasEnded, wasOpen }, timeoutMs) => ({
+        toMessage: ({ id, repetition, sinceMs, hasEnded, isExpired, wasOpen }, timeoutMs) => ({
           ...{ type: "call", id, conversation, repetition, sinceMs, name, method, isLoad, timeoutMs },
-          ...{ isCancelled: hasEnded, isStreaming: wasOpen, received: consumed + sizes.length, consumed },
+          ...{ isCancelled: hasEnded || isExpired, isStreaming: wasOpen, received: consumed + sizes.length, consumed },
           value: hasEnded || wasOpen ? NO_VALUE : value,
         }),
         onOpened: () => {

@@ -57,6 +57,8 @@ export interface Request extends RequestOptions {
   wasOpen: boolean;
   /** The program has its outcome. A call then stays until the gateway has cancelled it, so that later calls follow it. */
   hasEnded: boolean;
+  /** The call has timed out and is being cancelled, but the program still waits for the reason. */
+  isExpired: boolean;
   /** See `UserCall`. */
   repetition: number;
   sinceMs: number;
@@ -64,7 +66,7 @@ export interface Request extends RequestOptions {
   user: string;
 }
 
-/** A page waits this much longer than its gateway, which knows more about the reason for a timeout. */
+/** A page waits this long for the response to the cancellation of a call, which says whether the call was sent. */
 const GRACE_MS = 500;
 const WINDOW_BYTES = 2 * MAX_REQUEST_BYTES;
 const SMALL_CALL_BYTES = 2 * 1024;
@@ -117,7 +119,7 @@ export class Requests implements ConnectionUser {
     const request: Request = {
       ...options,
       ...{ id: ++this.#lastId, handler, serial: connection.fetchCount, onAbort, phase: "unsent", refusal: null },
-      ...{ waitsSinceMs: null, wasOpen: false, hasEnded: false, repetition: 0, sinceMs: 0, user: "" },
+      ...{ waitsSinceMs: null, wasOpen: false, hasEnded: false, isExpired: false, repetition: 0, sinceMs: 0, user: "" },
     };
     this.#all.set(request.id, request);
     signal?.addEventListener("abort", onAbort);
@@ -214,6 +216,8 @@ export class Requests implements ConnectionUser {
 
   #handleResponse(request: Request, message: Extract<ToPage, { type: "opened" | "result" | "failed" }>): void {
     const { id, handler, hasEnded: wasCancelled } = request;
+    // The cancellation closes the stream, which must not look complete.
+    if (message.type === "opened" && request.isExpired) this.#timeOut(request);
     if (message.type === "opened" && !request.hasEnded) {
       request.phase = "open";
       // A stream that continues on a new connection still waits for its next item.
@@ -265,7 +269,8 @@ export class Requests implements ConnectionUser {
     const error = new ConclaveError("FORBIDDEN", reason);
     request.phase = "unsent";
     request.refusal = error;
-    if (request.hasEnded || (this.connection.token?.serial ?? 0) > request.serial) this.#drop(request, error);
+    if (request.hasEnded || request.isExpired || (this.connection.token?.serial ?? 0) > request.serial)
+      this.#drop(request, error);
     else void this.connection.renew();
   }
 
@@ -292,22 +297,31 @@ export class Requests implements ConnectionUser {
   }
 
   #expire(): void {
+    const nowMs = this.#clock.nowMs();
     for (const request of this.#waiting) {
-      const { handler, phase, timeoutMs, waitsSinceMs, wasOpen } = request;
-      const graceMs = handler.isCall && phase === "sent" ? GRACE_MS : 0;
-      const deadlineMs = Math.max(waitsSinceMs ?? 0, this.#extendedMs(request)) + timeoutMs + graceMs;
-      if (this.#clock.nowMs() < deadlineMs) {
-        this.#alarm.setFor(deadlineMs);
-        continue;
+      const { id, handler, phase, timeoutMs, waitsSinceMs, wasOpen } = request;
+      const deadlineMs = Math.max(waitsSinceMs ?? 0, this.#extendedMs(request)) + timeoutMs;
+      const graceMs = handler.isCall && phase === "sent" && !wasOpen ? GRACE_MS : 0;
+      if (nowMs < deadlineMs) this.#alarm.setFor(deadlineMs);
+      else if (nowMs >= deadlineMs + graceMs) this.#timeOut(request);
+      else {
+        if (!request.isExpired) this.connection.add({ type: "end", id });
+        request.isExpired = true;
+        this.connection.flush();
+        this.#alarm.setFor(deadlineMs + graceMs);
       }
-      const { code = "UNREACHABLE", message = "The server or the network is slow." } =
-        request.refusal ?? this.connection.error ?? {};
-      const text = `${handler.title} got no ${wasOpen ? "item" : "response"} within ${timeoutMs} ms. ${message}`;
-      this.cancel(
-        request,
-        new ConclaveError(wasOpen ? "UNKNOWN_OUTCOME" : code === "UNREACHABLE" ? "TIMEOUT" : code, text),
-      );
     }
+  }
+
+  #timeOut(request: Request): void {
+    const { handler, timeoutMs, wasOpen, refusal } = request;
+    const { code = "UNREACHABLE", message = "The server or the network is slow." } =
+      refusal ?? this.connection.error ?? {};
+    const text = `${handler.title} got no ${wasOpen ? "item" : "response"} within ${timeoutMs} ms. ${message}`;
+    this.cancel(
+      request,
+      new ConclaveError(wasOpen ? "UNKNOWN_OUTCOME" : code === "UNREACHABLE" ? "TIMEOUT" : code, text),
+    );
   }
 }
 

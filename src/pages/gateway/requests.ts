@@ -351,7 +351,7 @@ export class PageCall implements OpenRequest {
   }
 
   end(): void {
-    this.call.cancel();
+    this.call.cancel(true);
     if (!this.#hasOutcome && !this.#isStreaming) return;
     // The page might have cancelled the call before it knew of the stream, and then waits for an outcome.
     this.#finish("result", null);
@@ -362,7 +362,7 @@ export class PageCall implements OpenRequest {
   /** A call that has no stream is cancelled, and gets its usual outcome. */
   deny(failure: Uint8Array): void {
     if (this.#isStreaming) this.#finish("failed", failure);
-    this.call.cancel();
+    this.call.cancel(false);
   }
 
   leave(): void {

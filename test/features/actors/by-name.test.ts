@@ -46,7 +46,10 @@ test("a stream that fails before a program reads it causes no unhandled rejectio
 
 test("awaiting, printing or inspecting an actor calls no method", async () => {
   const calls: string[] = [];
-  const actor = createActorProxy({}, (method) => calls.push(method)) as Record<string | symbol, unknown>;
+  const actor = createActorProxy({ subscribe: null }, (method) => calls.push(method)) as Record<
+    string | symbol,
+    unknown
+  >;
   assert.is(await actor, actor);
   assert.equal([JSON.stringify(actor), `${actor}`], ['{"subscribe":null}', "[object Object]"]);
   inspect(actor, { showHidden: true });

@@ -194,6 +194,8 @@ test("a type that a user invents reaches no executor", () =>
   withForger([""], async ({ requests, send }) => {
     requests.length = 0;
     const eve = await send({ name: "invented/1", timeoutMs: 1_000 });
+    await sleep(1_000);
+    eve.send({ type: "end", id: 1 });
     await eventually("the end of the call", () => eve.outcomeOf(1) !== null);
     assert.is(eve.outcomeOf(1), "TIMEOUT");
     assert.not(requests.includes("placement"));

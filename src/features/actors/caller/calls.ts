@@ -42,7 +42,7 @@ import { isStreamItems, type StreamRequest } from "../stream-messages.ts";
 import { Conversations } from "./conversations.ts";
 import { describeMissingExecutor, MissingExecutors } from "./missing-executors.ts";
 import { Call, type CallOwner, type SequenceLink } from "./open-call.ts";
-import { awaitConfirmation, holdBack, Sequences } from "./sequences.ts";
+import { holdBack, Sequences } from "./sequences.ts";
 import { asIterable, StreamReader } from "./stream-reader.ts";
 import type { StreamReceiver } from "./stream-receiver.ts";
 
@@ -170,7 +170,6 @@ export class ActorCalls implements CallOwner {
   remove(call: Call): void {
     this.#open.delete(call.id);
     if (call.forPage === null) this.removeFromSequence(call);
-    else awaitConfirmation(call, this.#options.environment.clock.nowMs());
     if (this.#open.size > 0) return;
     this.#missingExecutors.endChecks();
     if (this.#preparations.size === 0) return;
@@ -183,7 +182,7 @@ export class ActorCalls implements CallOwner {
     const next = this.#sequences.remove(call);
     // Skips an expired call. Calls that were made together expire together, and should not be sent just before they
     // fail.
-    if (next !== null && this.#options.environment.clock.nowMs() < next.deadlineMs) this.#send(next);
+    if (next !== null && this.#options.environment.clock.nowMs() < next.getExpiryMs()) this.#send(next);
   }
 
   /** Fails the calls to actors of this type that wait to be sent. */
@@ -535,7 +534,7 @@ export class ActorCalls implements CallOwner {
     for (const call of [...this.#open.values()]) {
       if (call.dueMs > nowMs) this.#setDue(call, call.dueMs);
       else if (call.keepAlive !== null) void this.#sendKeepAlive(call, call.keepAlive);
-      else if (nowMs < call.deadlineMs || call.hasEnded) this.#send(call);
+      else if (nowMs < call.getExpiryMs() || call.hasEnded) this.#send(call);
     }
   }
 }

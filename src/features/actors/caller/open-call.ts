@@ -23,8 +23,6 @@ type CallFields = Omit<
 export interface SequenceLink {
   readonly call: Call;
   readonly position: number;
-  /** For the call of a page: the time at which its outcome was sent to the page. */
-  sentAtMs?: number;
   previous: SequenceLink | null;
   next: SequenceLink | null;
 }
@@ -115,6 +113,11 @@ export class Call extends OpenCall<unknown> {
   /** Whether the call waits to be sent to the actor's current owner. */
   get isWaiting(): boolean {
     return this.token === null;
+  }
+
+  /** Only its page ends the call of a page, see `user-call.ts`. The executor still gets the deadline. */
+  override getExpiryMs(): number {
+    return this.forPage === null ? this.deadlineMs : Number.POSITIVE_INFINITY;
   }
 
   holdBack(): void {

@@ -52,11 +52,14 @@ export class Sequences {
 
   /**
    * Whether a call has to wait, because its previous call is not sent yet, or `SEQUENCE_WINDOW` calls are already sent.
+   * It also waits for a cancellation. The actor might drop it, and if it then expired, it would need a cancellation too.
    */
   mustWait(call: Call): boolean {
     const { link } = call;
     if (link?.previous == null || call.hasEnded) return false;
-    return link.previous.call.isWaiting || link.position - this.#firstPosition(call) >= SEQUENCE_WINDOW;
+    const { isWaiting, isReleased, fields } = link.previous.call;
+    if (isWaiting || (fields.kind === "cancel" && !isReleased && call.fields.kind !== "cancel")) return true;
+    return link.position - this.#firstPosition(call) >= SEQUENCE_WINDOW;
   }
 
   /** Returns the `place` to send with a call. Returns null if the call is not ordered, or has ended. */
@@ -95,23 +98,4 @@ export function holdBack({ link, hasEnded }: Call): boolean {
     if (!later.call.hasEnded) later.call.holdBack();
   }
   return link.previous !== null;
-}
-
-/**
- * Called when a page is sent the outcome of a call. An expired call blocks its sequence until the page confirms that
- * outcome, which takes a round trip. If the next call expires in that time, it blocks the sequence too, and so on: a page
- * that calls more often than once in a round trip would never recover.
- *
- * So that next call also ends the later calls that would expire within twice the time for which it was blocked. The
- * pause between two expiries thus doubles until it exceeds a round trip, and no call fails more than two round trips early.
- */
-export function awaitConfirmation({ link, deadlineMs }: Call, nowMs: number): void {
-  if (link === null) return;
-  link.sentAtMs = nowMs;
-  const blockedMs = nowMs - (link.previous?.sentAtMs ?? nowMs);
-  if (nowMs < deadlineMs || blockedMs === 0) return;
-  for (let later = link.next; later !== null; later = later.next) {
-    const { call } = later;
-    if (!call.hasEnded && call.deadlineMs < nowMs + 2 * blockedMs) call.cancel("expired");
-  }
 }

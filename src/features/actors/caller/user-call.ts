@@ -7,6 +7,10 @@
  * - A repetition has a generation from before the page's first attempt (`saved-calls.ts`).
  * - The call stays in its sequence until the page has its outcome. A later call thus saves that outcome with its own
  *   (`call-sequencer.ts`).
+ *
+ * A call that the gateway has failed blocks its sequence until the page confirms that, because the page might repeat it.
+ * If calls expired here, the next one would expire in that round trip, and a busy page would never recover. So the page
+ * cancels a call at its timeout. It repeats such a call only as a cancellation, so no confirmation is needed.
  */
 
 import { ConclaveError } from "../../../platform/errors.ts";
@@ -49,6 +53,7 @@ export class ForwardedCall {
   readonly #calls: ActorCalls;
   #call: Call | null = null;
   #receiver: StreamReceiver | null = null;
+  #isGivenUp: boolean;
 
   constructor(calls: ActorCalls, given: UserCall, listener: UserCallListener) {
     const { user, page, number, repetition, name, isLoad, method, args, isStreaming, received, consumed } = given;
@@ -83,6 +88,7 @@ export class ForwardedCall {
       return this.#receiver;
     };
     this.#calls = calls;
+    this.#isGivenUp = given.isCancelled;
     const outcome = calls.open({ timeoutMs: given.timeoutMs }, !isStreaming && !given.isViewer, (start) => {
       const call = new Call(start, calls, fields, null, undefined);
       call.forPage = { page, isStreaming, receiveStream, onRelease: released.resolve };
@@ -94,6 +100,7 @@ export class ForwardedCall {
       .catch((error: unknown) => error)
       .then(async (response) => {
         if (this.#call?.isReleased === false) await released.promise;
+        if (this.#isGivenUp) this.#forget();
         if (!(response instanceof StreamReceiver)) listener.onResponse(response as ActorResponse | Error);
       });
   }
@@ -105,10 +112,11 @@ export class ForwardedCall {
     this.#forget();
   }
 
-  /** Cancels the call, or closes its stream. */
-  cancel(): void {
+  /** Cancels the call, or closes its stream. @param isByPage true if the page has timed out, or ignores the outcome */
+  cancel(isByPage: boolean): void {
+    this.#isGivenUp ||= isByPage;
     this.#receiver?.close();
-    if (this.#call?.hasEnded === false) this.#call.cancel(CANCELLED);
+    if (this.#call?.hasEnded === false) this.#call.cancel(isByPage ? "expired" : CANCELLED);
   }
 
   /** Forgets the call without cancelling it, because the page has its outcome, or will repeat it on a new connection. */
