@@ -90,6 +90,7 @@ async function openBoard(loadBytes: number, options: { timeoutMs?: number } = {}
       draw({ broadcast }, bytes: number, count = 1) {
         for (let i = 0; i < count; i++) broadcast(frameOf(bytes));
       },
+      upload: (_context, _bytes: Uint8Array) => {},
       async *download() {
         for (;;) yield new Uint8Array(10_000);
       },
@@ -106,7 +107,7 @@ async function openBoard(loadBytes: number, options: { timeoutMs?: number } = {}
   const own = page.actor<typeof board>("board", "1");
   await own.subscribe(show("messages"), { ...options, load: "read", onLoad: show("loads") });
   Object.assign(tab, { bytesPerMs: 50, delayMs: 50 });
-  return { ...site, tab, own, seen, draw: site.client.actor(board, "1").draw };
+  return { ...site, tab, page, board, own, seen, draw: site.client.actor(board, "1").draw };
 }
 
 for (const bytesPerMs of [20, 50, 90]) {
@@ -149,6 +150,52 @@ test("a burst reaches a distant page with a fast link without a gap", async () =
   await draw(2_000, 1_000);
   await sleep(10_000);
   assert.equal([seen.loads, seen.messages], [1, 1_000]);
+});
+
+test("loads that exceed the buffer of the gateway together do not repeat", async () => {
+  await using site = await openBoard(900_000);
+  const { tab, page, client, board } = site;
+  Object.assign(tab, { bytesPerMs: 500, bufferBytes: 100_000 });
+  let loads = 0;
+  const ids = [..."abcdefgh"];
+  for (const id of ids) void page.actor("board", id).subscribe(() => {}, { load: "read", onLoad: () => loads++ });
+  using _ = every(1_000, () => ids.map((id) => client.actor(board, id).draw(50)));
+  await sleep(40_500);
+  assert.is(loads, ids.length);
+});
+
+test("a page that reads its data in onGap does not get a gap from that", async () => {
+  await using site = await openBoard(900_000);
+  const { page, client, board } = site;
+  const other = page.actor<typeof board>("board", "2");
+  let gaps = 0;
+  await other.subscribe(() => {}, { onGap: () => gaps++ });
+  using _ = every(200, () => client.actor(board, "2").draw(2_000));
+  await other.read();
+  await sleep(10_100);
+  assert.is(gaps, 0);
+});
+
+test("a busy room causes no gap in a quiet room, and a large quiet room does not keep a busy room behind", async () => {
+  await using site = await openBoard(900_000);
+  const { page, client, board, seen, draw } = site;
+  let gaps = 0;
+  await page.actor("board", "busy").subscribe(() => {}, { onGap: () => gaps++ });
+  using _ = every(50, () => [client.actor(board, "busy").draw(5_000), draw(10)]);
+  await sleep(20_025);
+  assert.ok(gaps > 1 && seen.loads === 1 && seen.maxAgeMs < 10_000, JSON.stringify({ gaps, seen }));
+});
+
+test("an upload on a slow link does not delay the messages to the page", async () => {
+  await using site = await openBoard(0);
+  const { tab, own, seen, draw } = site;
+  Object.assign(tab, { sentBytesPerMs: 50 }).drop();
+  await sleep(2_000);
+  Object.assign(seen, { atMs: standardClock.nowMs(), maxAgeMs: 0 });
+  using _ = every(200, () => draw(2_000));
+  await own.upload(new Uint8Array(900_000));
+  await sleep(1_100);
+  assert.ok(seen.loads === 2 && seen.maxAgeMs < 1_000, JSON.stringify(seen));
 });
 
 test("an endless stream that fills the link does not starve a subscription", async () => {

@@ -5,7 +5,7 @@ import { type AccessTokenOptions, type AnyActor, createSecret } from "../../src/
 import { PageGateway } from "../../src/pages/gateway/gateway.ts";
 import { MAX_CHUNK_BYTES } from "../../src/pages/protocol.ts";
 import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
-import type { Clock, Network } from "../../src/platform/runtime/environment.ts";
+import type { AcceptedSocket, Clock, Network } from "../../src/platform/runtime/environment.ts";
 import { connectInMemory } from "../../src/platform/runtime/network/memory-network.ts";
 import { type TestClusterOptions, testCluster } from "../../src/tools/testing/index.ts";
 
@@ -19,9 +19,11 @@ class Tab {
   isDeaf = false;
   /** The timers of the page run once a minute. */
   isHidden = false;
-  /** The speed toward the page, and toward the gateway. The network buffers any amount, as a proxy does. */
+  /** The speed toward the page, and toward the gateway. */
   bytesPerMs = Number.POSITIVE_INFINITY;
   sentBytesPerMs = Number.POSITIVE_INFINITY;
+  /** The network buffers this much on the way to the page. By default any amount, as a proxy can. */
+  bufferBytes = Number.POSITIVE_INFINITY;
   /** The delay of each direction. */
   delayMs = 0;
   /** All bytes that the gateways have sent to the page. */
@@ -51,8 +53,11 @@ class Tab {
     const gateway = this.#gateways[this.server ?? -1];
     const listener = gateway && {
       options: { maxMessageBytes: MAX_CHUNK_BYTES },
-      accept: gateway.acceptSocket.bind(gateway),
+      accept: (socket: AcceptedSocket) =>
+        gateway.acceptSocket(Object.create(socket, { bufferedBytes: { get: getBufferedBytes } })),
     };
+    const getBufferedBytes = (): number =>
+      Math.max(0, (freeAtMs.bytesPerMs - standardClock.nowMs()) * this.bytesPerMs - this.bufferBytes) || 0;
     let isDropped = false;
     const freeAtMs = { bytesPerMs: 0, sentBytesPerMs: 0 };
     const transfer = (speed: keyof typeof freeAtMs, chunk: Uint8Array, deliver: () => void): void => {

@@ -127,8 +127,9 @@ export class Feeds {
     const options = { ...OWN_REQUEST, signal: feed.ending.signal, onGap: () => activate(feed) };
     const onMessage = (message: unknown): void => pass([...feed.followers], message, 0);
     const onBroadcast = ([token, sequence, value, to]: SentBroadcast): void => {
-      const users = to && new Set<unknown>(to);
-      const followers = [...feed.followers].filter(({ subject }) => users?.has(subject) ?? true);
+      const users = new SeededMap<true>(); // A method might pass on a list that a user has chosen.
+      for (const user of to ?? []) users.set(user, true);
+      const followers = [...feed.followers].filter(({ subject }) => !to || (subject !== null && users.has(subject)));
       pass(followers, [token, sequence, value] satisfies Positioned, 0);
     };
     const onVolatile = (user: string, bytes: Uint8Array): void => this.#volatile.receive(feed.followers, user, bytes);

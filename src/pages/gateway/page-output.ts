@@ -9,19 +9,20 @@
 import type { Clock, Socket } from "../../platform/runtime/environment.ts";
 import { MARK_BYTES, MIN_WINDOW_BYTES, Outbox, TO_PAGE_CODEC, type ToPage, wireBytesOf } from "../protocol.ts";
 
-/** With this much unsent, a page starts no requests, and its subscriptions and watches get a gap. */
+/** With this much in the outbox, a page starts no requests. With this much held, items are skipped at once. */
 const CONGESTED_BYTES = 4 * 1024 * 1024;
 /** Items that are held for this long can be skipped. */
 const LATE_MS = 3_000;
 /** The window has grown by what the page has confirmed within about this time. */
 const WINDOW_MS = 1_000;
 /** The memory of a held item, besides its value. */
-const HELD_BYTES = 256;
+const HELD_BYTES = 128;
 /** The rest waits in the outbox, where pages share their values. */
 const MAX_SOCKET_BYTES = 16 * 1024;
 const MAX_CHUNKS_PER_TURN = 16;
-/** Estimates of the time that sending takes. */
+/** Estimates of the time for sending a message, for searching one held item, and for sending bytes. */
 const MESSAGE_MS = 0.005;
+const SEARCH_MS = 0.0001;
 export const SOCKET_BYTES_PER_MS = 256 * 1024;
 /** Less work than this is not counted yet, because counting each small message would cost a tenth of sending it. */
 const MIN_COUNTED_MS = 0.25;
@@ -34,6 +35,10 @@ export interface OutputRate {
 
 /** A subscription or a watch, between two gaps. */
 export interface ItemSource {
+  /** The size of its held items. */
+  heldBytes: number;
+  /** The size of its load, or of the largest message that its items had to wait for. See `PageOutput.#skipIfLate`. */
+  toleratedBytes: number;
   hasEnded(): boolean;
   /** Ends the source with a gap. */
   skip(): void;
@@ -52,15 +57,15 @@ interface HeldItem {
 const sharedBytesOf = ({ value }: Item, userCount: number): number => Math.floor(value.length * (1 - 1 / userCount));
 
 export class PageOutput {
-  /** The size of the data that all subscriptions and watches would load again after a gap. */
-  loadBytes = 0;
+  /** True while the page sends a large message. Its confirmations wait behind that, so the window does not apply. */
+  isReceiving = false;
   readonly #socket: Socket;
   readonly #clock: Pick<Clock, "nowMs">;
   readonly #rate: OutputRate;
   readonly #outbox = new Outbox(TO_PAGE_CODEC);
   /** The part of the outbox that counts toward other users, who share its values. */
   #sharedBytes = 0;
-  readonly #held = { items: [] as HeldItem[], bytes: 0, sharedBytes: 0 };
+  readonly #held = { items: [] as HeldItem[], sources: new Set<ItemSource>(), bytes: 0, sharedBytes: 0 };
   /** The items in the outbox or in flight, and those of them that no `mark` follows yet. */
   #unconfirmedBytes = 0;
   #unmarkedBytes = 0;
@@ -86,17 +91,17 @@ export class PageOutput {
   }
 
   get isCongested(): boolean {
-    return this.#unsentBytes > CONGESTED_BYTES;
+    return this.#outbox.bufferedBytes > CONGESTED_BYTES;
   }
 
   /** True when so little waits that subscriptions and watches can open again. */
   get canCatchUp(): boolean {
-    return this.#unsentBytes <= CONGESTED_BYTES / 4 && this.#freeBytes > 0;
+    return this.#outbox.bufferedBytes <= CONGESTED_BYTES / 4 && this.#canRelease && !this.#isPaused;
   }
 
   /** The estimated memory, without the buffer of the socket. */
   get bufferedBytes(): number {
-    return this.#unsentBytes - this.#sharedBytes - this.#held.sharedBytes;
+    return this.#outbox.bufferedBytes - this.#sharedBytes + this.#held.bytes - this.#held.sharedBytes;
   }
 
   add(message: ToPage): void {
@@ -106,10 +111,13 @@ export class PageOutput {
 
   /** @param userCount the number of users that share the memory of the item's value */
   addItem(item: Item, userCount: number, source: ItemSource): void {
-    if (!this.hasHeldItems && this.#freeBytes > 0) this.#release(item, userCount);
+    source.toleratedBytes = Math.max(source.toleratedBytes, item.value.length);
+    if (!this.hasHeldItems && this.#canRelease) this.#release(item, userCount);
     else {
-      this.#held.items.push({ item, userCount, source, sinceMs: this.#clock.nowMs() });
-      this.#countHeld(item, userCount, 1);
+      const held = { item, userCount, source, sinceMs: this.#clock.nowMs() };
+      this.#held.items.push(held);
+      this.#count(held, 1);
+      if (this.#held.bytes > CONGESTED_BYTES) this.#skip(({ heldBytes }) => heldBytes);
     }
   }
 
@@ -136,7 +144,7 @@ export class PageOutput {
    */
   flush(): boolean {
     if (this.hasHeldItems) this.#releaseHeld();
-    if (this.#isLate) for (const { source } of this.#held.items) if (!source.hasEnded()) source.skip();
+    if (this.hasHeldItems) this.#skipIfLate();
     this.#isPaused &&= this.#rate.isExceeded();
     let count = 0;
     for (; count < MAX_CHUNKS_PER_TURN && this.#canWrite; count++) {
@@ -156,25 +164,13 @@ export class PageOutput {
   clear(): void {
     this.#outbox.clear();
     this.#held.items = [];
+    this.#held.sources.clear();
   }
 
-  get #unsentBytes(): number {
-    return this.#outbox.bufferedBytes + this.#held.bytes + HELD_BYTES * this.#held.items.length;
-  }
-
-  /** The free part of the window. An item of any size fits if this is positive. */
-  get #freeBytes(): number {
-    return MIN_WINDOW_BYTES + this.#confirmed.bytes - this.#unconfirmedBytes;
-  }
-
-  /**
-   * Whether a gap gets the page ahead. The items that collect during a large load, or behind a large item, are smaller
-   * than that load or item if the link can carry them at all. So they are kept, and a load does not cause the next one.
-   */
-  get #isLate(): boolean {
-    const { items, bytes } = this.#held;
-    if (bytes <= Math.max(this.loadBytes, this.#unconfirmedBytes)) return false;
-    return this.#clock.nowMs() - (items[0]?.sinceMs ?? Number.POSITIVE_INFINITY) > LATE_MS;
+  /** Whether the window has space. An item of any size fits then. */
+  get #canRelease(): boolean {
+    const hasSpace = this.isReceiving || this.#unconfirmedBytes < MIN_WINDOW_BYTES + this.#confirmed.bytes;
+    return hasSpace && !this.isCongested;
   }
 
   get #canWrite(): boolean {
@@ -183,18 +179,42 @@ export class PageOutput {
 
   #releaseHeld(): void {
     let count = 0;
-    for (const { item, userCount, source } of this.#held.items) {
-      if (!source.hasEnded() && this.#freeBytes <= 0) break;
-      if (!source.hasEnded()) this.#release(item, userCount);
-      this.#countHeld(item, userCount, -1);
+    for (const held of this.#held.items) {
+      if (!held.source.hasEnded() && !this.#canRelease) break;
+      if (!held.source.hasEnded()) this.#release(held.item, held.userCount);
+      this.#count(held, -1);
       count++;
     }
     this.#held.items.splice(0, count);
   }
 
-  #countHeld(item: Item, userCount: number, sign: 1 | -1): void {
-    this.#held.bytes += sign * wireBytesOf(item.value);
+  /**
+   * Skips only if a gap gets the page ahead. The items that collect during a large load, or behind a large message, are
+   * smaller than that load or message if the link can carry them at all. They are kept, so a load does not cause the next.
+   */
+  #skipIfLate(): void {
+    const { items, sources } = this.#held;
+    if (this.#clock.nowMs() - (items[0] as HeldItem).sinceMs <= LATE_MS) return;
+    const excessOf = ({ heldBytes, toleratedBytes }: ItemSource): number => Math.max(0, heldBytes - toleratedBytes);
+    const excess = [...sources].reduce((sum, source) => sum + excessOf(source), 0);
+    if (excess > this.#unconfirmedBytes) this.#skip(excessOf);
+  }
+
+  /** Skips the held items of only the largest source, so that a busy room causes no gap in a quiet one. */
+  #skip(sizeOf: (source: ItemSource) => number): void {
+    const largest = [...this.#held.sources].reduce((one, other) => (sizeOf(other) > sizeOf(one) ? other : one));
+    if (!largest.hasEnded()) largest.skip();
+    this.#uncountedMs += SEARCH_MS * this.#held.items.length;
+    for (const held of this.#held.items) if (held.source === largest) this.#count(held, -1);
+    this.#held.items = this.#held.items.filter(({ source }) => source !== largest);
+  }
+
+  #count({ item, userCount, source }: HeldItem, sign: 1 | -1): void {
+    source.heldBytes += sign * wireBytesOf(item.value);
+    this.#held.bytes += sign * (HELD_BYTES + item.value.length);
     this.#held.sharedBytes += sign * sharedBytesOf(item, userCount);
+    if (source.heldBytes > 0) this.#held.sources.add(source);
+    else this.#held.sources.delete(source);
   }
 
   #release(item: Item, userCount: number): void {

@@ -24,6 +24,7 @@ import {
   Inbox,
   MAX_OPENING_BYTES,
   MAX_REQUEST_BYTES,
+  MIN_WINDOW_BYTES,
   PROTOCOL_VERSION,
   REQUEST_WINDOW,
   type ToPage,
@@ -143,6 +144,7 @@ export class Page implements Requester {
   send(message: ToPage): void {
     if (this.#isClosed) return;
     this.output.add(message);
+    if (message.type === "result" && message.value.length > MIN_WINDOW_BYTES) this.#tolerate(message);
     this.wake();
   }
 
@@ -150,9 +152,12 @@ export class Page implements Requester {
     this.shared.wake(this);
   }
 
-  setLoadBytes(name: string, bytes: number): void {
-    for (const request of this.#open.values()) {
-      if (request instanceof Following && request.access[1] === name) request.setLoadBytes(bytes);
+  /** Any large result can be what the page loads in `onGap`. The result of `load` belongs to its own actor. */
+  #tolerate({ id, value }: Extract<ToPage, { type: "result" }>): void {
+    const call = this.#open.get(id);
+    const name = call instanceof PageCall && call.isLoad ? call.access[1] : null;
+    for (const other of this.#open.values()) {
+      if (other instanceof Following && (name === null || name === other.access[1])) other.tolerate(value.length);
     }
   }
 
@@ -276,6 +281,7 @@ export class Page implements Requester {
       const messagesMs = messages.reduce((sum, message) => sum + this.#costMsOf(message), 0);
       receiving.add(this.#user.subject, COST_MS.chunk + messagesMs + chunk.length / SOCKET_BYTES_PER_MS);
       if (receiving.waitMs(this.#user.subject) > FLOODING_MS) this.close("BUSY", FLOODING);
+      this.output.isReceiving = this.#inbox.isReceiving;
       if (this.#inbox.isReceiving) this.#sendHeartbeat(true);
     }
     for (const message of messages) if (!this.#isClosed) this.#receive(message);

@@ -39,12 +39,10 @@ export interface Requester {
   readonly subject: string | null;
   /** The name of the page in its volatile messages; null until it has sent one. */
   readonly tab: string | null;
-  readonly output: Pick<PageOutput, "isCongested" | "canCatchUp" | "addItem" | "addVolatile" | "loadBytes">;
+  readonly output: Pick<PageOutput, "canCatchUp" | "addItem" | "addVolatile">;
   send(message: ToPage): void;
   /** Sends soon what was added to `output`. */
   wake(): void;
-  /** Records the size of a load for the page's subscriptions to an actor. */
-  setLoadBytes(name: string, bytes: number): void;
   /** Asks for a call of `catchUp` as soon as the page can catch up, and its limits allow it. */
   setBehind(request: Following, isBehind: boolean): void;
   /** While a subscription is joining, the page's calls to its actor wait. */
@@ -177,8 +175,6 @@ export class Following implements OpenRequest, Follower {
     | { readonly type: "starting" | "behind" | "ended" }
     | { readonly type: "reading"; readonly changes: FeedValue[]; stop(): void }
     | ({ readonly type: "open"; readonly revision: number } & ItemSource) = { type: "starting" };
-  /** This request's part of `PageOutput.loadBytes`. */
-  #loadBytes = 0;
 
   /** @throws ConclaveError `BUSY` */
   constructor(page: Requester, id: number, kind: FeedKind, access: Access) {
@@ -230,8 +226,7 @@ export class Following implements OpenRequest, Follower {
     const phase = this.#phase;
     if (phase.type === "reading") phase.changes.push(value);
     if (phase.type !== "open" || (this.isWatch && value.revision <= phase.revision)) return;
-    if (page.output.isCongested) this.onActive();
-    else page.output.addItem({ type: "item", id: this.#id, value: value.bytes }, value.userCount, phase);
+    page.output.addItem({ type: "item", id: this.#id, value: value.bytes }, value.userCount, phase);
     page.wake();
   }
 
@@ -240,9 +235,9 @@ export class Following implements OpenRequest, Follower {
     if (this.#page.output.addVolatile({ type: "volatile", id: this.#id, value })) this.#page.wake();
   }
 
-  setLoadBytes(bytes: number): void {
-    this.#page.output.loadBytes += bytes - this.#loadBytes;
-    this.#loadBytes = bytes;
+  /** See `ItemSource.toleratedBytes`. */
+  tolerate(bytes: number): void {
+    if (this.#phase.type === "open") this.#phase.toleratedBytes = Math.max(this.#phase.toleratedBytes, bytes);
   }
 
   onError(error: unknown): void {
@@ -286,7 +281,6 @@ export class Following implements OpenRequest, Follower {
   leave(): void {
     if (this.#phase.type === "reading") this.#phase.stop();
     this.#phase = { type: "ended" };
-    this.setLoadBytes(0);
     this.#page.setBehind(this, false);
     this.#page.setJoining(this, false);
     this.#withdraw?.();
@@ -295,9 +289,9 @@ export class Following implements OpenRequest, Follower {
 
   #open(value: Uint8Array, revision: number, changes: readonly FeedValue[] = []): void {
     const hasEnded = (): boolean => this.#phase !== phase;
-    const phase = { type: "open", revision, hasEnded, skip: () => this.onActive() } as const;
+    const source = { heldBytes: 0, toleratedBytes: value.length, hasEnded, skip: () => this.onActive() };
+    const phase = { type: "open" as const, revision, ...source };
     this.#phase = phase;
-    if (this.isWatch) this.setLoadBytes(value.length);
     this.#page.send({ type: "opened", id: this.#id, value });
     for (const change of changes) this.onValue(change);
   }
@@ -310,6 +304,7 @@ export class Following implements OpenRequest, Follower {
 export class PageCall implements OpenRequest {
   readonly access: Access;
   readonly call: ForwardedCall;
+  readonly isLoad: boolean;
   readonly #page: Requester;
   readonly #id: number;
   readonly #releaseRequest: () => void;
@@ -327,6 +322,7 @@ export class PageCall implements OpenRequest {
     this.access = accessOf(user, request);
     this.#page = page;
     this.#id = id;
+    this.isLoad = request.isLoad;
     this.#argumentBytes = args.length;
     this.#releaseRequest = page.use("requests");
     this.#releaseBytes = page.use("requestBytes", requestBytesOf(args));
@@ -340,7 +336,6 @@ export class PageCall implements OpenRequest {
         onItem: (value) => page.send({ type: "item", id, value }),
         onEnd: (error) => this.#finish(error === null ? "result" : "failed", error && encodeFailure(error, true)),
         onResponse: (response: ActorResponse | Error) => {
-          if (request.isLoad && "result" in response) page.setLoadBytes(request.name, response.result.length);
           if (response instanceof Error)
             this.#finish("failed", encodeFailure(response, hasCode(response, ...CALL_CODES)));
           else if (response.type === "done") this.#finish("result", response.result);
