@@ -67,12 +67,12 @@ for (const [everyMs, roundTripMs, limit] of [
     await sleep(7_000);
     tab.server = 1;
     await stateOf(page, "connected");
-    const patient = page.actor<typeof game>("game", "1", { timeoutMs: 60_000 }).read();
+    const longCall = page.actor<typeof game>("game", "1", { timeoutMs: 60_000 }).read();
     await sleep(3 * roundTripMs + 1_000);
     const before = failures;
     await sleep(6_000);
     assert.is(failures, before);
-    await patient;
+    await longCall;
     const { last, isOrdered } = await site.client.actor(game, "1").read();
     assert.ok(isOrdered && last > number - roundTripMs / everyMs - 2);
   });

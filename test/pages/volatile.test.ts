@@ -43,7 +43,7 @@ function collectErrors(): string[] {
   return errors;
 }
 
-test("a volatile message reaches all other pages with its user and tab, and is no broadcast", async () => {
+test("a volatile message reaches all other pages with its user and tab, and is not a broadcast", async () => {
   await using site = await startSite([room]);
   const [ann, second] = [await enter(site, { subject: "ann" }), await enter(site, { subject: "ann" })];
   const viewer = await enter(site, { subject: "bob", allow: { actors: { read: ["room/1"] } } }, { server: 1 });

@@ -66,7 +66,7 @@ export function subscribe<T>(
       loading &&
       new Loader({
         ...loading,
-        isPatient: hasDefaultTimeout,
+        waitsIndefinitely: hasDefaultTimeout,
         onLoad: (value) => {
           callListener(loading.onLoad, decodeValue(value));
           activate();
@@ -104,10 +104,10 @@ export function subscribe<T>(
 
 interface LoaderOptions {
   readonly environment: PageEnvironment;
-  /** Calls the method that returns the data. @param isPatient if true, the timeout restarts while data is transferred */
-  load(signal: AbortSignal, isPatient: boolean): Promise<unknown>;
+  /** Calls the method that returns the data. @param waitsIndefinitely if true, the timeout restarts while data is transferred */
+  load(signal: AbortSignal, waitsIndefinitely: boolean): Promise<unknown>;
   /** Whether the program waits for the first load without a time limit. Later loads never have a limit. */
-  readonly isPatient: boolean;
+  readonly waitsIndefinitely: boolean;
   onLoad(value: Uint8Array): void;
   onMessage(value: Uint8Array): void;
   onError(error: Error): void;
@@ -162,12 +162,12 @@ class Loader {
 
   async #load(): Promise<void> {
     const { environment, load, onLoad, onError } = this.#options;
-    const isPatient = this.#hasLoaded || this.#options.isPatient;
+    const waitsIndefinitely = this.#hasLoaded || this.#options.waitsIndefinitely;
     const { signal } = this.#stopping;
     const loading: Phase = { type: "loading", early: [], hasGap: false };
     this.#setPhase(loading);
     try {
-      const result = await load(signal, isPatient);
+      const result = await load(signal, waitsIndefinitely);
       if (result instanceof Items) {
         void result.return();
         throw invalidArgument("The method of `load` must return its data, and not stream it.");
@@ -184,7 +184,7 @@ class Loader {
       if (signal.aborted) return;
       // A method that has never worked probably has a bug. Otherwise a service that it needs might be down.
       const isBroken = !this.#hasLoaded && hasCode(error, "ACTOR_FAILED");
-      if (isFinal(error) || isBroken || !isPatient) return onError(error as Error);
+      if (isFinal(error) || isBroken || !waitsIndefinitely) return onError(error as Error);
       const delayMs = Math.min(FIRST_DELAY_MS * 2 ** this.#failures++, MAX_DELAY_MS) * environment.random.next();
       this.#setPhase({ type: "waiting", timer: environment.clock.setTimer(delayMs, () => this.load()) });
     }

@@ -25,6 +25,8 @@ export type VolatileRequest = Extract<FromPage, { type: "volatile" }>;
 
 const MESSAGES_PER_SECOND = 60;
 const SECOND_MS = 1_000;
+/** Less than a second, because the message that exceeds a `TokenRate` is still admitted. */
+const BURST_MS = 984;
 /** The size of a request to the leader, besides its value. */
 const REQUEST_BYTES = 128;
 /** Estimates of the time for passing a message to one page, and for a message that can't be decoded. */
@@ -47,7 +49,7 @@ export class VolatileMessages {
   constructor(services: Pick<Services, "context" | "cluster" | "actorTypes">) {
     const { clock } = services.context.environment;
     this.#services = services;
-    this.#count = new TokenRate(clock, 1, SECOND_MS - 1);
+    this.#count = new TokenRate(clock, 1, BURST_MS);
     this.#work = new SharedRate(clock);
   }
 
