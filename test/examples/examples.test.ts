@@ -2,50 +2,29 @@
 
 // @deno-in-full @bun-in-full @long
 
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
-import * as os from "node:os";
+import { readdirSync, readFileSync } from "node:fs";
 import * as path from "node:path";
-import { fileURLToPath } from "node:url";
 import { stripVTControlCharacters } from "node:util";
 import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
-import { connect as connectPage } from "../../src/browser.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { type Client, connect, createSecret, defineActor } from "../../src/index.ts";
 import { Machines } from "../../src/machine/index.ts";
-import { command, PROJECT, Running } from "../end-to-end/cluster.ts";
+import type { Running } from "../end-to-end/cluster.ts";
 import { build, removeAll, SKIP_REASON } from "../package/packed.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { type Nodes, withNodes } from "../support/nodes.ts";
 import { suite } from "../support/suite.ts";
 import { SLOW_START } from "../support/warnings.ts";
+import { checkAccessibility } from "./accessibility.ts";
 import { logIn, readLines, seeUsers, signUp, submit } from "./chat-page.ts";
+import { FOLDER, withExamples } from "./processes.ts";
 
 const test = suite("examples");
 
-const FOLDER = path.join(PROJECT, "scripts", "examples");
 const MAX_LINES = 80;
-
-type Run = (name: string, args?: readonly string[], env?: Readonly<Record<string, string>>) => Running;
-
-/** Runs a test that starts examples in an empty folder, and kills their processes afterwards. */
-async function withExamples(body: (run: Run) => Promise<void>, folder = FOLDER): Promise<void> {
-  const running: Running[] = [];
-  const cwd = mkdtempSync(path.join(os.tmpdir(), "conclave-examples-"));
-  try {
-    await body((name, args = [], env = {}) => {
-      const [runtime, file] = command(path.join(folder, name));
-      const example = new Running(runtime, [...file, ...args], env, cwd);
-      running.push(example);
-      return example;
-    });
-  } finally {
-    await Promise.all(running.map((one) => one.kill("SIGKILL")));
-    rmSync(cwd, { recursive: true });
-  }
-}
 
 /** Starts three nodes with the key-value store and all recipes. */
 const withCluster = (body: (cluster: Nodes) => Promise<void>): Promise<void> =>
@@ -204,14 +183,12 @@ test.slow("agent: it continues after each kill, and repeats no finished call of 
 const CHAT = "chat: users log in and talk in a private room, which the token of another user does not reach";
 const CHAT_PAGE =
   "chat: the page is accessible, shows who is here and who is typing, and keeps a line that it can't send";
-const DOCUMENT = "document: pages that write at the same time show the same text, also after a server was killed";
 const skipReason = SKIP_REASON ?? NO_BROWSER;
 if (skipReason !== null) {
   test.skip(CHAT, skipReason);
 } else {
   test(CHAT, () => withBrowser(chat), { timeoutMs: 240_000 });
   test.full(CHAT_PAGE, () => withBrowser(checkChatPage));
-  test.slow(DOCUMENT, () => withBrowser(editDocument), { timeoutMs: 240_000 });
   test.after(removeAll);
 }
 
@@ -280,7 +257,6 @@ const chat = (browser: Browser): Promise<void> =>
     for (const call of [
       'say({ id: "1", text: "hi", author: "ann" })',
       "read()",
-      "type()",
       "subscribe(() => {})",
       'invite("eve")',
     ]) {
@@ -355,21 +331,6 @@ const checkChatPage = (browser: Browser): Promise<void> =>
     await checkAccessibility(ann);
   });
 
-/** Checks the page with axe, in light and dark, on a laptop and on a phone. */
-async function checkAccessibility(page: Page): Promise<void> {
-  await page.evaluate(readFileSync(fileURLToPath(import.meta.resolve("axe-core/axe.min.js")), "utf8"));
-  for (const colorScheme of ["light", "dark"] as const) {
-    for (const width of [320, 1280]) {
-      await page.emulateMedia({ colorScheme });
-      await page.setViewportSize({ width, height: 720 });
-      const violations = await page.evaluate(`axe.run({ preload: false }).then(({ violations }) =>
-        violations.map(({ id, nodes }) => [id, ...nodes.map(({ html }) => html)]))`);
-      const overflow = await page.evaluate("document.documentElement.scrollWidth - innerWidth");
-      assert.equal({ violations, overflow }, { violations: [], overflow: 0 }, `${colorScheme}, ${width} pixels`);
-    }
-  }
-}
-
 /** Connects with the token of the page's user, as that user can in the console of the browser. */
 const CHAT_CONSOLE = `(async () => {
   const { connect } = await import("/conclave.js");
@@ -387,72 +348,6 @@ async function listRooms(client: Client): Promise<string[]> {
 }
 
 const seeError = (page: Page, hasText: string): Promise<void> => page.locator("#error span", { hasText }).waitFor();
-
-async function editDocument(browser: Browser): Promise<void> {
-  const folder = await builtExamples();
-  const port = await consecutivePorts(3);
-  await withExamples(async (run) => {
-    const start = async (i: number): Promise<Running> => {
-      const server = run("document.mjs", [], { PORT: String(port + i) });
-      await server.text(/http:/);
-      return server;
-    };
-    const c = await start(2); // The first process runs the node.
-    const [a, b] = await Promise.all([start(0), start(1)]);
-    const errors: string[] = [];
-    const explain = (page: Page) => async (error: Error) => {
-      const shown = `${page.url()} shows "${await page.locator("textarea").inputValue()}"`;
-      error.message = [error.message, shown, ...errors, a.errors, b.errors, c.errors].join("\n");
-      throw error;
-    };
-    const open = async (i: number): Promise<Page> => {
-      const page = await browser.newPage();
-      page.on("pageerror", (error) => errors.push(String(error)));
-      await page.goto(`http://127.0.0.1:${port + i}/`);
-      await page.locator("textarea:enabled").waitFor().catch(explain(page));
-      return page;
-    };
-    const [ann, bob] = [await open(0), await open(1)];
-    const see = (page: Page, text: string) =>
-      page.waitForFunction(`document.querySelector("textarea").value === ${JSON.stringify(text)}`).catch(explain(page));
-    await ann.locator("textarea").pressSequentially("Hello 😀");
-    await see(bob, "Hello 😀");
-    await ann.locator("textarea").pressSequentially("!");
-    await see(bob, "Hello 😀!");
-    const replacements = (await readEdits(port, "notes")).filter(({ start, end }) => start < end);
-    assert.equal(replacements, [], "an edit that replaces the emoji would undo other edits beside it");
-    assert.is(await readEdits(port, "other").catch((error) => error.code), "FORBIDDEN");
-    await bob.locator("textarea").press("Control+Home");
-    await Promise.all([
-      ann.locator("textarea").pressSequentially(" How are you?"),
-      bob.locator("textarea").pressSequentially("Bob: "),
-    ]);
-    for (const page of [ann, bob]) await see(page, "Bob: Hello 😀! How are you?");
-    await c.kill("SIGKILL");
-    await bob.locator("textarea").pressSequentially("hi! ");
-    for (const page of [ann, bob]) await see(page, "Bob: hi! Hello 😀! How are you?");
-    await see(await open(0), "Bob: hi! Hello 😀! How are you?");
-    await Promise.all([a, b].map((server) => server.kill("SIGTERM")));
-    for (const server of [a, b]) assert.is((await server.exited).code, 0, server.errors);
-  }, folder);
-}
-
-/** Returns the edits of a document, which its actor reports to a page that has seen none. Uses the token of a page. */
-async function readEdits(
-  port: number,
-  id: string,
-): Promise<readonly { readonly start: number; readonly end: number }[]> {
-  const nothing = { start: 0, end: 0, insert: "" };
-  const edit = (_context: unknown, _revision: number, own: typeof nothing) => ({ edits: [own] });
-  const document = defineActor({ name: "document", state: () => ({}), methods: { edit } });
-  const accessToken = await (await fetch(`http://127.0.0.1:${port}/token`)).text();
-  const client = await connectPage({ nodes: [`ws://127.0.0.1:${port}/conclave`], accessToken });
-  try {
-    return (await client.actor<typeof document>("document", id).edit(0, nothing)).edits;
-  } finally {
-    await client.close();
-  }
-}
 
 /** Returns the first of several consecutive free ports. */
 async function consecutivePorts(count: number): Promise<number> {

@@ -7,6 +7,7 @@ import * as os from "node:os";
 import * as path from "node:path";
 import { pathToFileURL } from "node:url";
 import * as assert from "uvu/assert";
+import * as Y from "yjs";
 import type { AnyActor } from "../../src/features/actors/definition.ts";
 import { type Client, createSecret } from "../../src/index.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
@@ -40,7 +41,7 @@ async function load<T = AnyActor>(file: string, name: string, part = definitionO
 const definitionOf = (name: string): RegExp => new RegExp(`const ${name} = defineActor[^]*?^}\\);`, "m");
 const loadExample = (file: string, name: string): Promise<AnyActor> =>
   load(`scripts/examples/${file}`, name, new RegExp(`^const [^]*?${name} = defineActor[^]*?^}\\);`, "m"));
-const importChat = (file: string) => import(pathToFileURL(path.join(PROJECT, "scripts/examples/chat", file)).href);
+const importExample = (file: string) => import(pathToFileURL(path.join(PROJECT, "scripts/examples", file)).href);
 
 const ROOMS = new Map<string, AnyActor>();
 for (const file of ["README.md", STACKS, ROOM_GUIDE, "src/guides/how-to/let-users-call-actors.md"])
@@ -52,11 +53,11 @@ const serveToken = await load<(client: Client, request: Request) => Response>(
 );
 const counter = await load("src/guides/how-to/connect-a-browser.md", "counter");
 const game = await load(ROOM_GUIDE, "game");
-const document = await loadExample("document.mjs", "document");
+const document: AnyActor = (await importExample("document/document.mjs")).document;
 const race = await loadExample("game.mjs", "race");
 const device = await loadExample("device.mjs", "device");
-const CHAT: AnyActor[] = [(await importChat("room.mjs")).room, (await importChat("user.mjs")).user];
-const { logIn } = await importChat("logins.mjs");
+const CHAT: AnyActor[] = [(await importExample("chat/room.mjs")).room, (await importExample("chat/user.mjs")).user];
+const { logIn } = await importExample("chat/logins.mjs");
 
 /** Calls a method of an actor such as `room/lobby`. Returns "done", or the code of the error. */
 type Call = (actor: string, method: string, ...args: unknown[]) => Promise<string>;
@@ -135,19 +136,71 @@ test("the guide to stacks gives tokens only to known users, and only for its two
   assert.equal(await Promise.all(outcomes), ["done", "done", "FORBIDDEN", "FORBIDDEN"]);
 });
 
-test.virtual.slow(
-  "document: wrong edits are rejected, and another user can still edit after the largest edits",
-  async () => {
-    await using cluster = await startCluster([document]);
-    const eve = await connectAs(cluster, "eve", "document/notes");
-    const edit = (revision: number, fields: object) =>
-      eve("document/notes", "edit", revision, { start: 0, end: 0, insert: "", ...fields });
-    for (const fields of [{ start: Number.NaN }, { end: Infinity }, { start: 1 }, { insert: "x".repeat(100_001) }])
-      assert.is(await edit(0, fields), "INVALID_ARGUMENT");
-    assert.equal(await repeat(101, (i) => edit(i, { insert: WIDE.repeat(1_000) })), { done: 100, TOO_LONG: 1 });
-    const ann = await connectAs(cluster, "ann", "document/notes");
-    assert.is(await ann("document/notes", "edit", 100, { start: 0, end: 100_000, insert: "hello" }), "done");
-  },
+/** Returns the update of a new author, who has the document `base`. */
+function createUpdate(change: (text: Y.Text, doc: Y.Doc) => void, base?: Uint8Array): Uint8Array {
+  const doc = new Y.Doc();
+  if (base !== undefined) Y.applyUpdate(doc, base);
+  const vector = Y.encodeStateVector(doc);
+  change(doc.getText(), doc);
+  return Y.encodeStateAsUpdate(doc, vector);
+}
+
+/** Returns an update with these parts of author 7, which Yjs itself would not write. */
+function forgeUpdate(parts: readonly { readonly content: Y.Item["content"]; readonly before?: number }[]): Uint8Array {
+  const doc = new Y.Doc();
+  let clock = 0;
+  const items = parts.map(({ content, before }) => {
+    const right = before === undefined ? null : Y.createID(7, before);
+    const item = new Y.Item(Y.createID(7, clock), null, null, null, right, doc.getText(), null, content);
+    clock += item.length;
+    return item;
+  });
+  doc.store.clients.set(7, items);
+  return Y.encodeStateAsUpdate(doc);
+}
+
+/** Starts the document with a text, and checks that a new page loads that text, and can edit it, after the attack. */
+async function attackDocument(attack: (edit: (update: unknown) => Promise<string>) => Promise<void>): Promise<void> {
+  await using cluster = await startCluster([document]);
+  const connect = async (name: string) => {
+    const call = await connectAs(cluster, name, "document/notes");
+    return (update: unknown) => call("document/notes", "edit", update);
+  };
+  const [ann, eve] = [await connect("ann"), await connect("eve")];
+  const hello = createUpdate((text) => text.insert(0, "hello"));
+  assert.is(await ann(hello), "done");
+  await attack(eve);
+  assert.is(await ann(createUpdate((text) => text.insert(5, "!"), hello)), "done");
+  const doc = new Y.Doc();
+  Y.applyUpdate(doc, (await cluster.client.actor("document", "notes")["read"]?.()) as Uint8Array);
+  assert.is(doc.getText().toString(), "hello!");
+}
+
+test("document: an update is rejected if it is malformed, incomplete, too large, or more than plain text", () =>
+  attackDocument(async (edit) => {
+    const unsent = createUpdate((text) => text.insert(0, "unsent"));
+    const invalid = [
+      unsent.slice(0, -3),
+      createUpdate((text) => text.insert(6, "!"), unsent),
+      createUpdate((text) => text.delete(0, 1), unsent),
+      createUpdate((text) => text.insert(0, "\r")),
+      createUpdate((text) => text.insertEmbed(0, {})),
+      createUpdate((_, doc) => doc.getText("other").insert(0, "hidden")),
+      forgeUpdate([{ content: new Y.ContentDeleted(2 ** 52) }]),
+      forgeUpdate(["a", "", "b"].map((part) => ({ content: new Y.ContentString(part) }))),
+    ];
+    for (const [i, update] of invalid.entries()) assert.is(await edit(update), "INVALID_UPDATE", `update ${i}`);
+    assert.is(await edit("text"), "INVALID_ARGUMENT");
+    assert.is(await edit(createUpdate((text) => text.insert(0, "x".repeat(500_000)))), "TOO_LARGE");
+  }));
+
+test.virtual.slow("document: an update is rejected if it would take each page minutes to load it", () =>
+  attackDocument(async (edit) => {
+    const length = 30_000;
+    const inserts = Array.from({ length }, (_, before) => ({ content: new Y.ContentString("a"), before }));
+    const update = forgeUpdate([{ content: new Y.ContentString("a".repeat(length)) }, ...inserts]);
+    assert.is(await edit(update), "INVALID_UPDATE");
+  }),
 );
 
 test("game: a user takes one place, steers only at a valid speed, and can't advance the race", async () => {
@@ -186,7 +239,6 @@ async function startChat(): Promise<{ cluster: TestCluster; ann: Call; eve: Call
 
 for (const [actor, method, ...args] of [
   ["room/lobby", "say", { id: "1", text: "hi" }],
-  ["room/lobby", "type"],
   ["room/eve:plans", "invite", "ann"],
   ["user/eve", "create", "plans"],
 ] as const) {
@@ -194,21 +246,12 @@ for (const [actor, method, ...args] of [
     const { cluster, ann, eve } = await startChat();
     await using _ = cluster;
     assert.equal(await repeat(30, () => eve(actor, method, ...args)), { done: 20, TOO_FAST: 10 });
-    assert.is(await eve("room/eve:other", "type"), "TOO_FAST");
+    assert.is(await eve("room/eve:other", "say", { id: "1", text: "hi" }), "TOO_FAST");
     assert.is(await ann("room/lobby", "say", { id: "2", text: "hello" }), "done");
     await cluster.advanceTime(10_000);
     assert.is(await eve(actor, method, ...args), "done");
   });
 }
-
-test("chat: typing writes no log entry, whether it is accepted or rejected", async () => {
-  const { cluster, eve } = await startChat();
-  await using _ = cluster;
-  await eve("room/lobby", "type");
-  const { lastIndex } = await readStatus(cluster);
-  for (let i = 0; i < 40; i++) await eve("room/lobby", "type");
-  assert.is((await readStatus(cluster)).lastIndex, lastIndex);
-});
 
 test("chat: a user creates at most 10 rooms, and can't displace the invitations of other users", async () => {
   const { cluster, ann, eve } = await startChat();

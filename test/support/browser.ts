@@ -4,11 +4,15 @@ import { existsSync } from "node:fs";
 import * as path from "node:path";
 import type { Browser } from "playwright-core";
 
+/** Returns the path of an installed program that has one of these names. */
+export const findProgram = (...names: string[]): string | undefined =>
+  (process.env["PATH"] ?? "")
+    .split(path.delimiter)
+    .flatMap((folder) => names.map((name) => path.join(folder, name)))
+    .find((file) => existsSync(file));
+
 /** The path of Chromium or Chrome; undefined if neither is installed. */
-export const BROWSER_FILE = (process.env["PATH"] ?? "")
-  .split(path.delimiter)
-  .flatMap((folder) => ["chromium", "chromium-browser", "google-chrome"].map((name) => path.join(folder, name)))
-  .find((file) => existsSync(file));
+export const BROWSER_FILE = findProgram("chromium", "chromium-browser", "google-chrome");
 
 /** The reason for skipping tests that need a browser; null if there is one. */
 export const NO_BROWSER =

@@ -1,6 +1,6 @@
 /**
  * Limits how often a user can broadcast. The counts are in the memory of the process that runs the actor, because a
- * count in the state would write a log entry for each typing notice. So a user has this limit once in each process.
+ * count in the state would cover only one room. So a user has this limit once in each process.
  */
 
 import { Rejection } from "../../../src/client.ts"; // In your program: "conclave/client".

@@ -22,7 +22,8 @@ const keyOf = (number) => String(number).padStart(10, "0"); // Rows are sorted a
 export const room = defineActor({
   name: "room",
   state: () => ({ count: 0 }),
-  args: { read: v.tuple([]), say: v.tuple([lineSchema]), type: v.tuple([]), invite: v.tuple([nameSchema]) },
+  args: { read: v.tuple([]), say: v.tuple([lineSchema]), invite: v.tuple([nameSchema]) },
+  volatile: true, // For "is typing", which goes from page to page without a call.
   // A user leaves only after 10 seconds, which limits how often these hooks broadcast.
   onJoin: ({ users, broadcast }) => broadcast({ users }),
   onLeave: ({ users, broadcast }) => broadcast({ users }),
@@ -34,11 +35,6 @@ export const room = defineActor({
       rows.set(keyOf(++state.count), line);
       if (rows.size > KEPT_LINES) rows.delete(keyOf(state.count - KEPT_LINES));
       broadcast({ line });
-    },
-    /** Changes nothing, and so writes nothing to the log. */
-    type({ caller, now, broadcast }) {
-      limitRate({ caller, now });
-      broadcast({ typist: caller });
     },
     invite({ id, caller, now, actor }, name) {
       limitRate({ caller, now });

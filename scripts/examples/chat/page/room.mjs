@@ -25,21 +25,22 @@ export function openRoom(client, name, roomId) {
     for (const line of lines) receive(line);
     showUsers(users);
   }
-  function onMessage({ line, users, typist }) {
+  function onMessage({ line, users }) {
     if (line) receive(line);
     if (users) showUsers(users);
-    if (typist && typist !== name) setTyping(typist, true);
   }
+  // A volatile message can contain anything, so the page uses only its `user`, which the server has added.
+  const onVolatile = (_message, { user }) => user === name || setTyping(user, true);
   const onError = (error) => signal.aborted || showError(error);
   onLoad({ lines: [], users: [] });
   // The page gets the result of `read`, and then exactly the later broadcasts. After a gap, it gets a new result.
-  room.subscribe(onMessage, { load: "read", onLoad, onError, signal }).catch(onError);
+  room.subscribe(onMessage, { load: "read", onLoad, onVolatile, onError, signal }).catch(onError);
 
   let typedMs = 0;
   find("#say").oninput = () => {
-    if (client.state !== "connected" || Date.now() - typedMs < TYPING_EVERY_MS) return;
+    if (Date.now() - typedMs < TYPING_EVERY_MS) return;
     typedMs = Date.now();
-    room.type().catch(() => {}); // A notice that fails, for example with TOO_FAST, needs no error message.
+    room.sendVolatile("typing"); // Unlike a line, it is dropped while the page is offline.
   };
   onSubmit("#say", ({ text }) => {
     typedMs = 0;
