@@ -183,12 +183,14 @@ test.slow("agent: it continues after each kill, and repeats no finished call of 
 const CHAT = "chat: users log in and talk in a private room, which the token of another user does not reach";
 const CHAT_PAGE =
   "chat: the page is accessible, shows who is here and who is typing, and keeps a line that it can't send";
+const CHAT_PHONE = "chat: the page fits a phone, also with long names, long words and many rooms";
 const skipReason = SKIP_REASON ?? NO_BROWSER;
 if (skipReason !== null) {
   test.skip(CHAT, skipReason);
 } else {
   test(CHAT, () => withBrowser(chat), { timeoutMs: 240_000 });
   test.full(CHAT_PAGE, () => withBrowser(checkChatPage));
+  test.full(CHAT_PHONE, () => withBrowser(checkChatOnPhone));
   test.after(removeAll);
 }
 
@@ -330,6 +332,40 @@ const checkChatPage = (browser: Browser): Promise<void> =>
     assert.is((await readLines(ann, 1))[1], "ann: too late");
     await checkAccessibility(ann);
   });
+
+const checkChatOnPhone = (browser: Browser): Promise<void> =>
+  withChat(async ({ origin }) => {
+    const name = "w".repeat(20);
+    const page = await signUp(await browser.newPage(), origin, name);
+    await page.setViewportSize({ width: 360, height: 640 });
+    const tap = (button: string) => page.getByRole("button", { name: button }).click();
+    const checkFit = async (): Promise<void> => assert.equal(await page.evaluate(FIND_MISFITS), []);
+    for (let i = 0; i < 10; i++) {
+      await tap("Rooms");
+      await submit(page, "create", `${i}`.padEnd(20, "w"));
+      await page.getByRole("heading", { name: `${i}w` }).waitFor();
+      await page.locator("#menu").waitFor({ state: "hidden" });
+    }
+    await submit(page, "say", "long".repeat(250));
+    await readLines(page, 1);
+    await checkFit();
+    assert.ok(((await page.locator("#log").boundingBox())?.height ?? 0) > 480, "the lines get most of the screen");
+    await tap("Rooms");
+    await checkFit();
+    await page.keyboard.press("Escape");
+    await tap("Users");
+    await checkFit();
+    await submit(page, "invite", "dan");
+    await seeError(page, "No user has the name dan");
+    assert.not(await page.locator("#people").isVisible(), "the sidebar does not cover the error");
+  });
+
+/** Returns the elements that reach beyond the screen or scroll sideways, and the times that are wrapped. */
+const FIND_MISFITS = `Array.from(document.querySelectorAll("html, body *:not(#title *)")).filter((element) => {
+  const { left, right, height } = element.getBoundingClientRect();
+  const scrolls = getComputedStyle(element).overflowX === "auto" && element.scrollWidth > element.clientWidth;
+  return left < 0 || right > innerWidth || scrolls || (element.matches("time") && height > 30);
+}).map((element) => element.cloneNode().outerHTML)`;
 
 /** Connects with the token of the page's user, as that user can in the console of the browser. */
 const CHAT_CONSOLE = `(async () => {

@@ -3,7 +3,7 @@
 import { connect } from "/conclave.js";
 import { find, onSubmit } from "./dom.mjs";
 import { openRoom } from "./room.mjs";
-import { showChat, showError, showRooms, showState } from "./view.mjs";
+import { closeSidebars, showChat, showError, showRooms, showState } from "./view.mjs";
 
 async function post(path, body) {
   const response = await fetch(path, { method: "POST", body: JSON.stringify(body) });
@@ -40,6 +40,7 @@ async function startChat(name) {
 
   const open = () => openRoom(client, name, location.hash.slice(1) || "lobby");
   addEventListener("hashchange", open);
+  addEventListener("hashchange", closeSidebars);
   open();
   await user.subscribe(onRooms, { load: "read", onLoad: onRooms, onError: showError });
 }

@@ -33,10 +33,15 @@ function markOpenRoom() {
   for (const link of find("#rooms").querySelectorAll("a")) link.ariaCurrent = link.hash === (location.hash || "#lobby");
 }
 
-export const showError = ({ message }) => fill("#error", create("span", {}, message));
+export const closeSidebars = () => ["#menu", "#people"].map((id) => find(id).hidePopover?.());
 export const showState = (state) => fill("#banner", BANNERS[state] ?? "");
 export const showOutbox = (lines) => fill("#outbox", ...lines.map((line) => drawLine(line, drawStatus(line))));
 export const showUsers = (names) => fill("#users", ...names.sort().map((name) => create("li", {}, ...drawUser(name))));
+
+export function showError({ message }) {
+  closeSidebars(); // On a phone, an open sidebar would cover the message.
+  fill("#error", create("span", {}, message));
+}
 
 export function showChat(name) {
   fill("#me", ...drawUser(name));
