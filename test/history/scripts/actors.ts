@@ -5,7 +5,13 @@ import { actors, type SaveRequest } from "../../../src/features/actors/machine/m
 import { DELETED, packRows, sortChanges } from "../../../src/features/actors/machine/pages.ts";
 import type { CallAttempt } from "../../../src/features/actors/machine/saved-calls.ts";
 import { MAX_FAILURES } from "../../../src/features/actors/machine/sent-calls.ts";
-import { type ActorContent, decodeSlots, keptSlotOf, slotOf } from "../../../src/features/actors/machine/state.ts";
+import {
+  type ActorContent,
+  decodeSlots,
+  keptSlotOf,
+  type SupportedType,
+  slotOf,
+} from "../../../src/features/actors/machine/state.ts";
 import { MAX_DELETED_PAGES } from "../../../src/features/actors/machine/stored-rows.ts";
 import { MAX_TTL_MS } from "../../../src/transport/protocol/leases.ts";
 import type { Prng } from "../../simulator/engine/prng.ts";
@@ -22,7 +28,7 @@ function openRooms(log: ScriptedLog) {
   return {
     call,
     load,
-    join(executor: string, options: { version?: number; hasDowngrade?: boolean; prefer?: string } = {}): void {
+    join(executor: string, options: Partial<SupportedType> = {}): void {
       log.lease({ type: "open", id: executor, ttlMs: MAX_TTL_MS });
       call(
         "join",
@@ -74,7 +80,7 @@ export const ACTOR_SCRIPTS: Scripts = {
     end("unused");
 
     // A call is returned, and fails, until it is set aside.
-    join("p");
+    join("p", { pages: { forViewers: ["read"], volatile: true } });
     save("a", { sent: [["room/b", "method", BYTES]] });
     for (let i = -9; i < MAX_FAILURES; i++) {
       for (const { name, id, failures } of take("p")) {

@@ -105,7 +105,7 @@ function coordinate(log: ScriptedLog, prng: Prng): void {
     ...[acquire, acquire, acquire, enter, enter, claim, claim, tick, tick],
     () => lock("acquireFor", { ...owner, ttlMs }),
     () => lock("extend", { ...owner, ttlMs }),
-    () => lock("update", { ...owner, value: new Map([[id, new Date(ttlMs)]]) }),
+    () => lock("update", { ...owner, value: new Map([[`${id}\ud83d`, new Date(ttlMs)]]) }),
     () => lock("release", owner),
     () => barrier("withdraw", { ...owner, departures: prng.below(2) }),
     () => schedule("finish", run),
