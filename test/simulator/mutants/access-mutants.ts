@@ -116,19 +116,22 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     rule: "A token that can only call an actor gets none of its broadcasts.",
     ...ADVERSARY,
     caughtBy: ["access-limited", "secrets-kept"],
-    edits: [{ file: REQUESTS, find: '"subscribeToActor"', replace: '"callActor"' }],
-  },
-  {
-    name: "subscriber-calls-actor",
-    rule: "A token that can only subscribe to an actor can't call it.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited"],
     edits: [
       {
         file: REQUESTS,
-        find: 'return ["callActor", request.name]',
-        replace: 'return ["subscribeToActor", request.name]',
+        find: 'isActor ? "subscribeToActor"',
+        replace: 'isActor ? findDenial(user, "callActor", request.name) ? "subscribeToActor" : "callActor"',
       },
+    ],
+  },
+  {
+    name: "subscriber-calls-actor",
+    rule: "A token that can only subscribe to an actor can call only the methods in `forViewers`.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [
+      { file: "pages/gateway/page.ts", find: "this.#isForViewers(request) === false", replace: "false" },
+      { file: REQUESTS, find: 'this.access[0] !== "callActor"', replace: "false" },
     ],
   },
   {

@@ -7,7 +7,7 @@ const CLIENT_REQUESTS = "pages/client/requests.ts";
 const USER_CALL = "features/actors/caller/user-call.ts";
 const ADVERSARY = { profile: "calm", features: ["adversary"] } as const;
 const PAGES = { profile: "calm", features: ["pages"] } as const;
-const DENIAL = "findDenial(user, ...accessOf(request))";
+const DENIAL = "findDenial(user, ...accessOf(user, request))";
 
 export const PAGE_MUTANTS: readonly Mutant[] = [
   ...["get", "list", "watch", "subscribe", "call"].map(
