@@ -320,7 +320,7 @@ export class Page implements Requester {
         this.#sendVolatile(message);
         break;
       case "mark":
-        this.send({ type: "confirm", bytes: message.bytes });
+        if (this.#user !== null) this.send({ type: "confirm", bytes: message.bytes });
         break;
       case "confirm":
         this.output.confirm(message.bytes);
