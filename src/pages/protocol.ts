@@ -35,6 +35,9 @@ export const MIN_WINDOW_BYTES = 4 * MARK_BYTES;
 /** Returns the approximate size of an item in the stream. */
 export const wireBytesOf = (value: Uint8Array): number => value.length + 8;
 
+/** The name of a tab ends with the page's `tabId`, of this length. So a page can recognize its own messages. */
+export const TAB_ID_LENGTH = 8;
+
 /** A volatile message as its receivers get it. */
 export type Volatile = readonly [user: string, tab: string, value: Uint8Array];
 

@@ -11,7 +11,7 @@ import type { Subscription } from "../../features/topics/client.ts";
 import { isWellFormed, textBytes } from "../../platform/codec/bytes.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
-import { type FromPage, MAX_VOLATILE_BYTES } from "../protocol.ts";
+import { type FromPage, MAX_VOLATILE_BYTES, TAB_ID_LENGTH } from "../protocol.ts";
 import { Calls, encodeArguments } from "./call.ts";
 import type { ConnectionOptions, PageEnvironment, PageState } from "./connection.ts";
 import { type RequestOptions, Requests } from "./requests.ts";
@@ -212,7 +212,7 @@ export class PageClient {
         `A volatile message can have 4 KiB, but this one has ${value.length} bytes.`,
       );
     }
-    this.#tabId ??= this.#environment.random.id();
+    this.#tabId ??= this.#environment.random.id().slice(0, TAB_ID_LENGTH);
     this.#requests.connection.sendVolatile({ type: "volatile", name, tabId: this.#tabId, value });
   }
 
@@ -241,7 +241,8 @@ export class PageClient {
       ...(isActor ? ["load", "onLoad", "onVolatile"] : []),
     ]);
     const { load: method, onLoad, timeoutMs, signal } = options;
-    const source = { requests: this.#requests, name, isActor };
+    const isOwnTab = (tab: string): boolean => tab.slice(-TAB_ID_LENGTH) === this.#tabId;
+    const source = { requests: this.#requests, name, isActor, isOwnTab };
     if (method === undefined && onLoad === undefined) {
       return subscribe(source, onMessage, { ...options, ...this.#optionsOf(options, READ_TIMEOUT_MS) });
     }

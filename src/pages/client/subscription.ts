@@ -41,11 +41,13 @@ interface Source {
   /** A topic, or an actor such as `room/7`. */
   readonly name: string;
   readonly isActor: boolean;
+  /** A gateway knows the tab only after the page has sent a volatile message on the current connection. */
+  isOwnTab(tab: string): boolean;
   readonly loading?: Pick<LoaderOptions, "environment" | "load"> & { onLoad(data: unknown): void };
 }
 
 export function subscribe<T>(
-  { requests, name, isActor, loading }: Source,
+  { requests, name, isActor, isOwnTab, loading }: Source,
   onMessage: (message: T) => void,
   options: Pick<PageSubscribeOptions, "onGap" | "onError"> & VolatileOptions & RequestOptions,
 ): Promise<Subscription> {
@@ -89,7 +91,8 @@ export function subscribe<T>(
         onItem,
         onVolatile: (bytes) => {
           const [user, tab, value] = decodeValue(bytes) as Volatile;
-          if (isActive) callListener(() => onVolatile?.(decodeValue(value), { user, tab }), undefined);
+          if (isActive && !isOwnTab(tab))
+            callListener(() => onVolatile?.(decodeValue(value), { user, tab }), undefined);
         },
         onError: (error) => {
           loader?.stop();

@@ -16,7 +16,7 @@ import {
   TokenRate,
 } from "../../platform/security/token-limits.ts";
 import { findDenial, type User } from "../../platform/security/tokens.ts";
-import { compact, type FromPage, MAX_VOLATILE_BYTES, type Volatile } from "../protocol.ts";
+import { compact, type FromPage, MAX_VOLATILE_BYTES, TAB_ID_LENGTH, type Volatile } from "../protocol.ts";
 import { countUsers, type Follower } from "./feeds.ts";
 import { SOCKET_BYTES_PER_MS } from "./page-output.ts";
 import { isActorName, type Services } from "./requests.ts";
@@ -32,12 +32,13 @@ const REQUEST_BYTES = 128;
 /** Estimates of the time for passing a message to one page, and for a message that can't be decoded. */
 const COST_MS = { delivery: 0.01, invalid: 16 };
 /** 80 bits, so that a user can't find an id that gives the tab of another user. */
-const TAB_LENGTH = 20;
+const HASH_LENGTH = 20;
 const MAX_ID_LENGTH = 64;
 const MAX_REASON_LENGTH = 100;
 
 /** Returns the name by which other pages know a tab. @param id the page's own choice */
-export const tabOf = (subject: string, id: string): string => sha256(encodeValue([subject, id])).slice(0, TAB_LENGTH);
+export const tabOf = (subject: string, id: string): string =>
+  sha256(encodeValue([subject, id])).slice(0, HASH_LENGTH) + id.slice(0, TAB_ID_LENGTH).replace(/[^\w-]/g, "");
 
 export class VolatileMessages {
   readonly #services: Pick<Services, "context" | "cluster" | "actorTypes">;
