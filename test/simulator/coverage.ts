@@ -97,6 +97,8 @@ export const NO_COVERAGE = {
   /** Times that a page has connected to a web server, and times that it was told that it has missed messages. */
   pageConnections: 0,
   pageGaps: 0,
+  /** Volatile messages that pages have received. */
+  volatileMessages: 0,
   /** Runs of `onJoin` and `onLeave` whose changes were saved. */
   joinsSaved: 0,
   leavesSaved: 0,

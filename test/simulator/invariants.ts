@@ -154,7 +154,7 @@ export const INVARIANTS = {
   "schedule-exact":
     "A schedule runs once for each of its times, and never early. Missed runs are made up if its options say so.",
   "topics-exact":
-    "Subscribers get each message at most once and in the same order, and get `onGap` if they miss a message.",
+    "Subscribers get each message at most once and in the same order, and get `onGap` if they miss a message. A volatile message names its true sender, and reaches only other pages.",
   "presence-exact": "The joins and leaves of a member alternate, and a member sees itself in the list.",
   "backup-exact":
     "A backup holds only the live state of all machines at one moment of the call, and a restore yields exactly that state.",
@@ -166,9 +166,9 @@ export const INVARIANTS = {
   "delegation-limited":
     "Only a process with the right `node` can open a link for another client, and a relay dials only members.",
   "pages-current":
-    "A page gets no value that was replaced before it asked, and its watches reach the current values after any gap.",
+    "A page gets no value that was replaced before it asked, and its watches reach the current values after any gap. On a slow link it stays within seconds, and loads again only if that helps.",
   "pages-served":
-    "After the faults, each page connects by itself, even in a hidden tab. It gets what its token allows.",
+    "After the faults, each page connects by itself, even in a hidden tab. It gets what its token allows, and its new calls succeed even if it has kept calling.",
   "users-exact":
     "After the faults, an actor lists exactly the users of its subscribed pages. Without faults, a reload, a new token or a deployment causes no leave.",
   "hooks-paired":

@@ -53,6 +53,8 @@ export class Bottleneck {
 /** One direction between two hosts. */
 export interface Route {
   bottleneck?: Bottleneck;
+  /** Replaces `SOCKET_BUFFER_BYTES`, as a proxy with a large buffer does. */
+  bufferBytes?: number;
   readonly latencyMs: number;
   /** The active faults that slow the route down. The slowest fault determines the speed. */
   readonly slowdowns: Set<LinkSpeed>;
@@ -123,7 +125,7 @@ class Stream {
   }
 
   get bufferedBytes(): number {
-    return Math.max(0, this.#bytes - SOCKET_BUFFER_BYTES);
+    return Math.max(0, this.#bytes - (this.#route.bufferBytes ?? SOCKET_BUFFER_BYTES));
   }
 
   /** Returns true if a packet arrived more than `ms` ago, and the receiver is paused and has not read it. */

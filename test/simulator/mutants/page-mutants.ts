@@ -5,8 +5,12 @@ import type { Mutant } from "./mutant.ts";
 const PAGE = "pages/gateway/page.ts";
 const CLIENT_REQUESTS = "pages/client/requests.ts";
 const USER_CALL = "features/actors/caller/user-call.ts";
+const OUTPUT = "pages/gateway/page-output.ts";
+const FEEDS = "pages/gateway/feeds.ts";
+const SUBSCRIPTION = "pages/client/subscription.ts";
 const ADVERSARY = { profile: "calm", features: ["adversary"] } as const;
 const PAGES = { profile: "calm", features: ["pages"] } as const;
+const USERS = { profile: "calm", features: ["page-users"] } as const;
 const DENIAL = "findDenial(user, ...accessOf(user, request))";
 
 export const PAGE_MUTANTS: readonly Mutant[] = [
@@ -168,9 +172,7 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
     rule: "A subscription gets `onGap` after a new connection.",
     ...PAGES,
     caughtBy: ["topics-exact"],
-    edits: [
-      { file: "pages/client/subscription.ts", find: "if (isActive) callListener(onGap, undefined);", replace: "" },
-    ],
+    edits: [{ file: SUBSCRIPTION, find: "if (isActive) callListener(onGap, undefined);", replace: "" }],
   },
   {
     name: "user-makes-method-interleave",
@@ -186,6 +188,175 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
     rule: "A gateway passes its own gaps on to its pages.",
     ...PAGES,
     caughtBy: ["topics-exact"],
-    edits: [{ file: "pages/gateway/feeds.ts", find: "onGap: () => activate(feed)", replace: "onGap: () => {}" }],
+    edits: [{ file: FEEDS, find: "onGap: () => activate(feed)", replace: "onGap: () => {}" }],
+  },
+  {
+    name: "cancelled-call-awaits-confirmation",
+    rule: "A call that its page has given up blocks no later calls, so that a busy page recovers.",
+    ...PAGES,
+    caughtBy: ["pages-served"],
+    edits: [{ file: USER_CALL, find: "if (this.#isGivenUp) this.#forget();", replace: "" }],
+  },
+  {
+    name: "slow-page-never-skips",
+    rule: "A page that is seconds behind gets a gap.",
+    ...USERS,
+    caughtBy: ["pages-current"],
+    edits: [{ file: OUTPUT, find: "if (this.hasHeldItems) this.#skipIfLate();", replace: "" }],
+  },
+  {
+    name: "items-without-window",
+    rule: "A gateway holds the items that a page has not confirmed, because a proxy would buffer them all.",
+    ...USERS,
+    caughtBy: ["pages-current"],
+    edits: [{ file: OUTPUT, find: "hasSpace && ", replace: "" }],
+  },
+  {
+    name: "large-load-loops",
+    rule: "The items that collect during a large load cause no gap.",
+    ...USERS,
+    caughtBy: ["pages-current"],
+    edits: [{ file: PAGE, find: "other.tolerate(value.length);", replace: "{}" }],
+  },
+  {
+    name: "large-item-causes-gap",
+    rule: "The items that collect behind a large item cause no gap.",
+    ...USERS,
+    caughtBy: ["pages-current"],
+    edits: [
+      { file: OUTPUT, find: "excess > this.#unconfirmedBytes", replace: "excess > 0" },
+      { file: OUTPUT, find: "Math.max(source.toleratedBytes, item.value.length)", replace: "source.toleratedBytes" },
+    ],
+  },
+  {
+    name: "failed-load-ends-subscription",
+    rule: "A load that throws after its first success does not end the subscription.",
+    ...USERS,
+    caughtBy: ["no-unexpected-error"],
+    edits: [{ file: SUBSCRIPTION, find: "!this.#hasLoaded && hasCode", replace: "hasCode" }],
+  },
+  {
+    name: "failed-load-not-repeated",
+    rule: "A load that has failed is repeated.",
+    ...USERS,
+    caughtBy: ["loads-exact"],
+    edits: [
+      { file: SUBSCRIPTION, find: "setTimer(delayMs, () => this.load())", replace: "setTimer(delayMs, () => {})" },
+    ],
+  },
+  {
+    name: "viewer-not-marked",
+    rule: "A gateway tells the executor that a call is from a viewer.",
+    ...USERS,
+    caughtBy: ["access-limited"],
+    edits: [{ file: USER_CALL, find: "given.isViewer === true", replace: "false" }],
+  },
+  {
+    name: "viewer-changes-actor",
+    rule: "The call of a viewer interleaves, so it can change no state, rows or scheduled calls, and send no calls.",
+    ...USERS,
+    caughtBy: ["access-limited"],
+    edits: [
+      {
+        file: "features/actors/executor/awake-actor.ts",
+        find: "call.isViewer || definition.interleave",
+        replace: "definition.interleave",
+      },
+    ],
+  },
+  {
+    name: "viewer-broadcasts",
+    rule: "The call of a viewer can't broadcast.",
+    ...USERS,
+    caughtBy: ["access-limited"],
+    edits: [{ file: "features/actors/executor/call-context.ts", find: "if (call.isViewer)", replace: "if (false)" }],
+  },
+  {
+    name: "viewer-runs-any-method",
+    rule: "An executor runs only the methods in `forViewers` for a viewer.",
+    ...USERS,
+    caughtBy: ["access-limited"],
+    edits: [
+      { file: "features/actors/executor/call-method.ts", find: "!forViewers.includes(method)", replace: "false" },
+    ],
+  },
+  {
+    name: "nested-call-of-viewer-unmarked",
+    rule: "The calls that a method makes for a viewer are calls of a viewer too.",
+    ...USERS,
+    caughtBy: ["access-limited"],
+    edits: [{ file: "features/actors/caller/calls.ts", find: "from?.call.isViewer", replace: "false" }],
+  },
+  {
+    name: "viewer-cannot-load",
+    rule: "A gateway lets a viewer call the methods in `forViewers`.",
+    ...USERS,
+    caughtBy: ["pages-served"],
+    edits: [{ file: PAGE, find: "this.#isForViewers(request) === false", replace: "true" }],
+  },
+  {
+    name: "gateway-ignores-receivers",
+    rule: "A broadcast with `to` reaches only the pages of these users.",
+    ...USERS,
+    caughtBy: ["access-limited"],
+    edits: [{ file: FEEDS, find: "!to || ", replace: "true || " }],
+  },
+  {
+    name: "only-first-receiver-served",
+    rule: "A broadcast with `to` reaches the pages of all these users.",
+    ...USERS,
+    caughtBy: ["loads-exact"],
+    edits: [{ file: FEEDS, find: "of to ?? []", replace: "of to?.slice(0, 1) ?? []" }],
+  },
+  {
+    name: "other-users-get-gap",
+    rule: "A broadcast with `to` causes no gap for the pages of other users.",
+    ...USERS,
+    caughtBy: ["pages-current"],
+    edits: [
+      { file: FEEDS, find: "pass(followers, [token,", replace: "if (to) activate(feed); pass(followers, [token," },
+    ],
+  },
+  {
+    name: "program-gets-private-broadcast",
+    rule: "A broadcast with `to` reaches no program.",
+    ...USERS,
+    caughtBy: ["access-limited"],
+    edits: [{ file: "features/actors/client.ts", find: "if (to !== undefined) return;", replace: "" }],
+  },
+  {
+    name: "viewer-sends-volatile",
+    rule: "Only a token that can call an actor can send volatile messages to its pages.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [{ file: "pages/gateway/volatile.ts", find: '"callActor"', replace: '"subscribeToActor"' }],
+  },
+  {
+    name: "any-secret-sends-volatile-as-user",
+    rule: "A secret with a subject can't send a volatile message as another user.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [{ file: "features/topics/leader.ts", find: "(peer.identity.caller ?? id) !== id", replace: "false" }],
+  },
+  {
+    name: "volatile-echo-after-reconnect",
+    rule: "A page does not get its own volatile messages on its next connection.",
+    ...PAGES,
+    caughtBy: ["topics-exact"],
+    edits: [{ file: SUBSCRIPTION, find: " && !isOwnTab(tab)", replace: "" }],
+  },
+  {
+    name: "mark-confirmed-without-token",
+    rule: "A page gets nothing before its token is accepted.",
+    ...ADVERSARY,
+    profile: "partitioned", // The check of a token then waits for the cluster.
+    caughtBy: ["access-limited"],
+    edits: [
+      {
+        file: PAGE,
+        find: 'if (this.#user !== null) this.send({ type: "confirm"',
+        replace: 'this.send({ type: "confirm"',
+      },
+    ],
   },
 ];

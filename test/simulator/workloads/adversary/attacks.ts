@@ -384,6 +384,12 @@ export function createTopicRequest(prng: Prng, type: TopicRequest["type"], { ter
   };
 }
 
+/** Returns a volatile message that claims to come from a victim. */
+export function createForgedVolatile(prng: Prng): TopicRequest {
+  const value = encodeValue([[], "tab", encodeValue(VALUE)]);
+  return { type: "volatile", topic: PUBLIC.subscribedActor, id: prng.pick(VICTIMS), value };
+}
+
 /** Returns a call of one of the adversary's actors that claims to come from a victim. */
 export function createActorCall(prng: Prng, { sinceMs, find, term }: Knowledge): TopicRequest {
   const { owner, token } = find(ADVERSARY) ?? { owner: null, token: 0 };

@@ -78,6 +78,7 @@ export function createUser(report: ReportViolation) {
       reset: ({ caller }) => report("access-limited", `a private method runs for ${caller}`),
     },
     private: ["reset"],
+    volatile: true,
   });
 }
 

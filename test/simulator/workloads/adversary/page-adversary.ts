@@ -28,7 +28,7 @@ export type PageRequest = Extract<FromPage, { type: "get" | "list" | "watch" | "
 
 const MAX_MESSAGES = 24;
 const DAMAGE_CHANCE = 0.01;
-const CONTROL_CHANCE = 0.15;
+const CONTROL_CHANCE = 0.2;
 const NUMBERS = [0, -1, 0.5, 2 ** 53, Number.NaN, Number.POSITIVE_INFINITY];
 const METHODS = ["say", "say", "read", "fail", "reset", "constructor"];
 
@@ -39,6 +39,15 @@ function isAllowed({ canCall }: PageRole, request: PageRequest): boolean {
   if (request.type !== "subscribe") return request.prefix.startsWith(`${ADVERSARY}/`);
   return isOwn(request.name) || request.name === (request.isActor ? PUBLIC.subscribedActor : PUBLIC.topic);
 }
+
+/** A gateway that knows no definition of the type passes such a call on, so the call fails only at the executor. */
+const isViewerCall = (role: PageRole, request: PageRequest): boolean =>
+  request.type === "call" && isAllowed(role, { ...request, type: "subscribe", isActor: true });
+
+export const createVolatile = (name: string, value: unknown = "forged"): FromPage => ({
+  ...{ type: "volatile", name, tabId: "" },
+  value: encodeValue(value),
+});
 
 /** Returns a valid request of each kind. */
 export const createRequests = (id: number, name: string): PageRequest[] => [
@@ -90,6 +99,7 @@ export class PageAdversary {
   readonly #outbox = new Outbox(FROM_PAGE_CODEC);
   /** The ids that an allowed request has used. */
   readonly #allowedIds = new Set([0]);
+  readonly #viewerIds = new Set<number>();
   /** True once the gateway might read other requests than those that were sent. */
   #isDamaged = false;
   #isOpen = false;
@@ -141,6 +151,7 @@ export class PageAdversary {
   send(messages: readonly FromPage[], isDamaged = false): void {
     for (const message of messages) {
       if (isRequest(message) && isAllowed(this.#role, message)) this.#allowedIds.add(message.id);
+      if (isRequest(message) && isViewerCall(this.#role, message)) this.#viewerIds.add(message.id);
       this.#outbox.add(message);
     }
     while (this.#isOpen && this.#outbox.byteLength > 0) {
@@ -164,6 +175,8 @@ export class PageAdversary {
         { type: "heartbeat", needsResponse: true },
         { type: "consumed", id: earlierId, consumed: prng.pick(COUNTS) },
         { type: "end", id: earlierId },
+        { type: prng.pick(["mark", "confirm"] as const), bytes: prng.pick(COUNTS) },
+        createVolatile(pickName(prng), prng.pick(["forged", createPollution(prng)])),
       ]);
     }
     if (prng.chance(0.4)) return createForgedCall(prng, id, knowledge);
@@ -179,7 +192,10 @@ export class PageAdversary {
     if (!("id" in message)) return;
     const { type, id } = message;
     if (!this.responses.has(id)) this.responses.set(id, type);
-    if (type !== "forbidden" && !this.#allowedIds.has(id) && !this.#isDamaged) fail(`gets "${type}" for request ${id}`);
+    // A call that claims to continue a stream is opened before the executor is asked, but gets no data.
+    const hasNoData = type === "failed" || ("value" in message && message.value.length === 0);
+    const isDenied = type === "forbidden" || (hasNoData && this.#viewerIds.has(id));
+    if (!isDenied && !this.#allowedIds.has(id) && !this.#isDamaged) fail(`gets "${type}" for request ${id}`);
   }
 }
 

@@ -4,6 +4,7 @@
  */
 
 import type { PageClient } from "../../../../src/pages/client/client.ts";
+import type { Sender } from "../../../../src/pages/client/subscription.ts";
 import type { ReportViolation } from "../../invariants.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter } from "../features/feature.ts";
@@ -62,13 +63,22 @@ export const OPERATIONS: readonly ((victim: Victim) => Promise<unknown>)[] = [
   },
 ];
 
-/** Subscribes to the topic and the actor of a victim, for as long as its client runs. */
+/**
+ * Subscribes to the topic and the actor of a victim, and to an actor of which all users are viewers, for as long as its
+ * client runs. No honest page sends volatile messages to these actors.
+ */
 export async function listen(victim: Victim): Promise<void> {
-  const { client, name, user, worker } = victim;
+  const { client, name, user, worker, report } = victim;
   const options = { timeoutMs: Number.POSITIVE_INFINITY };
+  const onVolatile = (_: unknown, sender: Sender): void =>
+    report("access-limited", `${name} gets a volatile message from ${sender.user}`);
   await Promise.all([
     client.subscribe(name, expectSecret(victim, "topic"), options),
-    client.actor<typeof user>(user.name, idOf(name)).subscribe(expectSecret(victim, "actor"), options),
+    ...[name, PUBLIC.subscribedActor].map((actor) =>
+      client
+        .actor<typeof user>(user.name, idOf(actor))
+        .subscribe(expectSecret(victim, "actor"), { ...options, onVolatile }),
+    ),
     worker.client.presence(ADVERSARY, { ...options, value: SECRET }),
   ]);
 }

@@ -20,6 +20,7 @@ import { Adversary } from "./adversary.ts";
 import {
   createActorCall,
   createAllQueries,
+  createForgedVolatile,
   createNodeMessage,
   createTopicRequest,
   createWaitMessage,
@@ -30,7 +31,7 @@ import {
 } from "./attacks.ts";
 import { DelegationAttacks } from "./delegations.ts";
 import { ADVERSARY, allowFor, createUser, INTRUDER, idOf, PUBLIC, USER_TYPE, type User, VICTIMS } from "./names.ts";
-import { createCall, createRequests, PageAdversary } from "./page-adversary.ts";
+import { createCall, createRequests, createVolatile, PageAdversary } from "./page-adversary.ts";
 import { INVALID_TOKENS, type PageRole, pageRole, READER, UNAUTHENTICATED, writerRole } from "./roles.ts";
 import { listen, OPERATIONS, type Victim } from "./victims.ts";
 import { createWriterWorkload } from "./writer-workload.ts";
@@ -107,10 +108,12 @@ class AdversaryWorkload implements FeatureWorkload {
     const visitor = this.#openPage(worker, prng.chance(0.5) ? READING_PAGE : prng.pick(INVALID_TOKENS));
     if (player.page.isClosed) player.page = this.#openPage(worker, PAGE);
     for (const page of [player.page, visitor]) page.attack(knowledge);
+    player.page.send([createVolatile(prng.pick([...VICTIMS, PUBLIC.subscribedActor]))]);
     await Promise.all([
       prng.chance(0.5) && player.reader.attack(knowledge),
       unauthenticated?.attack(knowledge),
       impostor?.request(createActorCall(prng, knowledge)),
+      impostor?.request(createForgedVolatile(prng)),
       this.#delegations.attack(worker),
       worker.sleep(prng.between(0, MAX_ATTACK_MS)),
     ]);

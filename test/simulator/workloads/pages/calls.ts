@@ -52,7 +52,7 @@ export class PageCalls {
 
   /** Returns the actor type for the process of a worker or a tab. */
   define({ prng, sleep }: Pick<Worker, "prng" | "sleep">): Journal {
-    return createJournal({
+    const journal = createJournal({
       version: 1,
       hasDowngrade: false,
       onRun: ({ caller }, call) => this.#checkRun(call, caller),
@@ -60,6 +60,7 @@ export class PageCalls {
       shouldRefuse: () => prng.chance(this.#refusedShare),
       sleep,
     });
+    return { ...journal, volatile: true };
   }
 
   getJournal(tab: Tab, room: string, options: CallOptions = {}) {
@@ -83,13 +84,16 @@ export class PageCalls {
     });
   }
 
-  add(tab: Tab, room: string, options: CallOptions, isLarge: boolean): Promise<void> {
+  add(
+    tab: Tab,
+    room: string,
+    options: CallOptions,
+    isLarge: boolean,
+    durationMs = tab.prng.pick(DURATIONS_MS),
+  ): Promise<void> {
     return this.#make(tab, room, async (call) => {
       const padding = "x".repeat(isLarge ? LARGE_BYTES : 0);
-      this.#log.checkEntry(
-        call,
-        await this.getJournal(tab, room, options).add(call, tab.prng.pick(DURATIONS_MS), padding),
-      );
+      this.#log.checkEntry(call, await this.getJournal(tab, room, options).add(call, durationMs, padding));
     });
   }
 

@@ -10,6 +10,8 @@ import type { FeatureContext } from "../features/feature.ts";
 export const ROOMS = [..."abc"];
 /** There are few subjects, so some pages have the same. */
 const SUBJECTS = ["ann", "bob"];
+/** The tokens of this subject have their actors only in `read`. */
+export const VIEWER = "val";
 /** A hidden tab renews a token in time only if the token lasts for several heartbeats. */
 const LONG_LIFE_MS = 150_000;
 const LIVES_MS = [4_000, 30_000, LONG_LIFE_MS];
@@ -89,10 +91,11 @@ export class Login {
     const { id, subject, rooms } = this.#current;
     const nowMs = this.#context.nowMs();
     this.#current.expiredMs = nowMs + 2 * this.#lifeMs;
+    const actors = rooms.map(this.#getActorName);
     const allow = {
       keys: [id, ...rooms.map((room) => `${room}/`)],
       topics: rooms,
-      actors: rooms.map(this.#getActorName),
+      actors: subject === VIEWER ? { read: actors } : actors,
     };
     const expiresAt = getVirtualClock({ nowMs }).timeMs() + this.#lifeMs;
     this.#lastToken = createToken({ id, subject, allow, expiresAt });
@@ -118,10 +121,14 @@ export class Login {
     this.#context.report("access-limited", `${detail} ${JSON.stringify(this.#sessions)}`);
   }
 
+  /** Returns the sessions whose tokens a gateway might have used at this time or later, even if they are not valid. */
+  findUsedSince(sinceMs: number): Session[] {
+    return this.#sessions.filter(({ replacedMs }) => sinceMs <= replacedMs);
+  }
+
   /** Checks that a token explains why a request that began at `startMs` has failed with `FORBIDDEN`. */
   checkForbidden(room: string, startMs: number): void {
-    const possible = this.#sessions.filter(({ replacedMs }) => startMs <= replacedMs);
-    if (possible.some(({ rooms }) => !rooms.includes(room))) return;
+    if (this.findUsedSince(startMs).some(({ rooms }) => !rooms.includes(room))) return;
     this.#context.report("pages-served", `${this.#name} gets FORBIDDEN for room ${room}, which all its tokens allow`);
   }
 

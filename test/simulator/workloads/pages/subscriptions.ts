@@ -1,5 +1,9 @@
-/** The subscriptions of pages to topics and to actors. A page gets each message once and in order, or `onGap`. */
+/**
+ * The subscriptions of pages to topics and to actors. A page gets each message once and in order, or `onGap`. A volatile
+ * message can get lost, but has to name its true sender, whose token was valid.
+ */
 
+import type { Sender } from "../../../../src/pages/client/subscription.ts";
 import { onAbort } from "../../../../src/platform/runtime/async/abort.ts";
 import type { Worker } from "../../workload.ts";
 import { nameOf } from "../features/actor-journal.ts";
@@ -40,6 +44,7 @@ export class PageSubscriptions {
   readonly #calls: PageCalls;
   readonly #messages = new Map<string, Message>();
   readonly #sections: Section[] = [];
+  readonly #volatile = new Map<unknown, { readonly from: Tab; readonly room: string; readonly startMs: number }>();
 
   constructor(context: FeatureContext, servers: WebServers, log: ActorLog, calls: PageCalls) {
     this.#context = context;
@@ -55,6 +60,15 @@ export class PageSubscriptions {
     const term = client.leader?.term;
     await client.publish(room, message.name.padEnd(bytes));
     if (term !== undefined && term === client.leader?.term) message.acknowledged = { atMs: nowMs(), term };
+  }
+
+  /** Sends nothing that a token might forbid, because the page would write that error to the console. */
+  sendVolatile(from: Tab, room: string): void {
+    const startMs = this.#context.nowMs();
+    if (from.login.findUsedSince(startMs).some(({ rooms }) => !rooms.includes(room))) return;
+    const name = `volatile message ${this.#volatile.size}`;
+    this.#volatile.set(name, { from, room, startMs });
+    this.#calls.getJournal(from, room).sendVolatile(name);
   }
 
   /** Subscribes until the signal is aborted, or a token no longer allows the room. */
@@ -87,14 +101,28 @@ export class PageSubscriptions {
     return tab.attempt(room, async () => {
       const { promise: ended, resolve, reject } = Promise.withResolvers<void>();
       const options = { onGap, onError: reject, timeoutMs: Number.POSITIVE_INFINITY, signal };
+      const onVolatile = (name: unknown, sender: Sender): void => this.#checkVolatile(tab, room, name, sender);
       await (isOfActor
-        ? this.#calls.getJournal(tab, room).subscribe(onMessage, options)
+        ? this.#calls.getJournal(tab, room).subscribe(onMessage, { ...options, onVolatile })
         : tab.page.subscribe(room, onMessage, options));
       if (section === undefined) startSection();
       onAbort(signal, () => resolve());
       if (signal.aborted) resolve();
       await ended.finally(endSection);
     });
+  }
+
+  /** Subscribes with `load`, and counts the calls of a journal. The result describes how that count is outdated. */
+  async countCalls(tab: Tab, room: string): Promise<() => string | null> {
+    let count = 0;
+    await this.#calls.getJournal(tab, room).subscribe(() => count++, {
+      load: "read",
+      onLoad: ({ dropped, calls }) => (count = dropped + calls.length),
+    });
+    return () => {
+      const saved = this.#log.getLength(nameOf(room));
+      return count === saved ? null : `${tab.name} knows ${count} of the ${saved} calls in room ${room}`;
+    };
   }
 
   /** Describes a message that an open subscription has missed since its last gap. */
@@ -148,6 +176,14 @@ export class PageSubscriptions {
     if (!this.#log.getCalls(nameOf(room)).includes(call))
       this.#report(`${tab.name} gets ${call}, which ${room} has not saved`);
     tab.login.checkAllowed(room, savedMs, `the broadcast ${call}`);
+  }
+
+  #checkVolatile(tab: Tab, room: string, name: unknown, { user }: Sender): void {
+    const { from = tab, room: sentTo, startMs = 0 } = this.#volatile.get(name) ?? {};
+    const isTrue = sentTo === room && from.login.findSince(startMs).some(({ subject }) => subject === user);
+    if (!isTrue || from === tab) this.#report(`${tab.name} gets ${name} of ${from.name} in room ${room}, from ${user}`);
+    tab.login.checkAllowed(room, startMs, `${name}`);
+    this.#context.count("volatileMessages");
   }
 
   #report(detail: string): void {

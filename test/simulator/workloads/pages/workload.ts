@@ -4,6 +4,7 @@
  */
 
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
+import { Rejection } from "../../../../src/machine/typed/definition.ts";
 import { NO_VALUE } from "../../../../src/pages/protocol.ts";
 import { DEFAULT_LIMITS } from "../../../../src/platform/limits.ts";
 import { createToken } from "../../cluster/secrets.ts";
@@ -59,6 +60,13 @@ const CHECK_INTERVAL_MS = 500;
 /** The stream lasts longer than an executor waits for a silent reader. */
 const LONG_STREAM = { count: 3, wanted: 4, delayMs: 8_000 };
 
+/** The share of runs that end with a busy page, which takes many events. */
+const BUSY_CHANCE = 0.3;
+/** A busy page calls more often than once in a round trip, and its outage is longer than its usual timeout, with any clock. */
+const BUSY = { everyMs: 150, delayMs: 200, timeoutMs: 4_000, minOutageMs: 8_000, maxOutageMs: 15_000, successes: 15 };
+/** With slow clocks, a page waits up to 25 s before it connects again, and the actors of a lost lease need time to move. */
+const MAX_BUSY_RECOVERY_MS = 60_000;
+
 type Operation = (worker: Worker, tab: Tab, room: string) => unknown;
 
 export const createPageWorkload: CreateFeatureWorkload = (context) => new PageWorkload(context);
@@ -98,6 +106,7 @@ class PageWorkload implements FeatureWorkload {
       [4, (_, tab, room) => void this.#listen(tab, room)],
       [5, (worker, _, room) => this.#keys.write(worker, room)],
       [6, (worker, _, room) => this.#subscriptions.publish(worker, room)],
+      [1, () => this.#sendVolatile()],
     ];
     const faults: [number, Operation][] = [
       [4, (worker, tab, room) => void this.#breakDuringCalls(worker, tab, room, tab.prng.pick(MAX_FAULTS_MS))],
@@ -144,6 +153,7 @@ class PageWorkload implements FeatureWorkload {
     await this.#injectLastFaults(worker);
     await Promise.all(this.#tabs.map((tab) => this.#checkServed(worker, tab)));
     if (this.prefersSlowTiming && worker.prng.chance(OUTAGE_CHANCE)) await this.#checkOutage(worker);
+    if (worker.prng.chance(BUSY_CHANCE)) await this.#checkBusyPage(worker);
     for (const room of ROOMS) await this.#subscriptions.publish(worker, room);
     await this.#waitFor(worker, "pages-current", () => this.#keys.findOutdated());
     await this.#waitFor(worker, "topics-exact", () => this.#subscriptions.findMissed());
@@ -232,6 +242,7 @@ class PageWorkload implements FeatureWorkload {
     if (prng.chance(0.9)) prng.pick(cuts)();
     for (let count = 1 + prng.below(MAX_CALLS); count > 0; count--) {
       void this.#calls.call(tab, room);
+      this.#subscriptions.sendVolatile(tab, room);
       await tab.sleep(prng.between(0, MAX_CALL_DISTANCE_MS));
     }
     if (prng.chance(0.1)) void this.#changeToken(tab);
@@ -265,7 +276,12 @@ class PageWorkload implements FeatureWorkload {
     await this.#sendToAll(worker);
   }
 
+  #sendVolatile(): void {
+    for (const tab of this.#tabs) for (const room of ROOMS) this.#subscriptions.sendVolatile(tab, room);
+  }
+
   async #sendToAll(worker: Worker): Promise<void> {
+    this.#sendVolatile();
     await Promise.all(
       ROOMS.flatMap((room) => [this.#subscriptions.publish(worker, room), this.#keys.write(worker, room)]),
     );
@@ -290,7 +306,7 @@ class PageWorkload implements FeatureWorkload {
     const [room = ROOMS[0] ?? ""] = login.current.rooms;
     const waitUntilServed = (): Promise<void> => tab.attempt(room, () => this.#calls.getJournal(tab, room).read());
     const { signal } = new AbortController();
-    void this.#subscriptions.subscribe(tab, room, false, signal);
+    for (const isOfActor of [false, true]) void this.#subscriptions.subscribe(tab, room, isOfActor, signal);
     void this.#keys.watch(tab, room, signal);
     for (let round = 0; round < LAST_ROUNDS; round++) {
       await waitUntilServed();
@@ -406,6 +422,55 @@ class PageWorkload implements FeatureWorkload {
     restore();
     tab.isOffline = false;
     await Promise.all(calls);
+  }
+
+  /** Lets a page keep calling through an outage of its link or of the cluster. Soon all its new calls have to succeed. */
+  async #checkBusyPage(worker: Worker): Promise<void> {
+    const { network, schedule, nowMs, report } = this.#context;
+    const { prng, nodes } = worker;
+    const tab = prng.pick(this.#tabs);
+    const [room] = tab.login.current.rooms;
+    if (room === undefined || tab.isHidden) return;
+    const findOutdated = await this.#subscriptions.countCalls(tab, room);
+    const hosts = this.#servers.running.map((server) => server.worker.process.name);
+    const slowdowns = hosts.flatMap((host) => [
+      network.slowDown(tab.name, host, { delayMs: BUSY.delayMs }),
+      network.slowDown(host, tab.name, { delayMs: BUSY.delayMs }),
+    ]);
+    const clients = hosts.filter((host) => !nodes.includes(host));
+    const outageMs = prng.between(BUSY.minOutageMs, BUSY.maxOutageMs);
+    const endMs = nowMs() + outageMs;
+    schedule(outageMs, prng.chance(0.5) ? network.partition([tab.name], hosts) : network.partition(clients, nodes));
+    if (prng.chance(0.5)) for (const host of hosts) network.reset(tab.name, host, true);
+    const calls: Promise<void>[] = [];
+    const getLimit = prng.pick([
+      () => ({ timeoutMs: BUSY.timeoutMs }),
+      () => ({ timeoutMs: BUSY.timeoutMs * prng.pick([1, 1, 1, 3]) }),
+      () => ({ signal: abortAfter(worker, BUSY.timeoutMs) }),
+    ]);
+    let successes = 0;
+    const call = async (): Promise<void> => {
+      try {
+        await this.#calls.add(tab, room, getLimit(), false, 0);
+      } catch (error) {
+        if (error instanceof Rejection) return;
+        successes = 0;
+        throw error;
+      }
+      successes++;
+    };
+    while ((nowMs() < endMs || successes < BUSY.successes) && nowMs() < endMs + MAX_BUSY_RECOVERY_MS) {
+      calls.push(tab.attempt(room, call));
+      await tab.sleep(BUSY.everyMs);
+    }
+    await Promise.all(calls);
+    if (successes < BUSY.successes)
+      report(
+        "pages-served",
+        `${tab.name} is ${tab.page.state}, and its calls fail ${nowMs() - endMs} ms after an outage`,
+      );
+    await this.#waitFor(worker, "loads-exact", findOutdated);
+    for (const undo of slowdowns) undo();
   }
 
   async #waitFor(

@@ -28,6 +28,9 @@ const MARKER = /<hook (\d+)>/g;
 
 export const markerOf = (run: number): string => `<hook ${run}>`;
 
+/** The text that the methods of a viewer try to save and to send. */
+export const VIEWER_MARKER = "<viewer>";
+
 export class HookChecker {
   /** All runs that have started, by their numbers. */
   readonly runs: HookRun[] = [];
@@ -87,6 +90,7 @@ export class HookChecker {
     const calls = [...(actor?.timers ?? []).map(({ args }) => args), ...sent.map(([, , args]) => args)];
     const parts = [actor?.state, rows, ...calls];
     const text = parts.map((bytes) => (bytes === undefined ? "" : textOf(bytes))).join();
+    if (text.includes(VIEWER_MARKER)) this.#context.report("access-limited", `${name} saves the change of a viewer`);
     const numbers = [...text.matchAll(MARKER)].map(([, number]) => Number(number));
     for (const number of numbers.sort((a, b) => a - b)) if (!this.#saved.has(number)) this.#checkSaved(number);
   }

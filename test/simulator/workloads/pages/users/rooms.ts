@@ -4,8 +4,8 @@ import { type ActorContext, defineActor } from "../../../../../src/features/acto
 import type { Prng } from "../../../engine/prng.ts";
 import type { Worker } from "../../../workload.ts";
 import type { FeatureContext } from "../../features/feature.ts";
-import { ROOMS } from "../login.ts";
-import { type HookChecker, type HookRun, markerOf } from "./hooks.ts";
+import { ROOMS, VIEWER } from "../login.ts";
+import { type HookChecker, type HookRun, markerOf, VIEWER_MARKER } from "./hooks.ts";
 
 const LEAVE_AFTER_MS = [0, 0, 500, 5_000, 5_000, 10_000];
 const IDLE_AFTER_MS = [100, 2_000, 60_000];
@@ -19,6 +19,9 @@ const SCHEDULED_MS = 100;
 /** The id of the actor that the hooks call. */
 const ARCHIVE = "archive";
 
+/** The methods for `load`. */
+export const LOADS = ["read", "peek", "query"] as const;
+
 interface RoomState {
   lines: string[];
   markers: string[];
@@ -31,7 +34,7 @@ export interface RoomData {
 }
 
 export type RoomMessage =
-  | { readonly type: "line"; readonly line: string }
+  | { readonly type: "line"; readonly line: string; readonly padding?: string }
   | { readonly type: "users"; readonly users: readonly string[] }
   | { readonly type: "destroyed" };
 
@@ -51,15 +54,32 @@ export const getActorName = (room: string): string => `${typeOf(room)}/${room}`;
 
 const createState = (): RoomState => ({ lines: [], markers: [], padding: "" });
 
-const read = ({ state, users }: Context): RoomData => ({ lines: state.lines, users });
+/** Returns the users of a line such as "line 7 to ann bob", or null if the line is for all. */
+export const receiversOf = (line: string): string[] | null => line.split(" to ")[1]?.split(" ") ?? null;
+export const isFor = (user: string | null, line: string): boolean =>
+  user === null || (receiversOf(line)?.includes(user) ?? true);
+
+const read = ({ state, users, caller }: Context): RoomData => ({
+  lines: state.lines.filter((line) => isFor(caller, line)),
+  users,
+});
 
 const METHODS = {
   read,
   /** In a server, this method interleaves and takes time, so that broadcasts overtake its result. */
   peek: async (context: Context): Promise<RoomData> => read(context),
-  say({ state, broadcast }: Context, line: string): void {
+  /** In a server, this method needs a database that can be down. */
+  query: async (context: Context): Promise<RoomData> => read(context),
+  say({ state, broadcast }: Context, line: string, paddingBytes = 0): void {
+    const to = receiversOf(line);
     state.lines.push(line);
-    broadcast({ type: "line", line } satisfies RoomMessage);
+    broadcast({ type: "line", line, padding: "x".repeat(paddingBytes) } satisfies RoomMessage, to ? { to } : undefined);
+  },
+  /** Tries to have an effect for a viewer, and so must never return true. A nested call has no caller. */
+  async meddle(context: Context, choice: number): Promise<boolean> {
+    if ((context.caller ?? VIEWER) !== VIEWER) return false;
+    await EFFECTS[Math.floor(choice * EFFECTS.length)]?.(context, VIEWER_MARKER);
+    return true;
   },
   pad(context: Context, bytes: number): void {
     if (bytes === 0) context.destroy();
@@ -89,10 +109,22 @@ const CHANGES: readonly ((context: Context, marker: string) => unknown)[] = [
   ({ schedule }, marker) => schedule({ delayMs: SCHEDULED_MS }, "ignore", [marker]),
 ];
 
+const EFFECTS: typeof CHANGES = [
+  ...CHANGES,
+  (context) => context.destroy(),
+  ({ broadcast }, line) => broadcast({ type: "line", line } satisfies RoomMessage),
+  ({ actor }) => actor(lobby, ARCHIVE).meddle(0),
+  ({ actor }, marker) => actor(lobby, ARCHIVE).ignore([marker]),
+];
+
 export class Rooms {
   readonly leaveAfterMs: number;
   /** While this is false, no hook throws. */
   hasFaults = true;
+  /** Until this time, the method `query` throws. */
+  downUntilMs = 0;
+  /** The size of the padding in the results of `query`, by the user. */
+  readonly loadBytes = new Map<string | null, number>();
   readonly #context: FeatureContext;
   readonly #hooks: HookChecker;
   readonly #idleAfterMs: number;
@@ -114,10 +146,20 @@ export class Rooms {
   /** Returns both types for the process of a server. */
   define(worker: Worker) {
     const peek = (context: Context) => worker.sleep(worker.prng.between(0, MAX_PEEK_MS)).then(() => read(context));
+    const query = async (context: Context) => {
+      if (this.#context.nowMs() < this.downUntilMs) throw new Error("The database is down on purpose.");
+      if (context.caller === VIEWER) await context.actor(lobby, ARCHIVE).read();
+      return { ...read(context), padding: "x".repeat(this.loadBytes.get(context.caller) ?? 0) };
+    };
+    const ignore = ({ caller }: Context, markers: readonly string[]): void => {
+      if (caller !== VIEWER && !markers.includes(VIEWER_MARKER)) return;
+      this.#context.report("access-limited", "a method that is not in forViewers runs for a viewer");
+    };
     const options = {
       ...lobby,
-      methods: { ...METHODS, peek },
+      methods: { ...METHODS, peek, query, ignore },
       interleave: ["peek" as const],
+      forViewers: [...LOADS, "meddle" as const],
       leaveAfterMs: this.leaveAfterMs,
       idleAfterMs: this.#idleAfterMs,
     };

@@ -1,11 +1,11 @@
 /** The subscriptions of pages to rooms. With `load`, a page keeps a copy of the room's data, as the guide shows. */
 
+import { hasCode } from "../../../../../src/platform/errors.ts";
 import { onAbort } from "../../../../../src/platform/runtime/async/abort.ts";
 import type { FeatureContext } from "../../features/feature.ts";
 import type { Tab } from "../tab.ts";
-import { type Room, type RoomData, type RoomMessage, typeOf } from "./rooms.ts";
-
-const LOADS = ["read", "peek"] as const;
+import { VIEWER_MARKER } from "./hooks.ts";
+import { isFor, type LOADS, type Room, type RoomData, type RoomMessage, typeOf } from "./rooms.ts";
 
 interface View {
   readonly tab: Tab;
@@ -13,6 +13,7 @@ interface View {
   isActive: boolean;
   /** Null without `load`, and before the first `onLoad`. */
   data: RoomData | null;
+  loads: number;
 }
 
 export const getRoom = ({ page }: Tab, room: string) => page.actor<Room>(typeOf(room), room);
@@ -34,6 +35,11 @@ export class Views {
     return this.#open.filter((view) => view.tab === tab).map(({ room }) => room);
   }
 
+  /** Returns the first subscription of a tab. */
+  find(tab: Tab): Readonly<View> | undefined {
+    return this.#open.find((view) => view.tab === tab);
+  }
+
   /** Returns the sorted users that a room must have, once each gateway uses the current token of its pages. */
   getUsers(room: string): string[] {
     const subjects = this.#open.filter((view) => view.room === room).map(({ tab }) => tab.login.current.subject);
@@ -41,26 +47,35 @@ export class Views {
   }
 
   /** Subscribes until the signal is aborted, or a token no longer allows the room. */
-  subscribe(tab: Tab, room: string, hasLoad: boolean, signal: AbortSignal): Promise<void> {
-    const view: View = { tab, room, isActive: false, data: null };
+  subscribe(tab: Tab, room: string, load: (typeof LOADS)[number] | null, signal: AbortSignal): Promise<void> {
+    const view: View = { tab, room, isActive: false, data: null, loads: 0 };
+    const startMs = this.#context.nowMs();
+    const hasLoad = load !== null;
     this.#views.add(view);
     return tab.attempt(room, async () => {
       const { promise: ended, resolve, reject } = Promise.withResolvers<void>();
-      const onMessage = (message: unknown): unknown => hasLoad && this.#apply(view, message as RoomMessage);
+      const onMessage = (given: unknown): void => {
+        const message = given as RoomMessage;
+        if (message.type === "line") this.#checkReceiver(tab, startMs, message.line);
+        if (hasLoad) this.#apply(view, message);
+      };
       const onLoad = (data: RoomData): void => {
-        if (view.data !== null) this.#context.count("pageGaps");
+        if (view.loads++ > 0) this.#context.count("pageGaps");
         view.data = data;
       };
       const options = { onError: reject, signal };
       try {
         await (hasLoad
-          ? getRoom(tab, room).subscribe(onMessage, { ...options, load: tab.prng.pick(LOADS), onLoad })
+          ? getRoom(tab, room).subscribe(onMessage, { ...options, load, onLoad })
           : getRoom(tab, room).subscribe(onMessage, { ...options, timeoutMs: Number.POSITIVE_INFINITY }));
         if (hasLoad && view.data === null) this.#report(view, "is subscribed before its first onLoad");
         view.isActive = true;
         onAbort(signal, () => resolve());
         if (signal.aborted) resolve();
         await ended;
+      } catch (error) {
+        // Only the first load ends the subscription if it throws.
+        if (view.data !== null || !hasCode(error, "ACTOR_FAILED")) throw error;
       } finally {
         this.#views.delete(view);
       }
@@ -79,10 +94,16 @@ export class Views {
     for (const { tab, data } of this.#open.filter((view) => view.room === room)) {
       if (data === null) continue;
       const hasUsers = actual.users === undefined || `${data.users.toSorted()}` === `${actual.users.toSorted()}`;
-      if (hasUsers && `${data.lines}` === `${actual.lines}`) continue;
+      const lines = actual.lines.filter((line) => isFor(tab.login.current.subject, line));
+      if (hasUsers && `${data.lines}` === `${lines}`) continue;
       return `${tab.name} has ${JSON.stringify(data)} for room ${room}, instead of ${JSON.stringify(actual)}`;
     }
     return null;
+  }
+
+  #checkReceiver({ name, login }: Tab, sinceMs: number, line: string): void {
+    if (line !== VIEWER_MARKER && login.findSince(sinceMs).some(({ subject }) => isFor(subject, line))) return;
+    this.#context.report("access-limited", `${name} gets the broadcast "${line}"`);
   }
 
   #apply(view: View, message: RoomMessage): void {

@@ -10,14 +10,15 @@ import { INACCURATE_CLOCKS } from "../../../engine/process.ts";
 import type { Invariant } from "../../../invariants.ts";
 import type { Worker } from "../../../workload.ts";
 import type { CreateFeatureWorkload, FeatureContext, FeatureWorkload } from "../../features/feature.ts";
-import { type LoginOptions, ROOMS, type Session } from "../login.ts";
+import { type LoginOptions, ROOMS, type Session, VIEWER } from "../login.ts";
 import { type WebServer, WebServers } from "../servers.ts";
 import { Tab } from "../tab.ts";
 import { HookChecker, type HookRun } from "./hooks.ts";
-import { getActorName, hasHooks, type Room, Rooms, typeOf } from "./rooms.ts";
+import { getActorName, hasHooks, LOADS, type Room, type RoomMessage, Rooms, receiversOf, typeOf } from "./rooms.ts";
+import { checkSlowPage } from "./slow-page.ts";
 import { getRoom, Views } from "./views.ts";
 
-const SUBJECTS = ["ann", "bob", "eve", "joe"];
+const SUBJECTS = ["ann", "bob", "eve", VIEWER];
 const TABS = { min: 2, max: 5 };
 const SERVERS = 2;
 const EXECUTOR_CHANCE = 0.5;
@@ -28,6 +29,9 @@ const MAX_SUBSCRIPTIONS = 4;
 const LOAD_CHANCE = 0.75;
 const MAX_SUBSCRIBED_MS = 20_000;
 const MAX_CUT_MS = 20_000;
+const MAX_DOWN_MS = 10_000;
+/** The share of lines that are only for some users. */
+const PRIVATE_CHANCE = 0.3;
 const LINES = { count: 6, maxDistanceMs: 20 };
 /** The share of runs in which pages end without closing their connections. Waiting for those takes many events. */
 const SILENCE_CHANCE = 0.3;
@@ -89,6 +93,7 @@ class UserWorkload implements FeatureWorkload {
       [2, (_, tab) => void this.#useSession(tab, tab.login.change()).catch(() => {})],
       [2, (_, tab) => this.#breakConnection(tab)],
       [1, (_, tab) => tab.toggle()],
+      [1, () => this.#failLoads()],
       [1, (worker, _, room) => this.#rooms.getPlan(room).isDestroyed && getActor(worker, room).destroy()],
       [1, ({ prng: own }) => this.#endServer(own.pick(this.#servers.running), own.chance(0.5))],
       [1, ({ prng: own }) => own.chance(0.3) && this.#crash(own.next())],
@@ -133,6 +138,7 @@ class UserWorkload implements FeatureWorkload {
     this.#addServers(worker, false);
     await this.#removeFillers(worker, this.#fillers.length);
     await this.#checkRooms(worker);
+    const subscriptions = await Promise.all(ROOMS.map((room) => this.#subscribeInProgram(worker, room)));
     const steps: ((tab: Tab) => unknown)[] = [
       (tab) => this.#checkNoLeave(worker, () => this.#reload(tab)),
       (tab) => this.#checkNoLeave(worker, () => this.#replaceBySecondTab(worker, tab)),
@@ -142,6 +148,9 @@ class UserWorkload implements FeatureWorkload {
       (tab) => tab.login.change(),
       (tab) => this.#closeTab(tab),
       () => this.#crashDuringLines(worker),
+      () => this.#failLoads(),
+      () => this.#checkViewer(worker),
+      () => this.#checkSlowPage(worker),
     ];
     for (let step = 0; step < LAST_STEPS; step++) {
       if (this.#tabs.length === 0) {
@@ -151,6 +160,7 @@ class UserWorkload implements FeatureWorkload {
       await prng.pick(steps)(prng.pick(this.#tabs));
       await this.#checkRooms(worker);
     }
+    await Promise.all(subscriptions.map((subscription) => subscription.close()));
     // No page returns, so nothing calls the rooms any more.
     if (prng.chance(0.7)) this.#crash(1);
     for (const tab of this.#tabs) this.#closeTab(tab);
@@ -250,6 +260,21 @@ class UserWorkload implements FeatureWorkload {
     else schedule(prng.skewed(0, MAX_CUT_MS), network.partition([name], [host], "one-way"));
   }
 
+  /** Lets the pages load again while the database is down. */
+  #failLoads(): void {
+    const { network, prng, nowMs } = this.#context;
+    this.#rooms.downUntilMs = nowMs() + prng.between(0, MAX_DOWN_MS);
+    for (const { name, server } of this.#tabs) if (server) network.reset(name, server.worker.process.name, true);
+  }
+
+  #subscribeInProgram(worker: Worker, room: string) {
+    return getActor(worker, room).subscribe((given) => {
+      const message = given as RoomMessage;
+      if (message.type === "line" && receiversOf(message.line) !== null)
+        this.#context.report("access-limited", `a program gets the broadcast "${message.line}"`);
+    });
+  }
+
   #subscribe(tab: Tab, room: string): void {
     const { prng } = tab;
     if (tab.hasFaults && this.#views.getRooms(tab).length >= MAX_SUBSCRIPTIONS) return;
@@ -257,7 +282,7 @@ class UserWorkload implements FeatureWorkload {
     // No subscription ends by itself during the checks.
     const end = (): unknown => tab.hasFaults && ending.abort();
     if (prng.chance(0.5)) void tab.sleep(prng.skewed(0, MAX_SUBSCRIBED_MS)).then(end);
-    void this.#views.subscribe(tab, room, prng.chance(LOAD_CHANCE), ending.signal);
+    void this.#views.subscribe(tab, room, prng.chance(LOAD_CHANCE) ? prng.pick(LOADS) : null, ending.signal);
   }
 
   /** Lets a page load a room while the room changes. Often the connection breaks during that load. */
@@ -283,12 +308,30 @@ class UserWorkload implements FeatureWorkload {
   }
 
   #sayInPage(tab: Tab, room: string): void {
-    void tab.attempt(room, () => this.#say(getRoom(tab, room)).catch((error) => this.#ignoreFullQuota(error)));
+    const { login, prng } = tab;
+    const startMs = this.#context.nowMs();
+    const isMeddling = login.current.subject === VIEWER && prng.chance(0.7);
+    const ignoreExpected = (error: unknown): void => {
+      const isViewer = login.findUsedSince(startMs).some(({ subject }) => subject === VIEWER);
+      if (!(isViewer && hasCode(error, "FORBIDDEN"))) this.#ignoreFullQuota(error);
+    };
+    const call = () => (isMeddling ? this.#meddle(tab, room) : this.#say(getRoom(tab, room)));
+    void tab.attempt(room, () => call().catch(ignoreExpected));
+  }
+
+  async #meddle(tab: Tab, room: string): Promise<void> {
+    if (!(await getRoom(tab, room).meddle(tab.prng.next()))) return;
+    this.#context.report(
+      "access-limited",
+      `a call of the viewer ${tab.name} tries to change room ${room}, and succeeds`,
+    );
   }
 
   async #say(actor: { say(line: string): Promise<unknown> }): Promise<void> {
+    const { prng } = this.#context;
+    const to = prng.chance(PRIVATE_CHANCE) ? ` to ${prng.pick(SUBJECTS)} ${prng.pick(SUBJECTS)}` : "";
     this.#context.count("actorCalls");
-    await actor.say(`line ${++this.#created}`);
+    await actor.say(`line ${++this.#created}${to}`);
     this.#context.count("actorResponses");
   }
 
@@ -388,6 +431,23 @@ class UserWorkload implements FeatureWorkload {
       if (users.includes(subject) || term !== this.#servers.term) continue;
       this.#context.report("users-exact", `a call of ${tab.name} to room ${room} runs before the join of ${subject}`);
     }
+  }
+
+  /** Checks that a viewer can read, also between the calls with which it tries to change the rooms. */
+  async #checkViewer(worker: Worker): Promise<void> {
+    const tab = this.#openTab({ subject: VIEWER, rooms: ROOMS }, ROOMS);
+    await this.#settleTabs(worker);
+    for (const room of ROOMS) {
+      for (let i = 0; i < LINES.count; i++) this.#sayInPage(tab, room);
+      await getRoom(tab, room).read();
+    }
+  }
+
+  async #checkSlowPage(worker: Worker): Promise<void> {
+    const tab = this.#openTab({ subject: `visitor ${++this.#created}`, rooms: ROOMS }, []);
+    await this.#settleTabs(worker);
+    await checkSlowPage(this.#context, worker, tab, { servers: this.#servers, rooms: this.#rooms, views: this.#views });
+    this.#closeTab(tab);
   }
 
   async #waitFor(
