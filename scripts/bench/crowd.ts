@@ -25,6 +25,8 @@ const SERVER = path.join(import.meta.dirname, "crowd", "server-process.ts");
 const PAGES = path.join(import.meta.dirname, "crowd", "pages-process.ts");
 const VARIABLES = { CONCLAVE_SECRET: createSecret() };
 const PROBE_INTERVAL_MS = 50;
+/** Cursors move far more often than users write. */
+const MOVES_PER_ROUND = 10;
 
 const options = createCommand("npm run bench:crowd --")
   .description("Measures what many pages cost their servers, with Conclave and with Socket.IO. It needs Linux.")
@@ -141,10 +143,10 @@ async function measureCosts(crowd: Crowd): Promise<Pick<CrowdColumn, "all" | "le
     all.missing += rounds * pages - deliveries;
   }
 
-  await crowd.pages("moveCursors", rounds);
+  await crowd.pages("moveCursors", MOVES_PER_ROUND * rounds);
   let moved = { deliveries: 0, expected: 0 };
   const moving = await crowd.measure(async () => {
-    moved = await crowd.pages("moveCursors", rounds);
+    moved = await crowd.pages("moveCursors", MOVES_PER_ROUND * rounds);
   });
   add("volatile_cpu_us", subtractIdle(moving, idle), "cpuUs", moved.deliveries);
   all.missing += moved.expected - moved.deliveries;
