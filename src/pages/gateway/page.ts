@@ -424,7 +424,7 @@ export class Page implements Requester {
     if (id === 0 || this.#open.has(id)) throw new RangeError("a request has the id of another");
     const isUnlisted = request.type === "call" && isFromViewer(user, request) && this.#isForViewers(request) === false;
     const reason = isUnlisted
-      ? `${findDenial(user, "callActor", request.name)} A viewer can call only the methods in \`forViewers\`.`
+      ? `The token allows only viewing this actor, and its \`forViewers\` does not list "${shorten(request.method, 60)}".`
       : findDenial(user, ...accessOf(user, request));
     if (reason !== null) {
       this.#forbid(id, reason);

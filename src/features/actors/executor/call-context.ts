@@ -172,7 +172,7 @@ export class CallContext implements ActorContext<object> {
     if (to?.some((user) => !user.isWellFormed())) throw invalidArgument("A subject must not contain a lone surrogate.");
     const maxBytes = Math.min(MAX_MESSAGE_BYTES, this.#bytesLeft);
     const toBytes = to ? encode("list of users", to, maxBytes).byteLength : 0;
-    const bytes = checkDecodable(encode("message", message, maxBytes - toBytes));
+    const bytes = checkDecodable(encode("broadcast", message, maxBytes - toBytes));
     this.#bytesLeft -= toBytes + bytes.byteLength;
     this.#broadcasts.push(to ? [bytes, to] : [bytes]);
   };

@@ -344,17 +344,19 @@ export class ExecutorRegistration {
       if ((await reply(response)) === 0) await this.#waitForRepetition(response);
     } catch (error) {
       if (!hasCode(error, "TOO_LARGE")) return this.#waitForRepetition(response);
-      this.#warnOfSize(`The result of ${call.name}.${call.method}`, error);
+      const message = this.#warnOfSize(`The result of ${call.name}.${call.method}`, error);
       // If the call was saved, any code but `UNKNOWN_OUTCOME` would wrongly tell the caller that nothing has changed.
       const code = response.type === "done" && response.isSaved ? "UNKNOWN_OUTCOME" : error.code;
-      const failure = { isRejection: false, isPublic: true, code, message: messageOf(error), details: {} };
+      const failure = { isRejection: false, isPublic: true, code, message, details: {} };
       await reply({ type: "failed", error: failure }).catch(() => {});
     }
   }
 
-  /** Only the program can remedy this, and the error goes to a page, if at all. */
-  #warnOfSize(what: string, error: unknown): void {
-    (this.#options.environment.warn ?? warn)("actor-too-large", `${what} can't be sent. ${messageOf(error)}`);
+  /** Only the program can remedy this, and the error goes to a page, if at all. Returns the message. */
+  #warnOfSize(what: string, error: unknown): string {
+    const message = `${what} can't be sent. ${messageOf(error)} Or send the data in smaller parts.`;
+    (this.#options.environment.warn ?? warn)("actor-too-large", message);
+    return message;
   }
 
   /**
