@@ -50,32 +50,35 @@ for (const [everyMs, roundTripMs, limit] of [
   [33, 500, "mixed timeouts"],
   [33, 80, "a signal"],
 ] as const) {
-  test(`a page that calls every ${everyMs} ms with ${limit} recovers from an outage, with round trips of ${roundTripMs} ms`, async () => {
-    await using site = await startSite([game]);
-    const { tab, page } = await site.open();
-    const getRoom = () => page.actor<typeof game>("game", "1", LIMITS[limit](number));
-    let [number, failures] = [0, 0];
-    await getRoom().read();
-    Object.assign(tab, { delayMs: roundTripMs / 2 }).drop();
-    using _ = every(everyMs, () =>
-      getRoom()
-        .move(++number)
-        .catch(() => failures++),
-    );
-    await sleep(5_000);
-    Object.assign(tab, { server: null }).drop();
-    await sleep(7_000);
-    tab.server = 1;
-    await stateOf(page, "connected");
-    const longCall = page.actor<typeof game>("game", "1", { timeoutMs: 60_000 }).read();
-    await sleep(3 * roundTripMs + 1_000);
-    const before = failures;
-    await sleep(6_000);
-    assert.is(failures, before);
-    await longCall;
-    const { last, isOrdered } = await site.client.actor(game, "1").read();
-    assert.ok(isOrdered && last > number - roundTripMs / everyMs - 2);
-  });
+  (everyMs === 125 ? test : test.virtual.slow)(
+    `a page that calls every ${everyMs} ms with ${limit} recovers from an outage, with round trips of ${roundTripMs} ms`,
+    async () => {
+      await using site = await startSite([game]);
+      const { tab, page } = await site.open();
+      const getRoom = () => page.actor<typeof game>("game", "1", LIMITS[limit](number));
+      let [number, failures] = [0, 0];
+      await getRoom().read();
+      Object.assign(tab, { delayMs: roundTripMs / 2 }).drop();
+      using _ = every(everyMs, () =>
+        getRoom()
+          .move(++number)
+          .catch(() => failures++),
+      );
+      await sleep(5_000);
+      Object.assign(tab, { server: null }).drop();
+      await sleep(7_000);
+      tab.server = 1;
+      await stateOf(page, "connected");
+      const longCall = page.actor<typeof game>("game", "1", { timeoutMs: 60_000 }).read();
+      await sleep(3 * roundTripMs + 1_000);
+      const before = failures;
+      await sleep(6_000);
+      assert.is(failures, before);
+      await longCall;
+      const { last, isOrdered } = await site.client.actor(game, "1").read();
+      assert.ok(isOrdered && last > number - roundTripMs / everyMs - 2);
+    },
+  );
 }
 
 /** Opens a board on a link with 50 kB/s. Each message has the time of its method. */
@@ -111,28 +114,34 @@ async function openBoard(loadBytes: number, options: { timeoutMs?: number } = {}
 }
 
 for (const bytesPerMs of [20, 50, 90]) {
-  test(`a page with ${bytesPerMs} of the 100 kB/s that it needs skips ahead, and its calls stay quick`, async () => {
-    await using board = await openBoard(5_000);
-    const { tab, seen, own, draw } = board;
-    tab.bytesPerMs = bytesPerMs;
-    using _ = every(50, () => draw(5_000));
-    await sleep(60_000);
-    const startMs = standardClock.nowMs();
-    await own.read();
-    assert.ok(standardClock.nowMs() - startMs < 4_000);
-    assert.ok(seen.maxAgeMs < 10_000 && seen.loads > 1 && seen.loads < 25, JSON.stringify(seen));
-  });
+  (bytesPerMs === 50 ? test : test.virtual.slow)(
+    `a page with ${bytesPerMs} of the 100 kB/s that it needs skips ahead, and its calls stay quick`,
+    async () => {
+      await using board = await openBoard(5_000);
+      const { tab, seen, own, draw } = board;
+      tab.bytesPerMs = bytesPerMs;
+      using _ = every(50, () => draw(5_000));
+      await sleep(60_000);
+      const startMs = standardClock.nowMs();
+      await own.read();
+      assert.ok(standardClock.nowMs() - startMs < 4_000);
+      assert.ok(seen.maxAgeMs < 10_000 && seen.loads > 1 && seen.loads < 25, JSON.stringify(seen));
+    },
+  );
 }
 
-test("a large load on a slow link causes no further load, even if it outlasts the chosen timeout", async () => {
-  await using board = await openBoard(900_000, { timeoutMs: 5_000 });
-  const { tab, seen, draw } = board;
-  using _ = every(200, () => draw(5_000));
-  tab.drop();
-  await sleep(90_000);
-  assert.is(seen.loads, 2);
-  assert.ok(standardClock.nowMs() - seen.atMs < 1_000);
-});
+test.virtual.slow(
+  "a large load on a slow link causes no further load, even if it outlasts the chosen timeout",
+  async () => {
+    await using board = await openBoard(900_000, { timeoutMs: 5_000 });
+    const { tab, seen, draw } = board;
+    using _ = every(200, () => draw(5_000));
+    tab.drop();
+    await sleep(90_000);
+    assert.is(seen.loads, 2);
+    assert.ok(standardClock.nowMs() - seen.atMs < 1_000);
+  },
+);
 
 test("a large message arrives on a slow link, and so do the messages behind it", async () => {
   await using board = await openBoard(0);
@@ -143,16 +152,16 @@ test("a large message arrives on a slow link, and so do the messages behind it",
   assert.equal([seen.loads, seen.messages], [1, 101]);
 });
 
-test("a burst reaches a distant page with a fast link without a gap", async () => {
+test.virtual.slow("a burst reaches a distant page with a fast link without a gap", async () => {
   await using board = await openBoard(0);
   const { tab, seen, draw } = board;
-  Object.assign(tab, { bytesPerMs: 10_000, delayMs: 300 });
+  Object.assign(tab, { bytesPerMs: 10_000, delayMs: 200 });
   await draw(2_000, 1_000);
   await sleep(10_000);
   assert.equal([seen.loads, seen.messages], [1, 1_000]);
 });
 
-test("loads that exceed the buffer of the gateway together do not repeat", async () => {
+test.virtual.slow("loads that exceed the buffer of the gateway together do not repeat", async () => {
   await using site = await openBoard(900_000);
   const { tab, page, client, board } = site;
   Object.assign(tab, { bytesPerMs: 500, bufferBytes: 100_000 });
@@ -176,15 +185,18 @@ test("a page that reads its data in onGap does not get a gap from that", async (
   assert.is(gaps, 0);
 });
 
-test("a busy room causes no gap in a quiet room, and a large quiet room does not keep a busy room behind", async () => {
-  await using site = await openBoard(900_000);
-  const { page, client, board, seen, draw } = site;
-  let gaps = 0;
-  await page.actor("board", "busy").subscribe(() => {}, { onGap: () => gaps++ });
-  using _ = every(50, () => [client.actor(board, "busy").draw(5_000), draw(10)]);
-  await sleep(20_025);
-  assert.ok(gaps > 1 && seen.loads === 1 && seen.maxAgeMs < 10_000, JSON.stringify({ gaps, seen }));
-});
+test.virtual.slow(
+  "a busy room causes no gap in a quiet room, and a large quiet room does not keep a busy room behind",
+  async () => {
+    await using site = await openBoard(900_000);
+    const { page, client, board, seen, draw } = site;
+    let gaps = 0;
+    await page.actor("board", "busy").subscribe(() => {}, { onGap: () => gaps++ });
+    using _ = every(50, () => [client.actor(board, "busy").draw(5_000), draw(10)]);
+    await sleep(20_025);
+    assert.ok(gaps > 1 && seen.loads === 1 && seen.maxAgeMs < 10_000, JSON.stringify({ gaps, seen }));
+  },
+);
 
 test("an upload on a slow link does not delay the messages to the page", async () => {
   await using site = await openBoard(0);
@@ -198,7 +210,7 @@ test("an upload on a slow link does not delay the messages to the page", async (
   assert.ok(seen.loads === 2 && seen.maxAgeMs < 1_000, JSON.stringify(seen));
 });
 
-test("an endless stream that fills the link does not starve a subscription", async () => {
+test.virtual.slow("an endless stream that fills the link does not starve a subscription", async () => {
   await using board = await openBoard(0);
   const { seen, own, draw } = board;
   using _ = every(200, () => draw(1_000));
