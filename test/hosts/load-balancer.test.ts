@@ -234,9 +234,9 @@ async function talkWithBadClients(ann: User, bob: User, cat: User, chat: Chat): 
     );
     notes.push(`  a minute offline: the lines came ${backMs} ms later; ann has listed: ${lists.join(", ")}`);
 
-    const pauseMs = await readPauseMs();
-    assert.ok(pauseMs > 25_000, `Chromium has paused the timers of the hidden tab for only ${pauseMs} ms`);
-    notes.push(`  hidden tab: its timers have paused for up to ${pauseMs} ms`);
+    // Chromium runs the timers at each full minute, so the longest pause so far depends on when the tab was hidden.
+    while ((await readPauseMs()) <= 25_000) await sleep(1_000);
+    notes.push(`  hidden tab: its timers have paused for up to ${await readPauseMs()} ms`);
     await whileFrozen(cat.page, async () => {
       await untilListed([ann, bob], MAX_LEAVE_MS);
       await conversation.say(bob, [ann, bob]);
