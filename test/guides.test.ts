@@ -3,8 +3,8 @@
 import { existsSync, globSync, readFileSync, statSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import jsr from "../jsr.json" with { type: "json" };
 import manifest from "../package.json" with { type: "json" };
+import { EXPORTS } from "../scripts/release/entries.ts";
 import { parseConfig } from "../src/platform/config/index.ts";
 import { ERROR_CODES } from "../src/platform/errors.ts";
 import { DEFAULT_LIMIT_SETTINGS } from "../src/platform/limits.ts";
@@ -104,14 +104,10 @@ test("the guide to stability classifies each entry point as its doc comment does
   const statuses = new Map(
     rows.flatMap(([, names = "", status]) => matchesIn(names, /`conclave(.*?)`/g).map((name) => [`.${name}`, status])),
   );
-  // jsr.json names each adapter, for which package.json has a pattern.
-  const {
-    "./adapters/*": _adapters,
-    "./package.json": _manifest,
-    ...entries
-  } = { ...manifest.exports, ...jsr.exports };
+  // The guide names each adapter, for which package.json has a pattern.
+  const { "./adapters/*": _adapters, "./package.json": _manifest, ...entries } = { ...manifest.exports, ...EXPORTS };
   assert.equal([...statuses.keys()].sort(), Object.keys(entries).sort());
-  for (const [entry, file] of Object.entries(jsr.exports)) {
+  for (const [entry, file] of Object.entries(EXPORTS)) {
     assert.is(statuses.get(entry), textOf(file).includes("@experimental") ? "experimental" : "stable", entry);
   }
 });

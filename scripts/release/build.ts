@@ -13,9 +13,9 @@ import * as path from "node:path";
 import { promisify } from "node:util";
 import { type BuildOptions, build, type Plugin, type RenderedChunk } from "rolldown";
 import { esmExternalRequirePlugin } from "rolldown/plugins";
-import jsr from "../../jsr.json" with { type: "json" };
 import manifest from "../../package.json" with { type: "json" };
 import { buildPage } from "../../src/live-page/build-page.ts";
+import { EXPORTS } from "./entries.ts";
 import { chunkNames, LIGHT_ENTRIES, lightEntries, machineNames, onlyAscii, plainHttp } from "./loading.ts";
 import { listTracedFiles, THREAD_ENTRIES } from "./tracing.ts";
 
@@ -23,7 +23,7 @@ process.chdir(path.join(import.meta.dirname, "..", ".."));
 
 /** The sources of the modules that programs import, by their names in dist/, such as `tools/testing/index`. */
 const ENTRIES = Object.fromEntries(
-  Object.values(jsr.exports).map((source) => [source.slice("./src/".length, -".ts".length), source]),
+  Object.values(EXPORTS).map((source) => [source.slice("./src/".length, -".ts".length), source]),
 );
 /**
  * The dependencies that are bundled into the package, as far as it uses them. A bundle loads faster, and an old Node

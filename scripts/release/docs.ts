@@ -14,9 +14,9 @@ import {
 } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
-import jsr from "../../jsr.json" with { type: "json" };
 import { invalidArgument } from "../../src/platform/errors.ts";
 import { createCommand, fail } from "../../src/tools/cli/processes/command.ts";
+import { EXPORTS } from "./entries.ts";
 
 const { out, serve } = createCommand("npm run docs --")
   .description("Writes the guides and the API reference as a site.")
@@ -63,14 +63,14 @@ function writeReference(): void {
   for (const name of ["package.json", "src"]) {
     cpSync(path.join(PROJECT, name), path.join(copy, name), { recursive: true });
   }
-  cpSync(path.join(PROJECT, "jsr.json"), path.join(copy, "deno.json"));
+  writeFileSync(path.join(copy, "deno.json"), JSON.stringify({ name: `@${PACKAGE}/${PACKAGE}`, exports: EXPORTS }));
   symlinkSync(path.join(PROJECT, "node_modules"), path.join(copy, "node_modules"), "junction");
   const deno = path.join(PROJECT, "node_modules", "deno", "deno");
-  run(copy, deno, "doc", "--quiet", "--html", `--name=${PACKAGE}`, `--output=${api}`, ...Object.values(jsr.exports));
+  run(copy, deno, "doc", "--quiet", "--html", `--name=${PACKAGE}`, `--output=${api}`, ...Object.values(EXPORTS));
   // `deno doc` omits the name of the package, so `from "client"` has to become `from "conclave/client"`.
   for (const file of globSync("**/*.html", { cwd: api }).map((name) => path.join(api, name))) {
     const text = readFileSync(file, "utf8").replaceAll(/(?<= from &quot;)[^&]+(?=&quot;;)/g, (name) =>
-      name === "." || `./${name}` in jsr.exports ? path.posix.join(PACKAGE, name) : name,
+      name === "." || `./${name}` in EXPORTS ? path.posix.join(PACKAGE, name) : name,
     );
     writeFileSync(file, text);
   }
@@ -78,7 +78,7 @@ function writeReference(): void {
 
 /** Writes a page that links to every name of the reference, so that the search finds them. */
 function writeReferenceIndex(): void {
-  const sections = Object.keys(jsr.exports).flatMap((entry) => {
+  const sections = Object.keys(EXPORTS).flatMap((entry) => {
     const folder = path.posix.join(entry, "~");
     // A member has a page such as `Client.prototype.put.html`.
     const pages = globSync("*.html", { cwd: path.join(api, folder) }).map((file) => path.basename(file, ".html"));

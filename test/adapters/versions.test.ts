@@ -10,7 +10,7 @@ import * as path from "node:path";
 import { Cron } from "croner";
 import pg from "pg";
 import * as assert from "uvu/assert";
-import jsr from "../../jsr.json" with { type: "json" };
+import { EXPORTS } from "../../scripts/release/entries.ts";
 import { createBackend } from "../../src/adapters/bullmq.ts";
 import { runInOneProcess } from "../../src/adapters/croner.ts";
 import { rateLimitStore } from "../../src/adapters/fastify-rate-limit.ts";
@@ -145,7 +145,7 @@ test("the peer dependencies accept any version, so that they never stop an insta
 });
 
 test("the table of versions has each adapter and the installed version of its package", () => {
-  const adapters = Object.keys(jsr.exports).filter((entry) => /adapters|postgres/.test(entry));
+  const adapters = Object.keys(EXPORTS).filter((entry) => /adapters|postgres/.test(entry));
   assert.equal(
     [...new Set(PEERS.map(({ entryPoint }) => entryPoint.replace("conclave", ".")))].sort(),
     adapters.sort(),

@@ -5,9 +5,9 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { EXPORTS } from "../../scripts/release/entries.ts";
 import { suite } from "../support/suite.ts";
 import { createApiPage } from "./api-page.ts";
-import { EXPORTS } from "./from-sources.ts";
 import { PROJECT } from "./packed.ts";
 import { SOURCES_CONFIG, withCompiler } from "./reference.ts";
 

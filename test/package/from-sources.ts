@@ -1,14 +1,10 @@
 /** Lets code that imports the package use the sources instead, so that the package need not be built. */
 
-import { readFileSync } from "node:fs";
 import * as path from "node:path";
 import { pathToFileURL } from "node:url";
+import { EXPORTS } from "../../scripts/release/entries.ts";
 
 const PROJECT = path.join(import.meta.dirname, "..", "..");
-/** The source file of each entry of the package, such as `./client`. */
-export const EXPORTS: Readonly<Record<string, string>> = JSON.parse(
-  readFileSync(path.join(PROJECT, "jsr.json"), "utf8"),
-).exports;
 
 /**
  * Replaces imports of `conclave` and its entries by imports of the source files behind them.

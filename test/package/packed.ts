@@ -81,7 +81,7 @@ export const NPM_OPTIONS = ["--no-audit", "--no-fund", "--no-package-lock", "--p
 export const npmInstall = (project: string, packages: readonly string[]): Promise<string> =>
   run("npm", ["install", ...NPM_OPTIONS, ...packages], project);
 
-const SOURCES = ["scripts", "src", "package.json", "package-lock.json", "jsr.json", "tsconfig.json", ".gitignore"];
+const SOURCES = ["scripts", "src", "package.json", "package-lock.json", "tsconfig.json", ".gitignore"];
 
 /** Copies all that the package is made from. @returns the folder of the copy */
 export function copySources(folderName: string, parent = rootFolder()): string {

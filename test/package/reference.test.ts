@@ -21,10 +21,11 @@ import { pathToFileURL } from "node:url";
 import { format } from "node:util";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
+import { EXPORTS } from "../../scripts/release/entries.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { findDeadLinks, HTML } from "../support/links.ts";
 import { suite } from "../support/suite.ts";
-import { ENDING_PROGRAM, EXPORTS, fromSources } from "./from-sources.ts";
+import { ENDING_PROGRAM, fromSources } from "./from-sources.ts";
 import { PROJECT, run, SKIP_REASON } from "./packed.ts";
 import type { Example } from "./reference.ts";
 

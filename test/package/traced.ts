@@ -2,8 +2,8 @@
 
 import { cpSync } from "node:fs";
 import * as path from "node:path";
+import { EXPORTS } from "../../scripts/release/entries.ts";
 import { installProject, writeFiles } from "../deployments/project.ts";
-import { EXPORTS } from "./from-sources.ts";
 import { createProject, run } from "./packed.ts";
 
 /** The bodies of the programs, in which `load` stands for `import` or `require`. Each program prints its results. */

@@ -76,9 +76,6 @@ const MAX_REQUESTS = 100_000;
 const abortedError = (signal: AbortSignal): ConclaveError =>
   new ConclaveError("ABORTED", "The call was aborted.", { cause: signal.reason });
 
-/** Every runtime has this global, but the type check of JSR does not know it. */
-declare const console: { error(error: unknown): void };
-
 export const logError = (error: ConclaveError): void => console.error(error);
 
 export class Requests implements ConnectionUser {

@@ -2,7 +2,7 @@
 
 import * as path from "node:path";
 import { type Symbol as Named, SignatureKind, SymbolFlags, type Type } from "typescript/unstable/sync";
-import { EXPORTS } from "../../package/from-sources.ts";
+import { EXPORTS } from "../../../scripts/release/entries.ts";
 import { PROJECT } from "../../package/packed.ts";
 import { SOURCES_CONFIG, withCompiler } from "../../package/reference.ts";
 

@@ -92,9 +92,6 @@ function escapeKey(key: string): string {
 
 const unescapeKey = (escaped: string): string => (escaped.charCodeAt(0) === SLASH ? escaped.slice(1) : escaped);
 
-/** Every runtime has this global, but the type check of JSR does not know it. */
-declare const crypto: { getRandomValues(array: Int32Array): Int32Array };
-
 /** Created on first use, because some platforms forbid random numbers while a module loads. */
 let seed: Int32Array | undefined;
 

@@ -16,7 +16,7 @@ export type ThreadFile =
 const SOURCES = /^(file:.*)\/platform\/runtime\/thread\/[^/]*\.ts(\?.*)?$/;
 const BUILD = /^(file:.*\/dist)(\/require)?\/chunks\/[^/]*$/;
 
-// CommonJS bundles have no `import.meta.url`, and Deno does not know its type when it checks this package for JSR.
+// CommonJS bundles have no `import.meta.url`.
 const getOwnUrl = (): string => (import.meta as { readonly url?: string }).url ?? "";
 
 /** Whether this is the build for `require`, which Jest and Node before 20.19 load. */
@@ -32,5 +32,5 @@ export function findThreadFile(file: ThreadFile): string {
   if (sources !== undefined) return fileURLToPath(`${sources}/${file}`);
   const [, dist] = BUILD.exec(getOwnUrl()) ?? [];
   if (dist !== undefined) return fileURLToPath(`${dist}/chunks/${file.replace(/^.*\/(.*)\.ts$/, "$1.js")}`);
-  throw new Error("Conclave is not loaded from its files, as in a bundle or from JSR");
+  throw new Error("Conclave is not loaded from its files, as in a bundle");
 }
