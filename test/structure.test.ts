@@ -39,7 +39,7 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "transport/": ["valibot"],
   "platform/codec/payload-checksum.ts": ["node:zlib"],
   "machine/digest.ts": ["node:crypto"],
-  "live-page/build-page.ts": ["node:*"],
+  "live-page/build-page.ts": ["node:*", "rolldown"],
   "live-page/browser/template.ts": ["lit-html", "lit-html/directives/keyed.js"],
   "features/schedule/cron.ts": ["croner"],
   "features/queue/worker/threads/conclave-job.ts": ["node:worker_threads"],

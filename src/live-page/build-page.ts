@@ -1,33 +1,30 @@
 /** Builds the live page: one HTML document that contains its styles, its script and its Content Security Policy. */
 
-import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
+import { readFileSync } from "node:fs";
 import * as path from "node:path";
-import { promisify } from "node:util";
+import { build } from "rolldown";
 
-/**
- * The path of Bun, which is called `bun.exe` on every system. On Windows, `node_modules/.bin` has only shell scripts.
- */
-const BUN = path.join(import.meta.dirname, "..", "..", "node_modules", "bun", "bin", "bun.exe");
+const FOLDER = path.join(import.meta.dirname, "browser");
+const LICENCE = "/*! Contains lit-html. Copyright 2017 Google LLC. SPDX-License-Identifier: BSD-3-Clause */";
+const STYLE_LINK = /<link rel="stylesheet" href="(.+?)">\s*/g;
 
-/** The options of `Bun.build`. With `compile`, it writes scripts and styles into the document. */
-const OPTIONS = {
-  entrypoints: [path.join(import.meta.dirname, "browser", "index.html")],
-  target: "browser",
-  compile: true,
-  minify: true,
-  banner: "/*! Contains lit-html. Copyright 2017 Google LLC. SPDX-License-Identifier: BSD-3-Clause */",
-};
+const read = (file: string): string => readFileSync(path.join(FOLDER, file), "utf8");
 
-/**
- * Builds the page in a child process, so that a node that runs from the sources does not keep a bundler in its memory.
- */
 export async function buildPage(): Promise<string> {
-  const program = `await Bun.write(Bun.stdout, (await Bun.build(${JSON.stringify(OPTIONS)})).outputs[0])`;
-  // Otherwise Bun chooses the development builds of dependencies.
-  const env = { ...process.env, NODE_ENV: "production" };
-  const { stdout } = await promisify(execFile)(BUN, ["--eval", program], { env, maxBuffer: 2 ** 24 });
-  return stdout.replace("<title>", `<meta http-equiv="content-security-policy" content="${policyOf(stdout)}">$&`);
+  const { output } = await build({
+    input: path.join(FOLDER, "main.ts"),
+    platform: "browser",
+    write: false,
+    output: { minify: true, comments: false, postBanner: LICENCE },
+  });
+  const template = read("index.html");
+  const styles = [...template.matchAll(STYLE_LINK)].map(([, file = ""]) => read(file)).join("");
+  const html = template
+    .replaceAll(STYLE_LINK, "")
+    .replace("</head>", () => `<style>${styles}</style></head>`)
+    .replace(' src="main.ts">', () => `>${output[0].code}`);
+  return html.replace("<title>", `<meta http-equiv="content-security-policy" content="${policyOf(html)}">$&`);
 }
 
 /**
