@@ -3,7 +3,7 @@
  * increase can't hide. The expected values are the table in the guide. `COSTS=write` updates that table.
  */
 
-// @node-only
+// @node-only @other-packages
 
 import { readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";

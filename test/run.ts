@@ -4,7 +4,9 @@
  *
  *     node test/run.ts [PATTERN...] [--full] [--slow-only] [--virtual-only] [--without TAG] [--list]
  *
- * - PATTERN selects the files whose path contains it.
+ * Without arguments, it needs only the packages that `npm ci` installs, and prints one line for each folder.
+ *
+ * - PATTERN selects the files whose path contains it, and prints one line for each file.
  * - `--full` includes slow tests (`test.slow` in support/suite.ts), and gives random tests all their values.
  * - `--slow-only`, with `--full`, leaves out the tests that a run without `--full` covers.
  * - `--virtual-only` runs only the quick tests in virtual time, for example with another `CONCLAVE_TEST_SEED`.
@@ -16,6 +18,8 @@ import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { parseArgs } from "node:util";
+import { ProgressLine } from "../scripts/bench/progress-line.ts";
+import { installPackages } from "./packages/install.ts";
 import { findTestFiles, parseTag, readTestFile, type Tag, type TestFile, type TestKind } from "./support/test-files.ts";
 import { type FileRun, TestProcess } from "./support/test-process.ts";
 
@@ -24,6 +28,7 @@ const RUNTIME = "Deno" in globalThis ? "deno" : "Bun" in globalThis ? "bun" : "n
 const SEED = process.env["CONCLAVE_TEST_SEED"];
 
 interface Result {
+  readonly file: string;
   readonly passed: number;
   readonly skipped: number;
   readonly failed: number;
@@ -48,8 +53,11 @@ function findTagsOfOtherRuntimes(): Tag[] {
 
 const without = [...values.without.map((word) => parseTag(word, "--without")), ...findTagsOfOtherRuntimes()];
 if (!values.full) without.push("slow");
+const isPlainRun = RUNTIME === "node" && !values.full && !values["virtual-only"] && positionals.length === 0;
+if (isPlainRun) without.push("other-packages");
 /** Returns true if `npm test` omits or shortens tests of the file that are not added as slow. */
-const needsAllTests = (file: TestFile): boolean => file.hasShortenedTests || file.tags.has("slow");
+const needsAllTests = (file: TestFile): boolean =>
+  file.hasShortenedTests || file.tags.has("slow") || file.tags.has("other-packages");
 const files = findTestFiles()
   .filter((name) => positionals.length === 0 || positionals.some((pattern) => name.includes(pattern)))
   .map(readTestFile)
@@ -84,6 +92,27 @@ function selectTests(file: TestFile): TestKind[] {
 }
 
 const results: Result[] = [];
+const progress = new ProgressLine({ isSilent: process.stderr.isTTY !== true });
+const showsEachFile = values.full || positionals.length > 0;
+
+/** Returns `raft/` for `raft/golden.test.ts`. The files directly in test/ count as one folder. */
+const folderOf = (file: string): string => /^[^/]+\//.exec(file)?.[0] ?? "*.test.ts";
+
+const sum = (some: readonly Result[], count: "passed" | "skipped" | "failed"): number =>
+  some.reduce((total, result) => total + result[count], 0);
+
+function summarize(title: string, some: readonly Result[]): string {
+  const [passed, skipped, failed] = [sum(some, "passed"), sum(some, "skipped"), sum(some, "failed")];
+  const counts = [`${passed} passed`, skipped > 0 && `${skipped} skipped`, failed > 0 && `${failed} FAILED`];
+  return `${failed > 0 ? "✘" : "✔"} ${title}: ${counts.filter(Boolean).join(", ")}`;
+}
+
+/** Prints the line of a folder, if all of its files have run. */
+function reportFolder(name: string): void {
+  const finished = results.filter(({ file }) => folderOf(file) === name);
+  if (finished.length === files.filter((file) => folderOf(file.name) === name).length)
+    console.log(summarize(name, finished));
+}
 
 function report(file: string, run: FileRun, earlierFiles: readonly string[]): void {
   const { output, hasExited, seconds, cpuSeconds } = run;
@@ -92,19 +121,22 @@ function report(file: string, run: FileRun, earlierFiles: readonly string[]): vo
   const skipped = numberAfter(output, "Skipped");
   // A file also fails if its process crashes or runs no tests.
   const failed = Math.max(total - passed, hasExited || total + skipped === 0 ? 1 : 0);
-  results.push({ passed, skipped, failed });
-  const counts = [`${passed} passed`, skipped > 0 && `${skipped} skipped`, failed > 0 && `${failed} FAILED`];
+  const result = { file, passed, skipped, failed };
+  results.push(result);
+  progress.clear();
   const times = `${seconds.toFixed(1)} s${cpuSeconds === null ? "" : `, CPU ${cpuSeconds.toFixed(1)} s`}`;
-  console.log(`${failed > 0 ? "✘" : "✔"} ${file}: ${counts.filter(Boolean).join(", ")} (${times})`);
+  if (showsEachFile || failed > 0) console.log(`${summarize(file, [result])} (${times})`);
   if (failed > 0) {
     console.log(output);
     if (!hasExited && total + skipped === 0) console.log("  The file has run no test. Does it end with `test.run()`?");
     if (SEED !== undefined) console.log(`  To repeat it: CONCLAVE_TEST_SEED=${SEED} npx node test/${file}`);
     if (earlierFiles.length > 0) console.log(`  Its process had already run: ${earlierFiles.join(" ")}\n`);
-    return;
+  } else if (showsEachFile) {
+    const notes = output.split("\n").filter((line) => /^(skipped|note): /.test(line));
+    for (const note of notes) console.log(`  ${note.replace(/^note: /, "")}`);
   }
-  const notes = output.split("\n").filter((line) => /^(skipped|note): /.test(line));
-  for (const note of notes) console.log(`  ${note.replace(/^note: /, "")}`);
+  if (!showsEachFile) reportFolder(folderOf(file));
+  progress.show(() => `${results.length} of ${files.length} files have run`);
 }
 
 async function runFiles(queue: TestFile[], atOnce: number): Promise<void> {
@@ -138,6 +170,7 @@ if (values.list) {
   process.exit(0);
 }
 
+if (values.full || files.some((file) => file.tags.has("other-packages"))) installPackages();
 await runFiles(
   files.filter((file) => !isAlone(file)),
   // Slow tests mostly wait for sockets, disks and timers; the others mostly compute.
@@ -145,13 +178,13 @@ await runFiles(
 );
 await runFiles(files.filter(isAlone), 1);
 
-const sum = (pick: (result: Result) => number): number => results.reduce((total, result) => total + pick(result), 0);
-const failed = sum((result) => result.failed);
+progress.clear();
+const [passed, failed] = [sum(results, "passed"), sum(results, "failed")];
 console.log(`\nuvu on ${path.basename(process.execPath)}:`);
-console.log(`  Total:     ${sum((result) => result.passed + result.failed)}`);
-console.log(`  Passed:    ${sum((result) => result.passed)}`);
+console.log(`  Total:     ${passed + failed}`);
+console.log(`  Passed:    ${passed}`);
 console.log(
-  `  Skipped:   ${sum((result) => result.skipped)}${values.full ? "" : ' ("npm run test:full" includes slow tests)'}`,
+  `  Skipped:   ${sum(results, "skipped")}${values.full ? "" : ' ("npm run test:full" includes slow tests)'}`,
 );
-console.log(`${sum((result) => result.passed)} passed, ${failed} failed`);
+console.log(`${passed} passed, ${failed} failed`);
 process.exitCode = failed > 0 ? 1 : 0;

@@ -1,6 +1,6 @@
 /** The adapters, with the packages that they are for. */
 
-// @every-runtime
+// @every-runtime @other-packages
 
 import Keyv from "keyv";
 import * as assert from "uvu/assert";

@@ -1,5 +1,7 @@
 /** The adapter for `node-cron`, with several clients of one cluster. */
 
+// @other-packages
+
 import cron, { type ScheduledTask, type TaskContext, type TaskFn, type TaskOptions } from "node-cron";
 import * as assert from "uvu/assert";
 import { type CronCoordinatorOptions, cronCoordinator } from "../../src/adapters/node-cron.ts";

@@ -1,5 +1,6 @@
 /** The spans of commands, queries, locks and jobs, with the SDK of OpenTelemetry. */
 
+// @other-packages
 // @own-process: it registers a global tracer.
 
 import { AsyncLocalStorage } from "node:async_hooks";

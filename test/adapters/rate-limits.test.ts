@@ -1,5 +1,7 @@
 /** The adapters for rate limits, with the packages that they are for. */
 
+// @other-packages
+
 import { RateLimiterMemory, RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
 import * as assert from "uvu/assert";
 import { rateLimitStore } from "../../src/adapters/fastify-rate-limit.ts";

@@ -3,6 +3,8 @@
  * server on this host.
  */
 
+// @other-packages
+
 import { Redis } from "ioredis";
 import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../scripts/bench/etcd-cluster.ts";

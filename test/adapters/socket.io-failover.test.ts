@@ -1,5 +1,7 @@
 /** The adapter for Socket.IO when the process of the leader dies. */
 
+// @other-packages
+
 import { Server } from "socket.io";
 import * as assert from "uvu/assert";
 import { createAdapter } from "../../src/adapters/socket.io.ts";

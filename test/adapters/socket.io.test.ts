@@ -1,5 +1,7 @@
 /** The adapter for Socket.IO, with real servers and clients. */
 
+// @other-packages
+
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";

@@ -3,13 +3,14 @@
 // @node-only
 // @own-process: it changes the current folder, and needs a process that has not loaded the packages.
 
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import * as path from "node:path";
 import { Cron } from "croner";
 import pg from "pg";
 import * as assert from "uvu/assert";
+import manifest from "../../package.json" with { type: "json" };
 import { EXPORTS } from "../../scripts/release/entries.ts";
 import { createBackend } from "../../src/adapters/bullmq.ts";
 import { runInOneProcess } from "../../src/adapters/croner.ts";
@@ -22,12 +23,10 @@ import { openDriver } from "../../src/backends/postgres/driver.ts";
 import type { Client } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { afterTest, virtualSuite } from "../support/suite.ts";
-import { PEERS } from "../support/tested-versions.ts";
+import { PEERS, PINNED_VERSIONS } from "../support/tested-versions.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";
 
 const test = virtualSuite("adapters: versions of packages");
-
-const MANIFEST = JSON.parse(readFileSync(new URL("../../package.json", import.meta.url), "utf8"));
 
 /** Moves the process into an empty project. Returns a function that adds an empty package, and returns its file. */
 function enterProject() {
@@ -112,7 +111,7 @@ test("the next major version of BullMQ is rejected, and an untested minor versio
   const [install, warnings] = [enterProject(), collectWarningsStartingWith("BullMQ")];
   install("bullmq", "7.0.0");
   assert.throws(() => createBackend(cluster.client), /for BullMQ 6, and the program's version is 7.0.0/);
-  for (const version of [MANIFEST.devDependencies.bullmq, "6.100.0", "6.101.0"]) {
+  for (const version of [PINNED_VERSIONS["bullmq"] ?? "", "6.100.0", "6.101.0"]) {
     install("bullmq", version);
     createBackend(cluster.client);
   }
@@ -141,7 +140,7 @@ test.real("the storage in PostgreSQL rejects an old version of pg", async () => 
 });
 
 test("the peer dependencies accept any version, so that they never stop an installation", () => {
-  assert.equal(new Set(Object.values(MANIFEST.peerDependencies)), new Set(["*"]));
+  assert.equal(new Set(Object.values(manifest.peerDependencies)), new Set(["*"]));
 });
 
 test("the table of versions has each adapter and the installed version of its package", () => {
@@ -150,9 +149,8 @@ test("the table of versions has each adapter and the installed version of its pa
     [...new Set(PEERS.map(({ entryPoint }) => entryPoint.replace("conclave", ".")))].sort(),
     adapters.sort(),
   );
-  const installed = { ...MANIFEST.dependencies, ...MANIFEST.devDependencies };
   // The tests that need another package or version install the version that the table names.
-  for (const { name, tested } of PEERS) assert.is(tested[0], installed[name] ?? tested[0], name);
+  for (const { name, tested } of PEERS) assert.is(tested[0], PINNED_VERSIONS[name] ?? tested[0], name);
 });
 
 test.run();

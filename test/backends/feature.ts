@@ -3,6 +3,7 @@
 import * as assert from "uvu/assert";
 import type { Client, JoinOptions } from "../../src/index.ts";
 import { hasCode } from "../../src/platform/errors.ts";
+import type { Suite } from "../support/suite.ts";
 
 export type Clients = readonly [Client, Client, Client];
 
@@ -79,4 +80,31 @@ export async function callDuringFailover<T>(
   });
   await Promise.all(all);
   return { results, unknown };
+}
+
+export interface SharedTests {
+  readonly features: readonly Feature[];
+  /** Those of the features that the backend does not have. */
+  readonly lacks?: readonly Feature[];
+}
+
+const withoutLinks = (markdown: string): string => markdown.replace(/\[([^\]]+)\]\([^)]+\)/g, "$1");
+
+/** Adds the tests of the features. @param add gets whether the test needs real time */
+export function addSharedTests(
+  { features, lacks = [] }: SharedTests,
+  add: (isReal: boolean) => Suite["slow"],
+  open: OpenStore,
+): void {
+  for (const feature of features) {
+    const test = (name: string, body: Body, { setup = {}, isReal = false }: TestOptions = {}): void =>
+      add(isReal)(`${withoutLinks(feature.title)}: ${name}`, async () => {
+        // A body that takes only the clients has no `killLeader`.
+        await using store = await open(setup, body.length > 1);
+        await body(store.clients, store, open);
+      });
+    if (!lacks.includes(feature)) feature.addTests(test);
+    else if (feature.ifMissing !== undefined) test("this backend does not have the feature", feature.ifMissing);
+    else throw new Error(`${feature.title} needs ifMissing, because a backend lacks it`);
+  }
 }

@@ -1,5 +1,7 @@
 /** The table of features and backends in the guide is generated from the shared suite. */
 
+// @other-packages
+
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";

@@ -1,6 +1,6 @@
 /** The application of the guide to NestJS, NestJS as process 1 of a container, and a CommonJS script with BullMQ. */
 
-// @full-tier @node-only
+// @full-tier @node-only @other-packages
 
 import { spawnSync } from "node:child_process";
 import { readFileSync, rmSync } from "node:fs";
@@ -13,17 +13,16 @@ import { POLL_MS } from "../end-to-end/cluster.ts";
 import { PROJECT } from "../package/packed.ts";
 import { PostgresServer } from "../support/postgres.ts";
 import { afterTest, suite } from "../support/suite.ts";
-import { testedVersionsOf } from "../support/tested-versions.ts";
+import { PINNED_VERSIONS, testedVersionsOf } from "../support/tested-versions.ts";
 import { binOf, programOf, quote, readGuide, start } from "./guide.ts";
 import { installProject, removeAll, run, writeFiles } from "./project.ts";
 
-const { devDependencies } = JSON.parse(readFileSync(path.join(PROJECT, "package.json"), "utf8"));
 const GUIDE = "move-a-nestjs-application";
 const NEST = ["bullmq", "common", "core", "platform-express"].map((name) => `@nestjs/${name}`);
 const SHARED = [...NEST, "@types/node", "bullmq", "pg", "reflect-metadata", "rxjs"];
 const OF_TABLE = ["@nestjs/cache-manager", "@nestjs/throttler", "cache-manager"];
 const PINNED = {
-  ...Object.fromEntries(SHARED.map((name) => [name, devDependencies[name]])),
+  ...Object.fromEntries(SHARED.map((name) => [name, PINNED_VERSIONS[name]])),
   ...Object.fromEntries(OF_TABLE.map((name) => [name, testedVersionsOf(name)[0]])),
   "@nestjs/platform-socket.io": "12.8.0",
   "@nestjs/testing": "12.6.3",

@@ -1,6 +1,6 @@
 /** The shared suite through PgBouncer in transaction mode, where no notification arrives. */
 
-// @full-tier @node-only @alone
+// @full-tier @node-only @alone @other-packages
 
 import { addPostgresTests } from "../backends/postgres/shared.ts";
 import { sharedPostgres } from "../support/postgres.ts";

@@ -1,5 +1,6 @@
 /** A user with a token attacks the actors of the guides and examples that pages can call. */
 
+// @other-packages
 // @node-only: it imports TypeScript files that it has written.
 
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";

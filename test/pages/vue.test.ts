@@ -1,5 +1,7 @@
 /** A page that keeps its client and its data in the reactive objects of Vue, which are proxies. */
 
+// @other-packages
+
 import { reactive, readonly, ref } from "@vue/reactivity";
 import * as assert from "uvu/assert";
 import { hasCode, Rejection } from "../../src/browser.ts";

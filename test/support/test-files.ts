@@ -14,6 +14,8 @@ const TAGS = [
   "slow",
   /** The file's slow tests take so long that only `.ci/run --full` runs them. */
   "full-tier",
+  /** The file needs packages of test/packages, so a plain `npm test` leaves it out. Slow tests need no such tag. */
+  "other-packages",
   /** The file never runs on Deno or Bun, because it does not depend on the runtime, or because it starts Node. */
   "node-only",
   /** The file's tests in virtual time are part of the sample that runs on Deno and Bun even without `--full`. */

@@ -1,6 +1,6 @@
 /** Calls of BullMQ wait for a cluster that is away, as they wait for Redis. */
 
-// @node-only
+// @node-only @other-packages
 
 import { Queue } from "bullmq";
 import * as assert from "uvu/assert";

@@ -1,6 +1,6 @@
 /** Tests how the backend for BullMQ gets its client, and when it closes the client. */
 
-// @node-only
+// @node-only @other-packages
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { once } from "node:events";

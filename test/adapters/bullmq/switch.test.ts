@@ -1,6 +1,6 @@
 /** The programs with which the guide moves from Redis to Conclave and back lose no job and no scheduler. */
 
-// @node-only
+// @node-only @other-packages
 
 import { execFile } from "node:child_process";
 import { once } from "node:events";

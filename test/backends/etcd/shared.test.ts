@@ -6,7 +6,8 @@ import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
 import { connect } from "../../../src/backends/etcd/index.ts";
 import { suite } from "../../support/suite.ts";
 import type { Clients, Store } from "../feature.ts";
-import { addSharedTests, ETCD } from "../suite.ts";
+import { addSharedTests } from "../feature.ts";
+import { ETCD, FEATURES } from "../suite.ts";
 
 const test = suite("backends: etcd");
 
@@ -33,7 +34,7 @@ async function open(): Promise<Store> {
 }
 
 if (NO_ETCD !== null) test.skip("a program behaves the same with etcd", NO_ETCD);
-else addSharedTests(ETCD, () => test.slow, open);
+else addSharedTests({ features: FEATURES, lacks: ETCD.lacks }, () => test.slow, open);
 
 test.after(async () => (await starting)?.close());
 

@@ -8,7 +8,8 @@ import { realEnvironment } from "../../../src/platform/runtime/real-environment.
 import { skipStalls } from "../../support/steady-clock.ts";
 import { afterTest, type Suite } from "../../support/suite.ts";
 import type { Setup, Store } from "../feature.ts";
-import { addSharedTests, POSTGRES } from "../suite.ts";
+import { addSharedTests } from "../feature.ts";
+import { FEATURES, POSTGRES } from "../suite.ts";
 
 let schemas = 0;
 
@@ -42,7 +43,7 @@ async function open(url: string, { restore, ...program }: Setup): Promise<Store>
 
 export function addPostgresTests(test: Suite, getUrl: () => Promise<string>): void {
   addSharedTests(
-    POSTGRES,
+    { features: FEATURES, lacks: POSTGRES.lacks },
     () => test.slow,
     async (setup) => open(await getUrl(), setup),
   );

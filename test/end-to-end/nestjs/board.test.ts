@@ -1,6 +1,6 @@
 /** bull-board in an application of NestJS, in a browser. */
 
-// @full-tier @node-only @alone
+// @full-tier @node-only @alone @other-packages
 
 import type { Page } from "playwright-core";
 import * as assert from "uvu/assert";

@@ -1,6 +1,6 @@
 /** An application of NestJS with BullMQ, whose processes are killed and stopped. */
 
-// @full-tier @node-only @alone
+// @full-tier @node-only @alone @other-packages
 
 import * as assert from "uvu/assert";
 import { connect } from "../../../src/index.ts";

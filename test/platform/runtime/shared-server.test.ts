@@ -6,7 +6,6 @@ import * as http2 from "node:http2";
 import * as https from "node:https";
 import * as net from "node:net";
 import * as tls from "node:tls";
-import { Server as SocketIo } from "socket.io";
 import * as assert from "uvu/assert";
 import { WebSocketServer } from "ws";
 import type { Listener, ListenOptions } from "../../../src/platform/runtime/environment.ts";
@@ -131,7 +130,8 @@ for (const isFirst of [true, false]) {
   });
 }
 
-test("Socket.IO does not close the connection of a gateway as an unanswered upgrade", async () => {
+test.slow("Socket.IO does not close the connection of a gateway as an unanswered upgrade", async () => {
+  const { Server: SocketIo } = await import("socket.io");
   const server = createServer();
   const port = await listening(server);
   const gateway = await attach(server);

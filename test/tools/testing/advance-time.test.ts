@@ -3,7 +3,6 @@
 // @every-runtime
 
 import { Cron } from "croner";
-import cron from "node-cron";
 import * as assert from "uvu/assert";
 import { runInOneProcess } from "../../../src/adapters/croner.ts";
 import { cronCoordinator } from "../../../src/adapters/node-cron.ts";
@@ -116,6 +115,7 @@ test("a schedule adds its job on each day, and a failed job is repeated after it
 });
 
 test.virtual.slow("a job of croner or node-cron runs once for each time, until it is stopped", async () => {
+  const cron = await import("node-cron");
   await using cluster = await testCluster({ startAt: START });
   const runs: string[] = [];
   const onError = (error: Error): void => void runs.push(error.message);
