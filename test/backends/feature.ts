@@ -29,7 +29,7 @@ export type OpenStore = (setup: Setup, hasFailover?: boolean) => Promise<Store>;
 
 export type Body = (clients: Clients, store: Store, open: OpenStore) => Promise<void>;
 
-export interface TestOptions {
+interface TestOptions {
   readonly setup?: Setup;
   /** True if the test uses sockets or files of its own, so that it can't run in virtual time. */
   readonly isReal?: boolean;
@@ -82,7 +82,7 @@ export async function callDuringFailover<T>(
   return { results, unknown };
 }
 
-export interface SharedTests {
+interface SharedTests {
   readonly features: readonly Feature[];
   /** Those of the features that the backend does not have. */
   readonly lacks?: readonly Feature[];

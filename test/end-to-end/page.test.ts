@@ -1,6 +1,6 @@
 /** The live page of real nodes, in a browser. */
 
-// @alone
+// @alone @other-packages
 
 import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";

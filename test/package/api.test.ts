@@ -1,6 +1,6 @@
 /** The page with the whole public API is up to date, so that each change of the API shows in the diff of that page. */
 
-// @node-only
+// @node-only @other-packages
 
 import { readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
