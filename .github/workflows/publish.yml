@@ -1,4 +1,4 @@
-# "Make a release" in CONTRIBUTING.md says what this workflow needs.
+# "Make a release" in scripts/release/README.md says what this workflow needs.
 name: Publish
 
 on:
@@ -36,8 +36,32 @@ jobs:
           path: "*.tgz"
           if-no-files-found: error
 
+  site:
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    permissions:
+      contents: read
+      pages: read
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24
+      - id: pages
+        uses: actions/configure-pages@v5
+      - run: npm ci
+      - run: npm run docs -- --base "$BASE/"
+        env:
+          BASE: ${{ steps.pages.outputs.base_path }}
+      - uses: actions/upload-pages-artifact@v4
+        with:
+          path: docs
+          retention-days: 7 # A failed part of the tests may be repeated on another day.
+
   test:
-    needs: pack
+    needs: [pack, site]
     uses: ./.github/workflows/full.yml
 
   npm:
@@ -60,3 +84,32 @@ jobs:
         env:
           NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
       - run: npm publish ./*.tgz --provenance --access public
+
+  github:
+    needs: test
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          name: package
+      - name: Create the release, with the packed file
+        run: |
+          notes="See [the changelog]($GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
+          gh release create "$GITHUB_REF_NAME" ./*.tgz --verify-tag --notes "$notes"
+        env:
+          GH_REPO: ${{ github.repository }}
+          GH_TOKEN: ${{ github.token }}
+
+  pages:
+    needs: test
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    environment: github-pages
+    permissions:
+      id-token: write
+      pages: write
+    steps:
+      - uses: actions/deploy-pages@v4

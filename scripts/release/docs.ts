@@ -18,9 +18,10 @@ import { invalidArgument } from "../../src/platform/errors.ts";
 import { createCommand, fail } from "../../src/tools/cli/processes/command.ts";
 import { EXPORTS } from "./entries.ts";
 
-const { out, serve } = createCommand("npm run docs --")
+const { out, base, serve } = createCommand("npm run docs --")
   .description("Writes the guides and the API reference as a site.")
   .option("--out <dir>", "a new folder for the site; by default docs, which is replaced")
+  .option("--base <path>", "the path of the site on its server, such as /conclave/", "/")
   .option("--serve", "then serve the site on this computer, until Ctrl-C")
   .parse()
   .opts();
@@ -152,8 +153,8 @@ writeFileSync(path.join(site, ".vitepress", "sidebar.json"), JSON.stringify(read
 run(site, "npm", "ci", "--include=dev", "--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund");
 const vitepress = path.join(site, "node_modules", "vitepress", "bin", "vitepress.js");
 const built = path.join(site, ".vitepress", "dist");
-run(site, process.execPath, vitepress, "build");
+run(site, process.execPath, vitepress, "build", `--base=${base}`);
 cpSync(api, path.join(built, "api"), { recursive: true });
 cpSync(built, output, { recursive: true });
 console.log(`The site is in ${output}. It needs a web server, such as that of "npm run docs -- --serve".`);
-if (serve === true) run(site, process.execPath, vitepress, "preview");
+if (serve === true) run(site, process.execPath, vitepress, "preview", `--base=${base}`);
