@@ -22,7 +22,7 @@ import { suite } from "./support/suite.ts";
 const test = suite("documentation");
 test.after(closeTerminals);
 
-const GUIDES = globSync("{src,scripts}/**/*.md", { cwd: PROJECT });
+const GUIDES = globSync("{src,scripts,test}/**/*.md", { cwd: PROJECT });
 const DOCUMENTS = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", ...GUIDES];
 const textOf = (document: string): string => readFileSync(path.join(PROJECT, document), "utf8");
 const blocksOf = (document: string, language: string): string[] =>

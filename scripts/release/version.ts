@@ -1,5 +1,5 @@
 /**
- * The part of `npm version` that npm does not do itself: see "Make a release" in CONTRIBUTING.md. It runs as the script
+ * The part of `npm version` that npm does not do itself: see README.md in this folder. It runs as the script
  * `preversion`, before npm writes package.json, so that a rejected release changes no file.
  */
 

@@ -21,7 +21,7 @@ import { findDifference } from "./replay.ts";
 const test = suite("stored history");
 
 const { lowest, highest } = CLUSTER_VERSIONS;
-const GUIDE = 'See "Record the stored history" in CONTRIBUTING.md.';
+const GUIDE = 'See "Record the stored history" in test/README.md.';
 /** Virtual time always begins at the same moment, but a node has to start later than its files were written. */
 const DOWNTIME_MS = 10_000;
 
