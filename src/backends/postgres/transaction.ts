@@ -15,6 +15,8 @@ interface Libraries {
   raw(text: string, values: string[]): PromiseLike<unknown>;
   unsafe(text: string, values: string[]): PromiseLike<unknown>;
   $executeRawUnsafe(text: string, value: string): PromiseLike<unknown>;
+  /** Older versions of pg lack this method. "I" means idle. */
+  getTransactionStatus?(): string | null;
   readonly isTransaction?: boolean;
   readonly isTransactionActive?: boolean;
   readonly queryRunner?: Pick<Libraries, "isTransactionActive">;
@@ -25,6 +27,12 @@ interface Libraries {
 export function executeIn(transaction: unknown): Execute {
   const given = Object(transaction) as Libraries;
   const has = (...names: string[]): boolean => names.every((name) => typeof Reflect.get(given, name) === "function");
+  if (given.getTransactionStatus?.() === "I") {
+    throw invalidArgument(
+      "The client of pg in the option `transaction` is in no transaction, so the job would be committed at once. " +
+        "Await `BEGIN` before you add the job, and add the job before `COMMIT`.",
+    );
+  }
   if (has("query", "escapeLiteral")) return (text, value) => given.query(text, [value]); // pg
   if (has("unsafe", "savepoint")) return (text, value) => given.unsafe(text, [value]); // postgres.js
   if (has("execute", "rollback", "selectDistinctOn")) return (text, value) => executeInDrizzle(given, text, value);

@@ -147,6 +147,15 @@ for (const [name, open] of Object.entries(LIBRARIES)) {
   });
 }
 
+slow("a client of pg is rejected before its BEGIN and after its COMMIT", async () => {
+  const { client, pool, transact } = await start();
+  const push = (transaction: object) => codeOf(client.queue("mails").push("ann", { transaction }));
+  const idle = await pool.connect();
+  const beforeBegin = await push(idle).finally(() => idle.release());
+  const afterCommit = await push(await transact(async (transaction) => transaction));
+  assert.equal([beforeBegin, afterCommit], ["INVALID_ARGUMENT", "INVALID_ARGUMENT"]);
+});
+
 slow("all data arrives unchanged and in order, also from connect, and in more than one batch", async () => {
   const { storage, transact, whenLeft } = await start();
   await using client = await connect({ storage });
