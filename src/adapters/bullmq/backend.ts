@@ -65,6 +65,7 @@ const MAX_REMEMBERED = 10_000;
 const ERROR_PAUSE_MS = 1_000;
 /** The cluster's statistics cover an hour. */
 const MAX_DATA_POINTS = 60;
+const MAX_RUN_IGNORED = "A worker of BullMQ ignores `maxRunMs` of a job. Run such jobs with `work` of `client.queue`.";
 
 export class Backend extends Schedulers implements IQueueBackend {
   readonly #fetcher = new Fetcher(this.link, this.options, () => this.#held.size);
@@ -136,6 +137,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     if (fetched.job === undefined) return [null, null, fetched.throttledMs, 0];
     const { record, json: job } = fetched.job;
     const attempt = toAttempt(this.queue, record);
+    if (record.options?.maxRunMs !== undefined) this.link.warn("max-run-ignored", MAX_RUN_IGNORED);
     if (record.cause === "stalled") await this.#noteStall(record, job);
     if (this.#held.size >= MAX_REMEMBERED) this.#held.delete(this.#held.keys().next().value as string);
     this.#held.set(job.id, {

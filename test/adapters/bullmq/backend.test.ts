@@ -369,6 +369,30 @@ test("each API runs the jobs of the other", async () => {
   await eventually("the scheduled jobs", async () => (await queue.getCompletedCount()) === 4);
 });
 
+test("a worker of Conclave warns that it stops a job scheduler", async () => {
+  await using system = await start();
+  const warnings = collectWarnings("work");
+  const own = system.client.queue("work");
+  await using _worker = own.work(() => {});
+  await own.result(await own.push(1, { id: "repeat:the order" }));
+  assert.equal(warnings, []);
+  const { id = "" } = await system.queue.upsertJobScheduler("hourly", { every: 3_600_000 });
+  await own.result(id);
+  assert.is(await system.queue.getDelayedCount(), 0);
+  assert.match(warnings.join(), 'The job scheduler "hourly" of BullMQ stops');
+});
+
+test("a worker of BullMQ warns that it ignores maxRunMs", async () => {
+  await using system = await start();
+  const warnings = collectWarnings("work");
+  const own = system.client.queue("work");
+  system.work(async () => {});
+  await own.result(await own.push(1));
+  assert.equal(warnings, []);
+  await own.result(await own.push(2, { maxRunMs: 60_000 }));
+  assert.match(warnings.join(), "ignores `maxRunMs`");
+});
+
 test("cancel does not stop a job scheduler", async () => {
   await using system = await start();
   const { client, queue } = system;

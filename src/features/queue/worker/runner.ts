@@ -17,6 +17,9 @@ import { type OnLateEnd, type Outcome, ThreadPool } from "./threads/pool.ts";
 /** The function of a worker, or the URL of its module. */
 export type Work<T> = ((job: Job<T>) => unknown) | URL;
 
+/** The id that a job scheduler of BullMQ gives its jobs: the id of the scheduler, and a time. */
+const SCHEDULER_JOB_ID = /^repeat:(.+):\d{13}$/;
+
 export class Runner<T> {
   /** Null unless the function runs in threads. */
   readonly threads: ThreadPool | null = null;
@@ -55,6 +58,7 @@ export class Runner<T> {
    * @param late the outcome of a function that has already ended
    */
   async run(job: TakenJob<T>, late?: Outcome): Promise<EncodedResult | null> {
+    this.#warnOfJobScheduler(job);
     let outcome = late ?? (await this.#call(job));
     // If the function has not awaited `waitForChildren`, the job must not complete without its children.
     if (job.openWait !== null && !job.isAbandoned) outcome = (await job.openWait) ?? outcome;
@@ -155,6 +159,13 @@ export class Runner<T> {
     const text = `Job "${job.id}" was not acknowledged in time in attempt ${job.attempt}.`;
     const remedy = "If it blocks the event loop, run it in a thread, or raise `visibilityTimeoutMs`.";
     this.#failures.warn("job-lost", `${text} ${remedy}`);
+  }
+
+  #warnOfJobScheduler({ id }: Job<T>): void {
+    const scheduler = SCHEDULER_JOB_ID.exec(id)?.[1];
+    if (scheduler === undefined) return;
+    const text = `The job scheduler "${scheduler}" of BullMQ stops, because only a worker of BullMQ adds its next job.`;
+    this.#failures.warn("job-scheduler-stopped", `${text} Replace it with \`queue.schedule\`.`);
   }
 
   #warnOfAbandoned(text: string, remedy: string, detail?: string): void {
