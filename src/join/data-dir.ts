@@ -7,8 +7,8 @@ import { readOptionalVariable } from "../platform/runtime/process/permissions.ts
 
 export const DEFAULT_DATA_DIR = ".conclave";
 
-/** A standalone server of Next.js changes its working directory to this folder, which the next build deletes. */
-const STANDALONE = /(?<=[\\/])\.next[\\/]standalone(?:[\\/].*)?$/;
+/** A built server of Next.js or Nuxt can have one of these folders as its working directory. The next build deletes it. */
+const BUILD_OUTPUT = /(?<=[\\/])(?:\.next[\\/]standalone(?:[\\/].*)?|\.output(?:[\\/]server)?)$/;
 /** A script inside `node_modules` uses the data of the project that has installed it. */
 const NODE_MODULES = /(?<=[\\/])node_modules(?:[\\/].*)?$/;
 /** The files that make a folder a project: for npm and Bun, and for Deno. */
@@ -16,7 +16,7 @@ const PROJECT_FILES = ["package.json", "deno.json", "deno.jsonc"];
 
 /** Returns an absolute path, because the program might change its working directory later. */
 export const resolveDataDir = (dataDir: string, ...below: readonly string[]): string =>
-  path.resolve(path.resolve().replace(STANDALONE, ""), dataDir, ...below);
+  path.resolve(path.resolve().replace(BUILD_OUTPUT, ""), dataDir, ...below);
 
 /** The paths from which a process searches for its project. */
 export interface ProcessOrigin {
@@ -48,7 +48,7 @@ interface SharedFolder {
 export async function findSharedFolder(given: string, origin?: ProcessOrigin): Promise<SharedFolder> {
   if (path.isAbsolute(given)) return { path: path.resolve(given), outer: undefined };
   const { workingDirectory, ...rest } = origin ?? getOwnOrigin();
-  const start = path.resolve(workingDirectory.replace(STANDALONE, ""));
+  const start = path.resolve(workingDirectory.replace(BUILD_OUTPUT, ""));
   const plain = path.resolve(start, given);
   const projects = await findProjects({ workingDirectory: start, ...rest });
   const [own = plain, ...outer] = projects.map((project) => path.resolve(project, given));
@@ -65,7 +65,7 @@ async function findProjects({ workingDirectory, home, script }: ProcessOrigin): 
   let folder = workingDirectory;
   if (isTop(folder) && script) {
     const file = await followLinks(path.resolve(folder, script));
-    folder = path.resolve(path.dirname(file).replace(STANDALONE, "").replace(NODE_MODULES, ""));
+    folder = path.resolve(path.dirname(file).replace(BUILD_OUTPUT, "").replace(NODE_MODULES, ""));
   }
   const projects: string[] = [];
   for (; !isTop(folder); folder = path.dirname(folder)) {

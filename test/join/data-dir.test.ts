@@ -16,6 +16,7 @@ const FILES = [
   "package.json", // Left by an `npm install` in the wrong folder.
   "shop/package.json",
   "shop/.next/standalone/package.json",
+  "shop/.output/server/package.json",
   "shop/scripts/copy/id",
   "deno/deno.jsonc",
   "workspace/package.json",
@@ -41,6 +42,12 @@ test("a relative path starts at the nearest project, and without one at the work
   assert.equal(await find("data", "deno/tasks"), ["deno/data"]);
   assert.equal(await find("data", "notes/today", "shop/main.js"), ["notes/today/data"]);
   assert.equal(await find(path.join(home, "data"), "shop"), ["data"]);
+});
+
+test("the data is never in the output of Nuxt, which the next build deletes", async () => {
+  assert.equal(await find("data", "shop/.output/server"), ["shop/data"]);
+  assert.equal(await find("data", "/", "shop/.output/server/index.mjs"), ["shop/data"]);
+  assert.equal(await find("data", "notes/.output"), ["notes/data"]);
 });
 
 test("a path that exists only from the working directory starts there", async () => {
