@@ -67,6 +67,7 @@ export async function joinPostgres(
       await tables.create();
     }
     await tables.checkRights();
+    await tables.warnIfNotDurable();
     return chooseClusterName(tables, config.cluster, options);
   });
   const { resolver = realResolver } = environment;

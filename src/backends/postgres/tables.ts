@@ -13,6 +13,7 @@
 import { ConclaveError, invalidArgument, isError } from "../../platform/errors.ts";
 import type { Environment } from "../../platform/runtime/environment.ts";
 import { decodeBase64 } from "../../platform/runtime/network/http.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
 import { redact } from "../../platform/security/redact.ts";
 import { Connection, SESSION_LOCK } from "./connection.ts";
 import type { Driver } from "./driver.ts";
@@ -161,6 +162,14 @@ export class PostgresTables {
       statements.push(`INSERT INTO ${table} SELECT * FROM ${table} WHERE false`, `DELETE FROM ${table} WHERE false`);
     }
     await this.connection.run(null, (query) => query([...statements, ...checkOutbox(s)].join("; ")));
+  }
+
+  /** Only warns, because a database for tests often turns `fsync` off on purpose. @throws as `exist` */
+  async warnIfNotDurable(): Promise<void> {
+    const rows = await this.connection.run(null, (query) => query("SELECT WHERE current_setting('fsync') = 'off'"));
+    if (rows.length === 0) return;
+    const risk = "so a power failure can lose acknowledged writes, and two processes can then hold the same lock";
+    warn("database-fsync", `PostgreSQL runs with fsync = off, ${risk}. Turn fsync on, unless this is a test.`);
   }
 
   /**

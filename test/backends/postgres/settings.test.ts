@@ -13,6 +13,7 @@ import { realEnvironment } from "../../../src/platform/runtime/real-environment.
 import { codeOf, eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
 import { suite } from "../../support/suite.ts";
+import { collectWarningsStartingWith } from "../../support/warnings.ts";
 import { DatabaseProxy } from "./proxy.ts";
 
 const test = suite("PostgreSQL: settings");
@@ -101,6 +102,18 @@ test.slow("while the synchronous standby is away, nothing is acknowledged, and n
     await written;
   } finally {
     await setStandby("");
+  }
+});
+
+test.slow("join warns if the database does not flush its commits", async () => {
+  const server = await getServer();
+  const warnings = collectWarningsStartingWith("PostgreSQL runs with");
+  for (const fsync of ["off", "on"]) {
+    await server.sql(`ALTER SYSTEM SET fsync = ${fsync}`);
+    await server.sql("SELECT pg_reload_conf()");
+    await eventually(fsync, async () => (await server.sql("SHOW fsync"))[0]?.["fsync"] === fsync);
+    await (await start(server.url, "flushed")).close();
+    assert.is(warnings.length, 1);
   }
 });
 
