@@ -20,7 +20,7 @@ import { POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { PostgresServer } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";
-import { SLOW_START } from "../support/warnings.ts";
+import { OLD_ETCD, SLOW_START } from "../support/warnings.ts";
 import { ENDING_PROGRAM } from "./from-sources.ts";
 import { build, removeAll, SKIP_REASON } from "./packed.ts";
 
@@ -320,7 +320,8 @@ if (SKIP_REASON === null) {
             await check?.(`http://127.0.0.1:${port}`, running);
             await running.kill("SIGTERM");
             const { code: exitCode } = await running.exited;
-            assert.equal([code.includes("SIGTERM") ? exitCode : 0, running.errors.replace(SLOW_START, "")], [0, ""]);
+            const errors = running.errors.replace(SLOW_START, "").replace(OLD_ETCD, "");
+            assert.equal([code.includes("SIGTERM") ? exitCode : 0, errors], [0, ""]);
           } finally {
             await running.kill("SIGKILL");
             await etcd?.close();

@@ -3,6 +3,7 @@
 import type { LeaseBackend } from "../../client/lease.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { ConclaveError } from "../../platform/errors.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
 import { type EtcdApi, isFailedPrecondition, type UrgentCallOptions } from "./api.ts";
 import { leaseIdOf, type OwnedRecords } from "./owned-records.ts";
 import { isLeaseMissing } from "./records.ts";
@@ -27,6 +28,15 @@ export async function grantLease(api: EtcdApi, id: string, seconds: number, opti
   }
 }
 
+/** Asks one member for its version. Only warns, because fencing tokens protect the data with an older version too. */
+async function warnIfOutdated(api: EtcdApi): Promise<void> {
+  const { version } = await api.call<{ readonly version: string }>("maintenance/status", {}, REPEATABLE);
+  const [, minor, patch] = /^3\.([45])\.(\d+)/.exec(version) ?? [];
+  if (minor === undefined || Number(patch) >= (minor === "4" ? 31 : 13)) return;
+  const risk = "can end a lease too early after its leader was paused, so two processes can hold the same lock";
+  warn("etcd-version", `etcd ${version} ${risk}. Upgrade to etcd 3.4.31, 3.5.13 or later.`);
+}
+
 type RenewalCheck = (options: UrgentCallOptions) => Promise<boolean>;
 
 export class EtcdLeases implements LeaseBackend {
@@ -36,6 +46,7 @@ export class EtcdLeases implements LeaseBackend {
   /** The leases whose end etcd has not confirmed yet. */
   readonly #ending = new Set<string>();
   readonly #checks = new Map<string, RenewalCheck>();
+  #versionCheck: Promise<void> | null = null;
 
   /**
    * @param tokens has an etcd key for each lease that has a fencing token. The token is the revision that has created
@@ -51,8 +62,9 @@ export class EtcdLeases implements LeaseBackend {
   }
 
   async open(id: string, ttlMs: number): Promise<void> {
-    if (await grantLease(this.#api, leaseIdOf(id), ttlMs / TTL_UNIT_MS, {})) return;
-    if ((await this.keepAlive(id, {})) === 0) throw leaseLost();
+    const isNew = await grantLease(this.#api, leaseIdOf(id), ttlMs / TTL_UNIT_MS, {});
+    if (!isNew && (await this.keepAlive(id, {})) === 0) throw leaseLost();
+    this.#versionCheck ??= warnIfOutdated(this.#api).catch(() => {}); // The user of etcd might lack the permission.
   }
 
   async renew(id: string, timeoutMs: number): Promise<void> {

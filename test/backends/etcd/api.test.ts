@@ -11,6 +11,7 @@ import { whenAborted } from "../../features/clients.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
+import { collectWarningsStartingWith } from "../../support/warnings.ts";
 
 const test = virtualSuite("etcd: HTTP API");
 
@@ -84,6 +85,23 @@ test("a write is uncertain if another server responds in place of etcd, such as 
       assert.match(error.message, "502 Bad Gateway");
     },
   ));
+
+test("the first lease of a client warns of a version of etcd that can end leases too early", async () => {
+  const warnings = collectWarningsStartingWith("etcd ");
+  for (const version of ["3.4.30", "3.4.31", "3.5.12", "3.5.13", "3.6.0"]) {
+    // One response serves all requests.
+    const responses = [{ response_range: { kvs: [{ key: "aw==", create_revision: "1" }] } }];
+    const respond = (): string => JSON.stringify({ header: {}, token: "t", TTL: "10", responses, version });
+    await withServer(respond, async (client, received) => {
+      for (let i = 0; i < 2; i++) await (await client.lease()).release();
+      assert.is(received.filter(({ path }) => path === "maintenance/status").length, 1);
+    });
+  }
+  assert.equal(
+    warnings.map((text) => text.split(" ")[1]),
+    ["3.4.30", "3.5.12"],
+  );
+});
 
 test("a transaction with an aborted signal does not wait for the one before it", () =>
   withServer(
