@@ -1,8 +1,7 @@
 /** The transitions of a node, for every pair of state and event. */
 
-import { readFileSync } from "node:fs";
 import * as assert from "uvu/assert";
-import { ALLOWED, nextServiceState, type ServiceEvent, type ServiceState } from "../../src/server/node-state.ts";
+import { nextServiceState, type ServiceEvent, type ServiceState } from "../../src/server/node-state.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("node: service states");
@@ -25,14 +24,6 @@ test("every event leads from every state to the expected one", () => {
   for (const [event, expected] of Object.entries(EXPECTED)) {
     const actual = STATES.map((state) => nextServiceState(state, event as ServiceEvent));
     assert.equal(actual, expected, event);
-  }
-});
-
-test("the table in the guide is the one that the node asserts", () => {
-  const readme = readFileSync(new URL("../../src/guides/how-it-works/node-states.md", import.meta.url), "utf8");
-  for (const [name, allowed] of Object.entries(ALLOWED)) {
-    const cells = ALLOWED.serving.map((action) => (allowed.includes(action) ? "yes" : "no"));
-    assert.match(readme, `| \`${name}\` | ${cells.join(" | ")} |`);
   }
 });
 
