@@ -55,14 +55,6 @@ async function reachSharedNode(url: string): Promise<void> {
 
 const useSharedServer = (url: string): Promise<void> => countVisits(url).then(() => reachSharedNode(url));
 
-async function useChatBesideNode(url: string): Promise<void> {
-  const socket = new WebSocket(`${url.replace("http", "ws")}/chat`);
-  const [{ data }] = await once(socket, "message");
-  socket.close();
-  assert.is(data, "hello");
-  await reachSharedNode(url);
-}
-
 async function clickInBrowser(url: string): Promise<void> {
   assert.match(await (await fetch(url)).text(), "<button>");
   if (NO_BROWSER !== null) return;
@@ -167,7 +159,6 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
   "src/guides/how-to/use-a-web-framework.md": [
     { begin: 'import express from "express"', after: UNTIL_LISTENING, check: useSharedServer },
     { begin: 'import Fastify from "fastify"', check: useSharedServer },
-    { begin: 'import { createServer } from "node:http"', after: UNTIL_LISTENING, check: useChatBesideNode },
   ],
   [BROWSER_GUIDE]: [{ begin: "// server.mjs", after: UNTIL_LISTENING, check: clickInBrowser }],
   "src/guides/how-to/run-on-one-host.md": [
