@@ -7,6 +7,7 @@ import { type TestCluster, testCluster } from "../../../src/tools/testing/index.
 import { codeOf } from "../../platform/runtime/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep, virtualHost } from "../../support/virtual-time.ts";
+import { collectWarningsStartingWith } from "../../support/warnings.ts";
 
 const test = virtualSuite("actors: crashes");
 
@@ -167,6 +168,35 @@ test("neither a context that is used late nor a failed call that is not awaited 
   late[0]?.();
   await sleep(1_000);
   assert.is(late.length, 1);
+});
+
+test("a method that returns without awaiting its call of another actor causes a warning", async () => {
+  const warnings = collectWarningsStartingWith("sender.");
+  const receiver = defineActor({
+    name: "receiver",
+    state: () => ({}),
+    methods: {
+      get: () => 1,
+      async *count() {
+        for (;;) yield 1;
+      },
+    },
+  });
+  const sender = defineActor({
+    name: "sender",
+    state: () => ({}),
+    methods: {
+      wait: ({ actor }) => actor(receiver, "a").get(),
+      async readOne({ actor }) {
+        for await (const _ of actor(receiver, "a").count()) break;
+      },
+      forget: ({ actor }) => void actor(receiver, "a").get(),
+    },
+  });
+  await using cluster = await testCluster({ nodes: 1, actors: [sender, receiver] });
+  for (const method of ["wait", "readOne", "forget"] as const) await cluster.client.actor(sender, "a")[method]();
+  assert.is(warnings.length, 1);
+  assert.match(String(warnings[0]), /^sender\.forget has returned before .* `send`/);
 });
 
 test.run();

@@ -62,6 +62,11 @@ export async function callMethod(
   try {
     const runTraced = () => withoutContext(() => tracing.actor.trace(trace, () => trace.around?.(run) ?? run()));
     const value = await (environment.wrapHandler?.(runTraced) ?? runTraced)();
+    if (from.openCalls?.size) {
+      const what = `${definition.name}.${method} has returned before its call of another actor has ended`;
+      const remedy = "Await the call, or use `send` if you need no result.";
+      (environment.warn ?? warn)("call-not-awaited", `${what}, so that call or its error can get lost. ${remedy}`);
+    }
     const result = encode("result", value, MAX_RESPONSE_BYTES);
     usage?.addBytes(result.byteLength);
     return { result, state: context.state, effects: context.takeFinalEffects() };
