@@ -406,7 +406,8 @@ export abstract class BaseClient implements KeyValueStore {
    * a process warning.
    *
    * If the function returns or throws before the abort, the call ends with that result or error. Another process is
-   * then elected, and runs the function too.
+   * then elected, and runs the function too. Returning undefined causes a warning, because such a function has often only
+   * started its work, for example with `setInterval`.
    *
    * When this client is closed, the call returns undefined. Another process takes over as soon as the function has
    * ended, or after `ttlMs` if the function needs more than half a second to end.

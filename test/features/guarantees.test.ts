@@ -50,7 +50,7 @@ test("an error of a singleton ends its call, and another process takes over at o
   await using cluster = await testCluster({ nodes: 1 });
   const failing = cluster.client.runSingleton("mailer", () => Promise.reject(new Error("no mail server")));
   assert.is(await failing.catch(({ message }) => message), "no mail server");
-  assert.is(await secondsUntil((await cluster.connect()).runSingleton("mailer", () => {})), 0);
+  assert.is(await secondsUntil((await cluster.connect()).runSingleton("mailer", () => true)), 0);
 });
 
 test("a job that runs once is aborted when its client is closed, and another caller runs it again", async () => {

@@ -136,7 +136,7 @@ async function measureTakeover(end: (leader: Program, programs: Programs) => voi
   await programs.wait(callActors());
   const startMs = programs.nowMs;
   end(leader, programs);
-  await programs.wait(Promise.all([client.lock(name), client.runSingleton(`singleton of ${name}`, () => {})]));
+  await programs.wait(Promise.all([client.lock(name), client.runSingleton(`singleton of ${name}`, () => true)]));
   await programs.wait(callActors());
   await programs.until(() => programs.leader !== undefined && programs.leader !== leader);
   return programs.nowMs - startMs;

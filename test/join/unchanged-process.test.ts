@@ -78,7 +78,7 @@ async function useFeatures(client: Client, folder: string): Promise<void> {
     client.lock("lock").then(({ signal }) => signal.aborted),
     client.semaphore("semaphore", { permits: 1 }),
     client.elect("election"),
-    client.runSingleton("singleton", () => {}),
+    client.runSingleton("singleton", () => true),
     client.runOnce("once", () => {}),
     client.rateLimiter("rate", { limit: 1, windowMs: 1_000 }).take(),
     client.register("service", { address: "here" }),

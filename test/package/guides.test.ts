@@ -172,7 +172,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
   "src/guides/how-to/use-etcd.md": [
     {
       begin: 'import { connect } from "conclave/etcd";',
-      check: (_url, running) => running.text(/^hello\nthis process sends/m),
+      ready: /^hello\nthis process sends/m,
     },
     {
       begin: "const client = await connect({\n  nodes",

@@ -14,6 +14,7 @@ import { type OptionTypes, rejectInvalid } from "../../platform/options.ts";
 import { isAborted, onAbort } from "../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment, Clock } from "../../platform/runtime/environment.ts";
 import { type TracingChannel, tracing } from "../../platform/runtime/process/tracing.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
 import { checkName } from "../shared/checks.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { warnOfLateError } from "../shared/late-error.ts";
@@ -230,6 +231,11 @@ export class Locks {
       const signal = linkExpiringSignal(lease.signal, options.signal);
       try {
         const result = await lease.run(() => run({ signal, fencingToken: token }));
+        if (result === undefined && !signal.aborted) {
+          const problem = `${what} has returned before its signal has fired, so another process can run it too.`;
+          const remedy = "Await its work until the signal fires. To end it on purpose, return a value.";
+          (this.#environment.warn ?? warn)("singleton-returned", `${problem} ${remedy}`);
+        }
         // After the leadership was lost, another process might run the function, so this result does not count.
         if (lease.isHeld) return result;
       } catch (error) {

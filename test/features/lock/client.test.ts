@@ -10,6 +10,7 @@ import { realEnvironment } from "../../../src/platform/runtime/real-environment.
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
+import { collectWarningsStartingWith } from "../../support/warnings.ts";
 import { isolate, nextOf, whenAborted, withClients } from "../clients.ts";
 
 const test = virtualSuite("lock: client");
@@ -275,6 +276,19 @@ test("when a client is closed, its function of runSingleton ends before another 
     await Promise.all([b.close(), c.close()]);
     assert.equal(await Promise.all([first, second, third]), [undefined, undefined, undefined]);
     assert.is(await codeOf(a.runSingleton("job", run("a"))), "CLOSED");
+  }));
+
+test("runSingleton warns if its function returns nothing before the signal has fired", () =>
+  withClients({ nodes: 1 }, async ([a]) => {
+    const warnings = collectWarningsStartingWith("The singleton");
+    await a.runSingleton("early", async () => {});
+    await a.runSingleton("with a result", () => true);
+    const stop = new AbortController();
+    await a.runSingleton("stopped", () => stop.abort(), { signal: stop.signal });
+    assert.equal(
+      warnings.map((text) => text.split('"')[1]),
+      ["early"],
+    );
   }));
 
 const aborted = (): AbortSignal => AbortSignal.abort();
