@@ -1,6 +1,6 @@
 /**
  * Counts the log entries, flushes and messages of common calls. Unlike times, these counts have no noise, so a small
- * increase can't hide. The expected values are the table in the guide. `COSTS=write` updates that table.
+ * increase can't hide. The expected values are the table in `costs.txt`. `COSTS=write` updates that table.
  */
 
 // @node-only @other-packages
@@ -19,7 +19,7 @@ import { choosePorts, sleep, type VirtualHost } from "./support/virtual-time.ts"
 
 const test = virtualSuite("costs");
 
-const GUIDE = path.join(import.meta.dirname, "..", "src", "guides", "reference", "costs.md");
+const FILE = path.join(import.meta.dirname, "costs.txt");
 const COUNTED = ["entries", "flushes", "messages"] as const;
 type Costs = Record<(typeof COUNTED)[number], number>;
 
@@ -150,7 +150,7 @@ async function measureTable(host: VirtualHost, size: number): Promise<Record<str
 }
 
 test(
-  "an idle minute and the common calls cost what the guide says",
+  "an idle minute and the common calls cost what costs.txt says",
   async (host) => {
     const [one, three] = [await measureTable(host, 1), await measureTable(host, 3)];
     const rows = Object.keys(one).map((name) => {
@@ -159,9 +159,9 @@ test(
       );
       return `| ${name} | ${cells.join(" | ")} |\n`;
     });
-    const text = readFileSync(GUIDE, "utf8");
+    const text = readFileSync(FILE, "utf8");
     const measured = text.replace(/(?<=--- \|\n)(\|.*\n)+/, rows.join(""));
-    if (process.env["COSTS"] === "write") writeFileSync(GUIDE, measured);
+    if (process.env["COSTS"] === "write") writeFileSync(FILE, measured);
     else assert.fixture(measured, text, "the costs have changed. If that is intended, run this file with COSTS=write");
   },
   { timeoutMs: 600_000 },

@@ -1,6 +1,6 @@
 /**
  * Lists every message, command and query that exists, and sends each with every kind of secret.
- * `RIGHTS=write node test/platform/security/declarations.test.ts` updates the table in `src/guides/reference/rights.md`.
+ * `RIGHTS=write node test/platform/security/declarations.test.ts` updates the table in `rights.txt`.
  */
 
 import { readFileSync, writeFileSync } from "node:fs";
@@ -44,7 +44,7 @@ import { choosePorts } from "../../support/virtual-time.ts";
 
 const test = suite("security: declarations");
 
-const FILE = path.join(import.meta.dirname, "..", "..", "..", "src/guides/reference/rights.md");
+const FILE = path.join(import.meta.dirname, "rights.txt");
 
 /** The key or topic with which calls are sent. */
 const KEY = "a/1";
@@ -161,13 +161,10 @@ function createTable(): string {
   const ui = { getPage: async () => "", getRecording: () => "", isMemberOrigin: () => false };
   for (const [page, { right }] of Object.entries(createPages({ ui }))) add("HTTP", page, right);
   return [
-    "# Rights",
-    "",
     "This table lists the right that a program's secret needs for each message, command and query of the protocol. A higher",
     "right is enough too. From the lowest to the highest, the rights are `none`, `read`, `write`, `admin` and `node`.",
     "",
-    "A [token](../how-to/give-users-tokens.md) can send none of these messages, because a page talks only to its gateway.",
-    "[Secrets and tokens](tokens.md) lists what a page can do.",
+    "A token can send none of these messages, because a page talks only to its gateway.",
     "",
     "The messages `commands`, `queries` and `poll` only carry the calls of state machines, and each call has its own row.",
     "HTTP pages read the secret from the header `Authorization: Bearer SECRET`.",
@@ -181,7 +178,7 @@ function createTable(): string {
   ].join("\n");
 }
 
-test("rights.md lists the rights of every message, command, query and page", () => {
+test("rights.txt lists the rights of every message, command, query and page", () => {
   if (process.env["RIGHTS"] === "write") writeFileSync(FILE, createTable());
   assert.ok(readFileSync(FILE, "utf8") === createTable(), "out of date: run this file with RIGHTS=write");
 });
