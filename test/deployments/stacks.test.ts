@@ -22,7 +22,6 @@ const GUIDE = readGuide(NAME);
 
 const VERSIONS: Readonly<Record<string, string>> = {
   "@hono/node-server": "2.2.0",
-  "@types/bun": "1.4.5",
   "@types/node": "24.19.2",
   "@types/react": "19.3.4",
   "@types/react-dom": "19.3.0",
@@ -39,7 +38,7 @@ const VERSIONS: Readonly<Record<string, string>> = {
 const SHARED = ["room.ts", "token.ts", "client.ts", "use-room.ts", "chat.tsx"];
 const VITE = ["main.tsx", "vite.config.ts"];
 const NEXT = ["next-server.ts", "app/api/token/route.ts", "app/[locale]/page.tsx", "app/layout.tsx"];
-const SERVERS = ["hono-server.ts", "deno-server.ts", "bun-server.ts"];
+const SERVERS = ["hono-server.ts", "deno-server.ts"];
 
 const [DENO, BUN] = [binOf(PROJECT, "deno"), binOf(PROJECT, "bun")];
 const ENV = { NEXT_TELEMETRY_DISABLED: "1", DENO_NO_UPDATE_CHECK: "1" };
@@ -196,9 +195,8 @@ test.slow(
     assert.equal(files.sort(), [...SHARED, ...VITE, ...NEXT, ...SERVERS].sort());
     const code = files.map((name) => programOf(name, NAME).replaceAll(/\/\/ (?!@ts).*/g, "")).join("");
     assert.equal(code.match(/(?<!\[\]|\*) as |\bany\b|@ts-/g), null);
-    // Separately, because the types of Bun and Next.js change global types. `next build` checks the files of Next.js.
+    // Separately, because the types of Deno and Next.js change global types. `next build` checks the files of Next.js.
     await runTool(await createProject([...VITE, "hono-server.ts"]), "tsc");
-    await runTool(await createProject(["bun-server.ts"]), "tsc");
     await run(DENO, ["check", "deno-server.ts"], (await createProject(["deno-server.ts"])).folder);
   },
   LONG,
@@ -211,7 +209,6 @@ for (const [title, command, args] of [
   ["Hono on Deno", DENO, ["run", "--allow-all", "hono-server.ts"]],
   ["Hono on Bun", BUN, ["hono-server.ts"]],
   ["a `fetch` handler on Deno", DENO, DENO_ARGUMENTS],
-  ["a `fetch` handler on Bun", BUN, ["bun-server.ts"]],
 ] as const) {
   testInBrowser(`two users chat in the page that Vite has built, served by ${title}`, async (browser) => {
     const project = await buildWithVite(args.at(-1) ?? "");

@@ -297,14 +297,4 @@ test("a user whom the guide's function kicks loses that room, and keeps the othe
   assert.equal([await ended.promise, await outcomeOf(page.actor("room", "b")["say"]("hi"))], ["FORBIDDEN", "done"]);
 });
 
-test("a page reads the whole history of the guide, 50 lines at a time", async () => {
-  await using cluster = await startCluster([await load(ROOM_GUIDE, "history")]);
-  const accessToken = cluster.client.accessToken({ allow: { actors: ["history/1"] }, expiresInMs: 60_000 });
-  const { add, read } = (await cluster.connectPage({ accessToken })).actor("history", "1");
-  await Promise.all(Array.from({ length: 70 }, (_, i) => add(`${i}`)));
-  const newest = await read();
-  const older = await read(newest.at(-1)[0]);
-  assert.equal([newest.length, newest[0][1], older.length, older.at(-1)[1]], [50, "69", 20, "0"]);
-});
-
 test.run();

@@ -220,6 +220,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
         const node = await join({ oneHost: true, server });
         await node.client.put("news/1", "hello");`,
       after: `
+        const client = await connect({ accessToken: async () => (await fetch("/token")).text() });
         console.log((await client.get("news/1")).value);
         console.log((await client.get("users/bob/name").catch((error) => error)).code);
         console.log((await client.actor("room", "other").read().catch((error) => error)).code);`,
