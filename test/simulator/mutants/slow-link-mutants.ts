@@ -179,7 +179,7 @@ export const SLOW_LINK_MUTANTS: readonly Mutant[] = [
     caughtBy: ["data-sent-once"],
     edits: [
       {
-        file: "features/actors/caller/calls.ts",
+        file: "features/actors/caller/transmissions.ts",
         find: "else if (call.keepAlive !== null) void this.#sendKeepAlive(call, call.keepAlive);",
         replace: "",
       },

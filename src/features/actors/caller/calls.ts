@@ -1,6 +1,6 @@
 /**
  * The caller's side of calls. Each call is sent to the process that owns the actor, and is sent again if the owner
- * changes, or if a `KeepAlive` shows that the call or its response is lost.
+ * changes. `transmissions.ts` gets each attempt to that process.
  */
 
 import { type CallStart, Calls, type OpenOptions, OWN_REQUEST } from "../../../client/call.ts";
@@ -10,48 +10,31 @@ import { nameCaller, nameCallerIfAwaited } from "../../../platform/caller.ts";
 import { convertValue } from "../../../platform/codec/program-values.ts";
 import { decodeValue, encodeValue } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../../platform/errors.ts";
-import { Backoff, isRetryable, outcomeOf, retryUntilAvailable } from "../../../platform/retry.ts";
+import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
-import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
-import { ATTEMPT_MS, HANDLED_BYTES_PER_MS, TokenRate } from "../../../platform/security/token-limits.ts";
 import { RESPONSES } from "../../topics/protocol.ts";
-import type { ActorExecutor, ExecutorRegistration } from "../executor/executor.ts";
 import type { MethodRun } from "../executor/method-run.ts";
 import { GENERATION_MS } from "../machine/saved-calls.ts";
 import { splitName } from "../machine/state.ts";
 import {
-  type ActorAccess,
   type ActorCall,
-  type CallMessage,
   DEFAULT_TIMEOUT_MS,
   errorOfResponse,
   FROM_THIS_PROCESS,
   idOf,
   isResponseMessage,
-  KEEP_ALIVE_MS,
-  type KeepAlive,
-  MAX_KEEP_ALIVE_MS,
-  type Messenger,
   methodOf,
   type ResponseMessage,
-  type Sending,
 } from "../messages.ts";
-import type { Placement } from "../placement.ts";
 import { isStreamItems, type StreamRequest } from "../stream-messages.ts";
 import { Conversations } from "./conversations.ts";
 import { describeMissingExecutor, MissingExecutors } from "./missing-executors.ts";
 import { Call, type CallOwner, type SequenceLink } from "./open-call.ts";
-import { holdBack, Sequences } from "./sequences.ts";
+import { Sequences } from "./sequences.ts";
 import { asIterable, StreamReader } from "./stream-reader.ts";
 import type { StreamReceiver } from "./stream-receiver.ts";
-
-export interface ActorCallsOptions extends ActorAccess {
-  readonly placement: Placement;
-  readonly messenger: Messenger;
-  /** Runs actors in this process; null if it runs none. */
-  getExecutor(): ActorExecutor | null;
-}
+import { type CallerOptions, Transmissions } from "./transmissions.ts";
 
 interface Method extends Pick<ActorCall, "kind" | "name" | "version" | "method"> {
   /** The running method that makes the call; null if the caller is not an actor. */
@@ -67,17 +50,13 @@ interface Method extends Pick<ActorCall, "kind" | "name" | "version" | "method">
  * it began. See `saved-calls.ts`.
  */
 const LONG_MS = GENERATION_MS / 2;
-/** The minimum delay of the timer for repetitions and keep-alives, so that one timer serves many calls. */
-const CHECK_MS = 25;
 const MAX_CALLS = 100_000;
 
-const WITHDRAWN = new ConclaveError("ABORTED", "The attempt is no longer needed.");
-
 export class ActorCalls implements CallOwner {
-  readonly #options: ActorCallsOptions;
+  readonly #options: CallerOptions;
   readonly #calls: Calls;
   readonly #open = new Map<string, Call>();
-  readonly #alarm: Alarm;
+  readonly #transmissions: Transmissions;
   readonly #conversations: Conversations;
   readonly #missingExecutors: MissingExecutors;
   readonly #sequences = new Sequences();
@@ -88,8 +67,6 @@ export class ActorCalls implements CallOwner {
   readonly #interleaving = new Set<string>();
   /** The open streams, by the id of their call. */
   readonly #readers = new Map<string, StreamReceiver>();
-  /** The rate of each user's retries. A gateway counts only the first attempt of a call. */
-  readonly #repetitions: TokenRate;
   #isClosed = false;
   #isSubscribed = false;
   /**
@@ -97,18 +74,12 @@ export class ActorCalls implements CallOwner {
    * any longer.
    */
   readonly #preparations = new Map<string, AbortController>();
-  /**
-   * For each unreachable executor, which is a process that runs actors, the one call that is repeated soon to test it.
-   * The other calls to that executor are sent when the test call has reached it.
-   */
-  readonly #probes = new Map<string, Call>();
 
-  constructor(options: ActorCallsOptions) {
+  constructor(options: CallerOptions) {
     const { environment, placement } = options;
     this.#options = options;
     this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
-    this.#alarm = new Alarm(environment.clock, () => this.#sendDue());
-    this.#repetitions = new TokenRate(environment.clock);
+    this.#transmissions = new Transmissions(options, this.#open, (call) => this.#send(call));
     this.#conversations = new Conversations(options);
     this.#missingExecutors = new MissingExecutors(options, (type) => this.#waitsForOtherExecutor(type));
     placement.onChange((isAfterCrash) => this.#ownersChanged(isAfterCrash));
@@ -164,7 +135,7 @@ export class ActorCalls implements CallOwner {
     for (const reader of [...this.#readers.values()]) reader.end(closedError());
     this.#calls.close();
     for (const call of [...this.#open.values()]) call.release();
-    this.#alarm.cancel();
+    this.#transmissions.close();
   }
 
   remove(call: Call): void {
@@ -240,10 +211,10 @@ export class ActorCalls implements CallOwner {
     call.isHeldBack = false;
     if (owner === null && !call.hasEnded) this.#missingExecutors.check(fields.name);
     if (owner === null || this.#isClosed || !call.canBeSent || this.#sequences.mustWait(call)) return;
-    if (!this.#admitAttempt(call)) return;
+    if (!this.#transmissions.admit(call)) return;
     // As long as no attempt could have reached an actor, the call may switch to a newer generation.
     if (call.sent === 0) call.sinceMs = call.from?.sinceMs ?? this.#conversations.sinceMs;
-    const local = this.#findLocal(call, owner);
+    const local = this.#transmissions.findLocal(call, owner);
     if (call.sinceMs === null) {
       void this.#prepare("generation", call, (signal) => this.#conversations.readGeneration(signal));
       return;
@@ -265,32 +236,10 @@ export class ActorCalls implements CallOwner {
     const timeoutMs = call.deadlineMs - nowMs;
     const message = { ...stated, place, attempt, sinceMs: call.sinceMs, token, timeoutMs };
     if (local !== null) {
-      call.sent++;
-      this.#markReceived(call, token);
-      this.#keepAliveLater(call, attempt, 1);
+      this.#transmissions.markSentLocally(call, message);
       const request = { ...message, name, caller: environment.security?.caller ?? null, ...FROM_THIS_PROCESS };
       void local.handle(request).then((response) => this.#receive({ call: id, attempt, response }));
-    } else void this.#sendToExecutor(call, owner, message);
-  }
-
-  /** Counts a retry toward the rate of its user. Above that rate, it plans the retry for later, and returns false. */
-  #admitAttempt(call: Call): boolean {
-    const { onBehalfOf, args } = call.fields;
-    if (onBehalfOf === undefined || call.executor === "") return true;
-    const waitMs = this.#repetitions.waitMs(onBehalfOf.subject);
-    call.keepAlive = null;
-    if (waitMs > 0) this.#setDue(call, this.#options.environment.clock.nowMs() + waitMs);
-    else this.#repetitions.add(onBehalfOf.subject, ATTEMPT_MS + args.length / HANDLED_BYTES_PER_MS);
-    return waitMs <= 0;
-  }
-
-  /**
-   * Returns the executor with this id if it is in this process, and can get the call directly. The calls of users always
-   * go through the leader, which adds what the executor needs for their limits.
-   */
-  #findLocal(call: Call, id: string): ExecutorRegistration | null {
-    const local = this.#options.getExecutor()?.registration;
-    return local?.id === id && call.forPage === null ? local : null;
+    } else void this.#transmissions.send(call, owner, message);
   }
 
   /**
@@ -335,67 +284,6 @@ export class ActorCalls implements CallOwner {
     if (!pending.signal.aborted) this.#isSubscribed = true;
   }
 
-  async #sendToExecutor(call: Call, executor: string, message: CallMessage): Promise<void> {
-    let isSent = true;
-    call.sent++;
-    const markUnsent = (): void => {
-      if (isSent) call.sent--;
-      isSent = false;
-    };
-    const onOpen = (publication: Sending): void => {
-      call.withdraw = () => {
-        if (!publication.mayHaveEffect) markUnsent();
-        publication.cancel(WITHDRAWN);
-      };
-    };
-    try {
-      const options = { timeoutMs: Number.POSITIVE_INFINITY, onOpen };
-      const route = { type: "call", topic: call.fields.name, id: executor } as const;
-      if ((await this.#options.messenger.send(route, message, options)) > 0) {
-        this.#markReceived(call, message.token);
-        this.#keepAliveLater(call, message.attempt, 1);
-        return this.#received(executor);
-      }
-      markUnsent();
-      if (call.attempt === message.attempt) this.#notReceived(call, executor);
-    } catch (error) {
-      if (outcomeOf(error) !== "unknown") markUnsent();
-      // Counts the call as received, because the executor might also be the leader, and this call might have crashed
-      // it.
-      else this.#markReceived(call, message.token);
-      if (error === WITHDRAWN || call.attempt !== message.attempt) return;
-      if (isRetryable(error)) this.#repeatSoon(call, message.attempt);
-      else call.cancel(toConclaveError(error));
-    }
-  }
-
-  #markReceived(call: Call, token: number): void {
-    if (this.#options.placement.find(call.fields.name)?.token === token) call.receivedBy = token;
-  }
-
-  #received(executor: string): void {
-    if (!this.#probes.delete(executor)) return;
-    for (const call of [...this.#open.values()]) if (call.deadExecutor === executor) this.#send(call);
-  }
-
-  /**
-   * Handles a call that the leader could not deliver. The owner is either reconnecting, or has crashed. After a crash,
-   * its actors get a new owner only when its lease has expired.
-   */
-  #notReceived(call: Call, executor: string): void {
-    if (call.isWaiting || holdBack(call)) return;
-    call.deadExecutor = executor;
-    const probe = this.#probes.get(executor) ?? call;
-    if (probe === call || probe.isReleased) {
-      this.#probes.set(executor, call);
-      this.#repeatSoon(call, call.attempt);
-      return;
-    }
-    // The test call might end before it has reached the executor.
-    call.keepAlive = null;
-    this.#setDue(call, this.#options.environment.clock.nowMs() + MAX_KEEP_ALIVE_MS);
-  }
-
   #receive({ call: id, attempt, response }: ResponseMessage): void {
     const call = this.#open.get(id);
     if (call === undefined) return;
@@ -409,7 +297,7 @@ export class ActorCalls implements CallOwner {
       const current = this.#options.placement.find(name);
       if (call.isWaiting) return;
       if (current !== null && current.token !== call.token) this.#send(call);
-      else this.#repeatSoon(call, call.attempt);
+      else this.#transmissions.repeatSoon(call, call.attempt);
       return;
     }
     if (response.type === "interleaves") {
@@ -440,7 +328,7 @@ export class ActorCalls implements CallOwner {
     const { environment, placement, messenger } = this.#options;
     const { id, executor, from, forPage, timeoutMs } = call;
     const { name, method, isViewer } = call.fields;
-    const local = this.#findLocal(call, executor)?.streams;
+    const local = this.#transmissions.findLocal(call, executor)?.streams;
     const send = (given: StreamRequest): Promise<unknown> | undefined => {
       const request = isViewer ? { ...given, isViewer } : given;
       if (!local) return messenger.send({ type: "signal", topic: name, id: executor }, request, OWN_REQUEST);
@@ -470,7 +358,7 @@ export class ActorCalls implements CallOwner {
   /** Sends each open call again whose actor has a new owner. */
   #ownersChanged(isAfterCrash: boolean): void {
     this.#missingExecutors.forget((type) => this.#options.placement.find(`${type}/`)?.owner != null);
-    for (const [executor, probe] of this.#probes) if (probe.isReleased) this.#probes.delete(executor);
+    this.#transmissions.forgetEndedProbes();
     for (const call of [...this.#open.values()]) {
       const current = this.#options.placement.find(call.fields.name);
       if (current?.owner == null && !call.hasEnded) this.#missingExecutors.check(call.fields.name);
@@ -486,56 +374,6 @@ export class ActorCalls implements CallOwner {
   restart(call: Call): void {
     call.backoff = null;
     this.#send(call);
-  }
-
-  #repeatSoon(call: Call, attempt: number): void {
-    if (call.attempt !== attempt || call.isReleased || call.isWaiting || holdBack(call)) return;
-    const { environment } = this.#options;
-    call.backoff ??= new Backoff(environment);
-    call.backoff.fail(null);
-    call.keepAlive = null;
-    this.#setDue(call, environment.clock.nowMs() + call.backoff.remainingMs);
-  }
-
-  /** Has no effect if the attempt is outdated, or if the call is about to be sent again. */
-  #keepAliveLater(call: Call, attempt: number, number: number): void {
-    if (call.attempt !== attempt || call.isReleased || call.isWaiting || Number.isFinite(call.dueMs)) return;
-    call.keepAlive = number;
-    this.#setDue(call, this.#options.environment.clock.nowMs() + Math.min(KEEP_ALIVE_MS * number, MAX_KEEP_ALIVE_MS));
-  }
-
-  /** Plans the next keep-alive only when the leader has this one, so that they do not pile up on a slow link. */
-  async #sendKeepAlive(call: Call, number: number): Promise<void> {
-    const { messenger } = this.#options;
-    const { id, attempt, executor, fields } = call;
-    call.dueMs = Number.POSITIVE_INFINITY;
-    if (!call.canBeSent) return;
-    const local = this.#findLocal(call, executor);
-    if (local !== null) local.keepAlive(id);
-    else {
-      const message: KeepAlive = { call: id, attempt };
-      const count = await messenger
-        .send({ type: "call", topic: fields.name, id: executor }, message)
-        .catch(toConclaveError);
-      if (call.attempt !== attempt || call.isReleased) return;
-      if (count === 0) return this.#notReceived(call, executor);
-      if (count instanceof ConclaveError && !isRetryable(count)) return call.cancel(count);
-    }
-    this.#keepAliveLater(call, attempt, number + 1);
-  }
-
-  #setDue(call: Call, atMs: number): void {
-    call.dueMs = atMs;
-    this.#alarm.setFor(Math.max(atMs, this.#options.environment.clock.nowMs() + CHECK_MS));
-  }
-
-  #sendDue(): void {
-    const nowMs = this.#options.environment.clock.nowMs();
-    for (const call of [...this.#open.values()]) {
-      if (call.dueMs > nowMs) this.#setDue(call, call.dueMs);
-      else if (call.keepAlive !== null) void this.#sendKeepAlive(call, call.keepAlive);
-      else if (nowMs < call.getExpiryMs() || call.hasEnded) this.#send(call);
-    }
   }
 }
 
