@@ -261,7 +261,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/executor/awake-actor.ts",
+        file: "features/actors/executor/method-runner.ts",
         find: "this.#store.timers.filter((other) => other !== timer);",
         replace: "this.#store.timers;",
       },
@@ -276,8 +276,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/executor/awake-actor.ts",
-        find: "return this.#run(next.call,",
-        replace: "void this.#run(next.call,",
+        find: "return this.#runner.run(next.call,",
+        replace: "void this.#runner.run(next.call,",
       },
     ],
   },

@@ -64,7 +64,7 @@ export const USER_MUTANTS: readonly Mutant[] = [
     caughtBy: ["hooks-paired"],
     edits: [
       {
-        file: "features/actors/executor/awake-actor.ts",
+        file: "features/actors/executor/method-runner.ts",
         find: "!isJoin || isSaved || from.hasCalled",
         replace: "!isJoin",
       },

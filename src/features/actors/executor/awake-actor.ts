@@ -1,53 +1,35 @@
 /**
- * An awake actor, which is an actor that is loaded into the process that runs it. It handles its calls one at a time.
- * Its `ActorStore` saves their changes.
+ * An awake actor, which is an actor that is loaded into the process that runs it. It decides when each call starts,
+ * and when the actor stops. Its `MethodRunner` runs the methods, and its `ActorStore` saves their changes.
  */
 
 import { waitAtMost } from "../../../client/lease.ts";
-import type { CallOptions } from "../../../client/options.ts";
-import { sizeOf } from "../../../machine/size.ts";
-import { decodeState } from "../../../platform/codec/value-codec.ts";
-import { ConclaveError, messageOf, shorten } from "../../../platform/errors.ts";
+import { ConclaveError, messageOf } from "../../../platform/errors.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
-import { linkExpiringSignal } from "../../shared/expiring-signal.ts";
-import type { Turns } from "../../shared/turns.ts";
-import { NO_VALUE } from "../../topics/protocol.ts";
-import type { ActorClient, AnyActor } from "../definition.ts";
-import { type ActorTimer, isSentCall, type TakenCall } from "../machine/state.ts";
+import type { ActorTimer, TakenCall } from "../machine/state.ts";
 import {
   type ActorCall,
   type ActorResponse,
   type AwakeActorStatus,
-  FROM_THIS_PROCESS,
   failed,
   InvalidCall,
   idOf,
-  isCrashError,
   MOVED,
   methodOf,
 } from "../messages.ts";
-import { ActorStore, type ActorStoreOptions, type PendingResponse } from "./actor-store.ts";
-import { CallContext, type CallContextOptions, readOnlyError } from "./call-context.ts";
-import { callMethod, warnOfFailure } from "./call-method.ts";
+import { ActorStore, type PendingResponse } from "./actor-store.ts";
 import type { AcceptedCalls, CallSequencer } from "./call-sequencer.ts";
 import { DeadlockDetector, type DetectorOwner } from "./deadlocks.ts";
 import { IdleTimer } from "./idle-timer.ts";
-import { givenUpError, MethodRun, type RunOwner } from "./method-run.ts";
+import { givenUpError, type MethodRun } from "./method-run.ts";
+import { MethodRunner, type MethodRunnerOptions } from "./method-runner.ts";
 import type { PresentUsers } from "./present-users.ts";
-import type { Revocations } from "./revocations.ts";
-import { ActorStreams, type Streams } from "./streams.ts";
 import { hasHooks, UserHooks } from "./user-hooks.ts";
 
-export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner, "sendProbe"> {
-  readonly id: string;
+export interface AwakeActorOptions extends MethodRunnerOptions, Pick<DetectorOwner, "sendProbe"> {
   readonly sequencer: CallSequencer;
-  readonly streams: Streams;
-  readonly turns: Turns;
-  readonly revocations: Revocations;
   /** The users of all actors of this type. */
   readonly presentUsers: PresentUsers;
-  /** Returns the client through which a method of this actor calls another actor. */
-  getActor<A extends AnyActor>(definition: A, id: string, options: CallOptions, from: MethodRun): ActorClient<A>;
   /**
    * Called when the actor has stopped, because it was idle, has moved, or this process has lost it.
    *
@@ -74,8 +56,6 @@ type QueuedCall = (QueuedMessage | QueuedDue) & {
 const MAX_WAITING = 10_000;
 /** A move waits this long for a save of joins, so that the last process of a cluster does not wait for its lease to end. */
 const MAX_SAVING_JOINS_MS = 2_000;
-/** Limits `lastError`, because an error may quote large arguments, and a status lists the errors of many actors. */
-const MAX_ERROR_LENGTH = 1_000;
 
 /**
  * The life of an awake actor. It moves only forward in this list, and can skip phases.
@@ -94,20 +74,15 @@ type Phase =
 
 export class AwakeActor {
   readonly #options: AwakeActorOptions;
-  readonly #runOwner: RunOwner;
   readonly #store: ActorStore;
+  readonly #runner: MethodRunner;
   /** Settles when the actor is loaded. */
   readonly loading: Promise<void>;
   readonly #idleTimer: IdleTimer;
   readonly #waiting: QueuedCall[] = [];
-  /** All running methods: at most one ordinary method, and any number of methods that interleave. */
-  readonly #runs = new Set<MethodRun>();
-  readonly #history: { calls: number; lastError: string | null } = { calls: 0, lastError: null };
   #phase: Phase = { type: "active" };
   /** The loop that handles the waiting calls; null while no call waits or runs. */
   #working: Promise<void> | null = null;
-  /** The call of the ordinary method that runs. */
-  #running: ActorCall | null = null;
   /**
    * Identifies this actor for `CallSequencer`. It is replaced when a save is rejected, so that later calls can't
    * continue the order of the calls that were dropped.
@@ -116,8 +91,6 @@ export class AwakeActor {
   /** Lets `#drain` continue when a stream or a method that interleaves has ended. */
   #onInterleavedEnd: (() => void) | null = null;
   // These parts are created on first use, because most actors need none of them.
-  #lost: { readonly controller: AbortController; readonly signal: AbortSignal } | null = null;
-  #createdStreams: ActorStreams | null = null;
   #deadlocks: DeadlockDetector | null = null;
   #hooks: UserHooks | null = null;
   /** True if the actor moves, and stops within seconds, because only the save of its joins is left. */
@@ -126,12 +99,17 @@ export class AwakeActor {
   constructor(options: AwakeActorOptions) {
     this.#options = options;
     const { environment, definition } = options;
-    this.#runOwner = { clock: environment.clock, definition, getLostSignal: () => this.#getSignal() };
     this.#store = new ActorStore(options, {
       isLost: () => this.#isLost,
       stop: () => this.stop(true),
       onRejected: () => this.#dropUnsaved(),
       hasJoined: (user) => definition.onLeave !== undefined && this.#hooks?.hasJoined(user) === true,
+    });
+    this.#runner = new MethodRunner(options, this.#store, {
+      isLost: () => this.#isLost,
+      stop: () => this.stop(),
+      getUsers: () => this.#hooks?.users ?? options.presentUsers.usersOf(options.id),
+      onInterleavedEnd: () => this.#onInterleavedEnd?.(),
     });
     // A type that has lost its hooks in a deployment still has to delete its saved joins.
     this.loading = this.#store.load().then((joins) => (joins.length > 0 ? this.#getHooks().restore(joins) : undefined));
@@ -161,37 +139,21 @@ export class AwakeActor {
 
   /** Whether a call waits or runs, a stream is open, or a save is in progress. */
   get #hasWork(): boolean {
-    return this.#working !== null || this.#store.saving !== null || this.#runs.size > 0 || this.#hasStreams;
-  }
-
-  /** Whether the changes of the running method can no longer be saved. */
-  get #isStale(): boolean {
-    return this.#isLost || this.#store.phase === "rejected";
-  }
-
-  get #hasStreams(): boolean {
-    return this.#createdStreams !== null && this.#createdStreams.open.size > 0;
-  }
-
-  get #streams(): ActorStreams {
-    const { streams } = this.#options;
-    const [isLost, onClose] = [() => this.#isLost, () => this.#onInterleavedEnd?.()];
-    this.#createdStreams ??= new ActorStreams({ streams, store: this.#store, isLost, onClose });
-    return this.#createdStreams;
+    return this.#working !== null || this.#store.saving !== null || !this.#runner.isIdle;
   }
 
   get status(): AwakeActorStatus {
     const { name } = this.#options;
-    const running = this.#running?.method ?? null;
-    return { name, running, waiting: this.#waiting.length, ...this.#history };
+    const running = this.#runner.running?.method ?? null;
+    return { name, running, waiting: this.#waiting.length, ...this.#runner.history };
   }
 
   get deadlocks(): DeadlockDetector {
     this.#deadlocks ??= new DeadlockDetector({
       environment: this.#options.environment,
       sendProbe: this.#options.sendProbe,
-      runs: this.#runs,
-      getRunning: () => this.#running,
+      runs: this.#runner.runs,
+      getRunning: () => this.#runner.running,
       reject: (call, error) => {
         const index = this.#waiting.findIndex((queued) => "call" in queued && queued.call === call);
         if (index >= 0) this.#waiting.splice(index, 1)[0]?.resolve(failed(error));
@@ -209,7 +171,8 @@ export class AwakeActor {
     // The call of a viewer always interleaves, so that it can neither change the actor nor make other calls wait.
     if (call.isViewer || definition.interleave?.includes(call.method) === true) {
       if (call.place !== null && !call.isViewer) return { type: "interleaves", method: methodOf(call) };
-      return this.#isMovingFor(true) && !this.isAwaiting(call.chain) ? MOVED : this.#interleave(call, deadlineMs);
+      if (this.#isMovingFor(true) && !this.isAwaiting(call.chain)) return MOVED;
+      return this.#runner.interleave(call, deadlineMs, this.loading);
     }
     if (this.#waiting.length >= MAX_WAITING) {
       const remedy = "Retry later, or spread the work over more actors.";
@@ -251,14 +214,14 @@ export class AwakeActor {
    * Whether a running method of this actor waits, directly or through other actors, for the call that has this `chain`.
    */
   isAwaiting(chain: readonly string[]): boolean {
-    return [...this.#runs].some(({ call }) => chain.includes(idOf(call)));
+    return [...this.#runner.runs].some(({ call }) => chain.includes(idOf(call)));
   }
 
   /** Ends a call that waits or runs, because its caller no longer waits. */
   cancel(call: ActorCall): void {
     const isSame = ({ conversation, number }: ActorCall): boolean =>
       number === call.number && conversation === call.conversation;
-    for (const run of this.#runs) if (isSame(run.call)) run.cancel(call.timeoutMs <= 0);
+    for (const run of this.#runner.runs) if (isSame(run.call)) run.cancel(call.timeoutMs <= 0);
     const index = this.#waiting.findIndex((queued) => "call" in queued && isSame(queued.call));
     if (index >= 0) this.#waiting.splice(index, 1)[0]?.resolve(failed(givenUpError(call)));
   }
@@ -267,7 +230,7 @@ export class AwakeActor {
   abort(): number {
     const abort = (run: MethodRun): boolean =>
       run.abort(new InvalidCall("ABORTED", `An operator has aborted ${run.call.name}.${run.call.method}.`));
-    return [...this.#runs].filter(abort).length;
+    return [...this.#runner.runs].filter(abort).length;
   }
 
   /**
@@ -282,8 +245,10 @@ export class AwakeActor {
     if (phase.type === "stopped") return Promise.resolve();
     if (phase.type === "closing") return phase.stopped;
     const stopped = phase.type === "moving" ? phase.stopped : this.#drain();
-    this.#phase = isClosing ? { type: "closing", stopped, lastRuns: [...this.#runs] } : { type: "moving", stopped };
-    if (isClosing) this.#streams.limit(this.#options.environment.clock.nowMs());
+    this.#phase = isClosing
+      ? { type: "closing", stopped, lastRuns: [...this.#runner.runs] }
+      : { type: "moving", stopped };
+    if (isClosing) this.#runner.streams.limit(this.#options.environment.clock.nowMs());
     return stopped;
   }
 
@@ -312,8 +277,8 @@ export class AwakeActor {
    */
   #isMovingFor(interleaves: boolean): boolean {
     const phase = this.#phase;
-    if (interleaves && phase.type === "closing") return !phase.lastRuns.some((run) => this.#runs.has(run));
-    return phase.type !== "active" && this.#runs.size === 0 && !this.#hasStreams;
+    if (interleaves && phase.type === "closing") return !phase.lastRuns.some((run) => this.#runner.runs.has(run));
+    return phase.type !== "active" && this.#runner.isIdle;
   }
 
   /**
@@ -324,8 +289,7 @@ export class AwakeActor {
   stop(isUncertain = false): void {
     if (this.#phase.type === "stopped") return;
     this.#phase = { type: "stopped" };
-    this.#lost?.controller.abort(this.#lostError());
-    for (const run of this.#runs) run.abort(this.#lostError());
+    this.#runner.stop();
     this.#idleTimer.cancel();
     this.#rejectWaiting();
     this.#store.stop();
@@ -340,21 +304,8 @@ export class AwakeActor {
   #dropUnsaved(): void {
     this.#identity = Symbol();
     this.#rejectWaiting();
-    const run = [...this.#runs].find(({ call }) => call === this.#running);
+    const run = [...this.#runner.runs].find(({ call }) => call === this.#runner.running);
     run?.abort(new ConclaveError("LOST", `An earlier change of "${this.#options.name}" could not be saved.`));
-  }
-
-  #lostError(): ConclaveError {
-    return new ConclaveError("LOST", `Another process can run "${this.#options.name}" now.`);
-  }
-
-  #getSignal(): AbortSignal {
-    if (this.#lost === null) {
-      const controller = new AbortController();
-      this.#lost = { controller, signal: linkExpiringSignal(this.#options.lease, controller.signal) };
-    }
-    if (this.#phase.type === "stopped") this.#lost.controller.abort(this.#lostError());
-    return this.#lost.signal;
   }
 
   #rejectWaiting(): void {
@@ -373,7 +324,7 @@ export class AwakeActor {
     try {
       await this.loading;
     } catch (error) {
-      this.#history.lastError = messageOf(error);
+      this.#runner.history.lastError = messageOf(error);
       if (this.#hooks?.hasDue === true && !this.#isLost) warnOfUnloaded(this.#options, error);
       // A later call tries again to load the state.
       const response = this.#isLost ? MOVED : failed(error, this.#options.name);
@@ -386,7 +337,7 @@ export class AwakeActor {
       const next = this.#chooseNext(wasHook);
       const isCall = typeof next !== "string" && "call" in next;
       const delay = isCall
-        ? (this.#waitForLeave(next.call) ?? this.#waitToStart(next.call))
+        ? (this.#waitForLeave(next.call) ?? this.#runner.waitToStart(next.call))
         : this.#options.turns.wait("due");
       if (delay !== null) {
         await delay;
@@ -419,156 +370,16 @@ export class AwakeActor {
     const { resolve } = next;
     if ("due" in next) return this.#runDue(next, resolve);
     if (this.#options.environment.clock.nowMs() >= next.deadlineMs) return resolve(failed(givenUpError(next.call)));
-    if (next.accepted.isBroken || !this.#admit(next.call)) return resolve(MOVED);
-    return this.#run(next.call, next.deadlineMs, null, resolve, next.accepted);
+    if (next.accepted.isBroken || !this.#runner.admit(next.call)) return resolve(MOVED);
+    this.#deadlocks?.delete(next.call);
+    return this.#runner.run(next.call, next.deadlineMs, null, resolve, next.accepted);
   }
 
   #runHook(user: string): Promise<void> | void {
     const hooks = this.#getHooks();
     const hook = hooks.begin(user);
     if (hook === null) return;
-    const conversation = this.#options.environment.random.id();
-    const call = { ...ownCall(this.#options, hook), conversation, hookUser: user };
-    return this.#run(call, Number.POSITIVE_INFINITY, null, (response) => hooks.end(user, response.type === "done"));
-  }
-
-  /**
-   * Returns null if a call can start now. Otherwise returns a promise, after which this function has to be called
-   * again.
-   */
-  #waitToStart(call: ActorCall): Promise<void> | null {
-    return this.#options.revocations.wait(call) ?? this.#options.turns.wait("call");
-  }
-
-  /**
-   * Returns whether a call may run. It must not run if its caller's secret is revoked, or if its caller is a user who
-   * has reached a limit while the call waited. The time to encode the state counts toward that user's rate.
-   */
-  #admit(call: ActorCall): boolean {
-    if (!this.#options.revocations.check(call) || call.usage?.canStart === false) return false;
-    call.usage?.addBytes(this.#store.byteLength);
-    return true;
-  }
-
-  async #run(
-    call: ActorCall,
-    deadlineMs: number,
-    timer: ActorTimer | null,
-    resolve: (response: ActorResponse) => void,
-    accepted?: AcceptedCalls,
-  ): Promise<void> {
-    const { hookUser } = call;
-    const sent = timer === null && hookUser === undefined ? call : null;
-    this.#history.calls++;
-    this.#running = call;
-    this.#deadlocks?.delete(call);
-    const from = new MethodRun(this.#runOwner, call, deadlineMs, sent?.sinceMs ?? null);
-    this.#runs.add(from);
-    let response: ActorResponse;
-    let broadcasts: PendingResponse["broadcasts"] = [];
-    try {
-      const timers = this.#store.timers.filter((other) => other !== timer);
-      const { rows } = this.#store;
-      const context = this.#contextOf(from, { state: this.#store.takeState(), getRows: () => rows, timers });
-      const produce =
-        sent && ((items: AsyncIterable<unknown>) => this.#streams.produce(items, { from, context, resolve }, accepted));
-      const outcome = await callMethod(this.#options, from, context, produce);
-      if (this.#isStale) return (from.stream?.end ?? resolve)(MOVED);
-      // A scheduled or one-way call is always saved, because the save deletes it. A call from a user with an access
-      // token is saved if its method has called other actors. Otherwise the user could repeat it, and only some of the
-      // method's calls would take effect again.
-      const mustSave = timer !== null || (call.user !== null && from.hasCalled && from.stream === null);
-      let isSaved = this.#store.commit(outcome, mustSave, call);
-      // A join is saved if its hook has had a lasting effect, in this actor or in another.
-      const isJoin = call.method === "onJoin";
-      if (hookUser !== undefined && (!isJoin || isSaved || from.hasCalled)) {
-        isSaved = this.#store.addJoin(hookUser, isJoin) || isSaved;
-      }
-      response = { type: "done", result: outcome.result, isSaved };
-      broadcasts = outcome.effects.broadcasts;
-    } catch (error) {
-      if (this.#isStale) return (from.stream?.end ?? resolve)(MOVED);
-      const text = shorten(`${call.method}: ${messageOf(error)}`, MAX_ERROR_LENGTH);
-      if (from.stream?.hasLeft !== true) this.#history.lastError = text;
-      if (timer !== null && !isSentCall(timer.id)) this.#store.repeatLater(timer);
-      if (sent === null) warnOfFailure(this.#options, call, error);
-      // A call that this method makes to another actor seems to crash processes. Each repetition would crash more of
-      // them.
-      if (timer !== null && timer.failures > 0 && isCrashError(error)) this.#store.setAside(timer);
-      if (hookUser !== undefined) return resolve(MOVED);
-      response = failed(error, `${this.#options.name}.${call.method}`);
-    } finally {
-      this.#running = null;
-      this.#runs.delete(from);
-    }
-    if (timer !== null && isSentCall(timer.id)) this.#store.addReceipt(timer, response.type === "failed");
-    const { stream } = from;
-    const ended = { call: stream === null ? sent : null, response, broadcasts, resolve: stream?.end ?? resolve };
-    this.#store.respond(ended, accepted);
-  }
-
-  #contextOf(
-    from: MethodRun,
-    { state, getRows, timers }: Pick<CallContextOptions, "state" | "getRows" | "timers">,
-  ): CallContext {
-    const { id, token, definition, environment, getActor, presentUsers } = this.#options;
-    return new CallContext({
-      id,
-      caller: from.call.caller,
-      token,
-      clock: environment.clock,
-      state,
-      getRows,
-      timers,
-      methods: definition.methods,
-      run: from,
-      getUsers: () => this.#hooks?.users ?? presentUsers.usersOf(id),
-      createId: () => environment.random.id(),
-      getActor: (other, otherId, options) => getActor(other, otherId, options, from),
-    });
-  }
-
-  /** Runs a method that interleaves: it starts without waiting for other calls, and can't change the state. */
-  #interleave(call: ActorCall, deadlineMs: number): Promise<ActorResponse> {
-    const from = new MethodRun(this.#runOwner, call, deadlineMs, call.sinceMs);
-    return new Promise((resolve) => {
-      void this.#runBeside(from, resolve).then((response) => (from.stream?.end ?? resolve)(response));
-    });
-  }
-
-  async #runBeside(from: MethodRun, resolve: (response: ActorResponse) => void): Promise<ActorResponse> {
-    const { call } = from;
-    this.#runs.add(from);
-    try {
-      await this.loading;
-      for (let delay = this.#waitToStart(call); delay !== null; delay = this.#waitToStart(call)) await delay;
-      if (!this.#admit(call)) return MOVED;
-      const { savedBytes: saved, savedSequence } = this.#store;
-      // Only a load keeps its version of the rows, because a stream would keep that memory for as long as it is open.
-      let loadedRows = call.isLoad === true ? this.#store.savedRows : null;
-      const context = this.#contextOf(from, {
-        state: decodeState(saved) as object,
-        getRows: () => loadedRows ?? this.#store.savedRows,
-        timers: null,
-      });
-      call.usage?.addMemory(sizeOf(context.state));
-      const produce = (items: AsyncIterable<unknown>) => {
-        loadedRows = null; // A page can mark any call as a load.
-        return this.#streams.produceBeside(items, { from, context, resolve });
-      };
-      const { result, state, effects } = await callMethod(this.#options, from, context, produce);
-      if (this.#isLost) return MOVED;
-      if (!this.#store.isEqual(state, saved)) throw readOnlyError(call, "change the state");
-      this.#store.broadcast(effects.broadcasts);
-      return this.#store.addPosition(call, { type: "done", result, isSaved: false }, savedSequence);
-    } catch (error) {
-      if (this.#isLost) return MOVED;
-      if (this.#store.phase === "unreadable") this.stop();
-      return failed(error, `${this.#options.name}.${call.method}`);
-    } finally {
-      this.#runs.delete(from);
-      this.#onInterleavedEnd?.();
-    }
+    return this.#runner.runHook(hook, user, (response) => hooks.end(user, response.type === "done"));
   }
 
   /**
@@ -585,46 +396,16 @@ export class AwakeActor {
     // A method seems to have cancelled the call. Waits until the cancellation is saved, because the call is still due
     // if the save fails.
     while (find() === undefined && this.#store.saving !== null) await this.#store.saving;
-    if (this.#isStale) return resolve(MOVED);
+    if (this.#runner.isStale) return resolve(MOVED);
     const timer = find();
     const onSaved = due.length === 0 ? resolve : () => {};
     if (timer === undefined) onSaved(MOVED);
     else if (isDiscarded) this.#store.discard(timer, onSaved);
-    else await this.#run(callOfTimer(this.#options, timer), Number.POSITIVE_INFINITY, timer, onSaved);
+    else await this.#runner.runTimer(timer, onSaved);
     if (this.#store.phase === "rejected") resolve(MOVED);
     else if (due.length > 0) this.#waiting.push({ due, resolve });
   }
 }
-
-/** Returns the call that runs the method of a scheduled or one-way call. */
-const callOfTimer = (options: AwakeActorOptions, { id, method, args, failures }: ActorTimer): ActorCall => ({
-  ...ownCall(options, method),
-  args,
-  conversation: id,
-  // Counts as a second attempt, because the call might have run before in a process that has crashed.
-  attempt: 2,
-  timer: { name: options.name, id, failures },
-});
-
-/** Returns the fields of a call that has no caller. */
-const ownCall = ({ name, token, definition }: AwakeActorOptions, method: string): Omit<ActorCall, "conversation"> => ({
-  kind: "call",
-  name,
-  version: definition.version ?? 1,
-  token,
-  method,
-  args: NO_VALUE,
-  number: 0,
-  attempt: 1,
-  sinceMs: 0,
-  timer: null,
-  place: null,
-  timeoutMs: 0,
-  chain: [],
-  traceparent: null,
-  caller: null,
-  ...FROM_THIS_PROCESS,
-});
 
 function warnOfUnloaded({ environment, definition, name }: AwakeActorOptions, error: unknown): void {
   const message = `The hooks of "${name}" can't run, because the actor can't be loaded: ${messageOf(error)}`;
