@@ -159,7 +159,7 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-stop"],
     edits: [
       {
-        file: "features/queue/worker/taken-job.ts",
+        file: "features/queue/worker/job-run.ts",
         find: "  #abandon(): void {\n",
         replace: "  #abandon(): void {\n    return;\n",
       },

@@ -1,10 +1,7 @@
 /**
- * A job that a client has taken from a queue. It has two states, because a function can end its attempt and keep
- * running, and an attempt can outlast its function: see `Run` and `Attempt`. `reservation.ts` tracks whether the client
- * still has the job, and `job-signal.ts` has the signal that the program sees.
- *
- * A job that is lost or given back is gone at once. After a timeout or a cancellation, the client keeps the job until
- * the program ends the attempt, but for at most `MAX_STOP_MS`. So cleaning up does not overlap the next ordered job.
+ * A job that a client has taken from a queue, with the calls that end its attempt. `job-run.ts` tracks the program's
+ * work on the job, `reservation.ts` tracks whether the client still has the job, and `job-signal.ts` has the signal
+ * that the program sees.
  */
 
 import { OWN_REQUEST } from "../../../client/call.ts";
@@ -18,7 +15,6 @@ import { checkOptions } from "../../../platform/options.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { isAborted } from "../../../platform/runtime/async/abort.ts";
 import { beginMoment, type Moment } from "../../../platform/runtime/async/moment.ts";
-import type { Timer } from "../../../platform/runtime/environment.ts";
 import { delayOf, requireDelay } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import type { Pusher } from "../caller/push.ts";
@@ -43,15 +39,15 @@ import {
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
 import { Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import { ACK_OPTIONS, type AckOptions, DISPOSED, type Job, NACK_OPTIONS, type NackOptions } from "./job.ts";
-import { type Interruption, interruptionError, JobSignal, MAX_STOP_MS } from "./job-signal.ts";
+import { JobRun, type Watcher } from "./job-run.ts";
+import { type Interruption, interruptionError, JobSignal } from "./job-signal.ts";
 import { createLog } from "./log.ts";
 import { ProgressSender } from "./progress.ts";
 import { type Delivery, Reservation } from "./reservation.ts";
 import { JobSpan } from "./span.ts";
 import { JournalClient, nextTurn } from "./steps/journal-client.ts";
-import { Steps, type StepsHost } from "./steps/steps.ts";
+import { Steps } from "./steps/steps.ts";
 
-const NEVER = Number.POSITIVE_INFINITY;
 const NO_REASON = "`nack` was called without a reason";
 const NO_CHILDREN = "job.waitForChildren needs an array with at least one child. If there is none, skip the call.";
 const NO_STEPS =
@@ -60,32 +56,6 @@ const CHILD_HAS_FAILED =
   "can't wait for more children, because a child that BullMQ has added has failed. Retry that child.";
 
 const rejectSteps = (): Promise<never> => nameCaller(Promise.reject(invalidArgument(NO_STEPS)));
-
-/**
- * The state of the program's work on a job.
- *
- * - `taken`: the work has not begun.
- * - `running`: a worker's function runs, or `take` has returned the job.
- * - `overdue`: like `running`, but `maxRunMs` has passed.
- * - `finished`: the worker's function has returned or thrown.
- * - `abandoned`: the job was still in use `MAX_STOP_MS` after its interruption.
- */
-interface Run {
-  readonly state: "taken" | "running" | "overdue" | "finished" | "abandoned";
-  /** Set only while the job is running or overdue. */
-  readonly timeoutAtMs?: number;
-  readonly watcher?: Watcher | undefined;
-}
-
-/** The side of a worker that waits for the job's function. */
-interface Watcher {
-  /** Is called if the function ignores an interruption, or hangs after it has ended the attempt. */
-  onAbandon(): void;
-  /** For a function in a thread, whose result can arrive late if this thread is busy. */
-  hasReturnedInTime?(): boolean;
-  /** For a function in this thread. Its steps can end the run before the function has ended. See `ReplayHost`. */
-  readonly ends?: Pick<StepsHost, "onEnd" | "onLateEnd">;
-}
 
 /**
  * The state of the calls that end the attempt.
@@ -126,9 +96,10 @@ export class TakenJob<T> implements Job<T>, Origin {
   readonly #client: QueueClientOptions;
   readonly #assigned: Omit<AssignedJob, "data">;
   readonly #reservation: Reservation;
+  readonly #run: JobRun;
   readonly #signal = new JobSignal(
     () => this.#findInterruption(),
-    () => this.#setTimer(MAX_STOP_MS, () => this.#abandon()),
+    () => this.#run.abandonLater(),
   );
   /** Null for a job of `take`. `closing` is aborted when the worker begins to close. */
   #worker: { readonly failures: Failures<T>; readonly closing: AbortSignal } | null = null;
@@ -139,10 +110,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   /** The moment in which the worker's function has started. */
   #start: Moment | null = null;
   #journal: JournalClient | null = null;
-  #run: Run = { state: "taken" };
   #attempt: Attempt = { state: "open" };
-  /** Fires at `maxRunMs`, or `MAX_STOP_MS` after an interruption. */
-  #timer: Timer | null = null;
 
   constructor(
     client: QueueClientOptions,
@@ -169,6 +137,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     this.#client = client;
     this.#pusher = pusher;
     this.#assigned = rest;
+    this.#run = new JobRun(client.environment.clock, this);
     this.#reservation = new Reservation(client, { ...consumer, id, serial, token }, request, () => this.update());
     client.openJobs.holders.add(this);
   }
@@ -285,7 +254,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   get isAbandoned(): boolean {
-    return this.#run.state === "abandoned";
+    return this.#run.isAbandoned;
   }
 
   /** The result that the cluster has stored. Null unless the job is completed. */
@@ -397,22 +366,14 @@ export class TakenJob<T> implements Job<T>, Origin {
 
   /** Starts to count `maxRunMs`. */
   start(watcher?: Watcher): this {
-    const maxRunMs = this.maxRunMs ?? NEVER;
-    const timeoutAtMs = maxRunMs === NEVER ? NEVER : this.#client.environment.clock.nowMs() + maxRunMs;
-    if (!this.isAbandoned) this.#run = { state: "running", timeoutAtMs, watcher };
-    if (maxRunMs === NEVER || this.interruption !== null) return this;
-    this.#setTimer(maxRunMs, () => {
-      this.#run = { state: "overdue", timeoutAtMs, watcher }; // A real timer can fire a fraction of a millisecond early.
-      this.update();
-    });
+    this.#run.start(watcher);
     return this;
   }
 
   /** Records that the worker's function has ended. From now on, `signal` stays as it is. Returns its reason, or null. */
   finish(): ConclaveError | null {
     const interruption = this.#signal.suspend();
-    if (!this.isAbandoned) this.#run = { state: "finished" };
-    this.#timer?.cancel();
+    this.#run.finish();
     return interruption;
   }
 
@@ -486,8 +447,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     if (end !== null) this.#client.openJobs.holders.delete(this);
     const { interruption } = this;
     if (end === null) return;
-    if (this.#run.watcher === undefined) this.#timer?.cancel();
-    else if (interruption === null && this.#run.state === "overdue") this.#setTimer(MAX_STOP_MS, () => this.#abandon());
+    this.#run.handleAttemptEnd(interruption !== null);
     // While a command is in flight, it might still end the attempt.
     if (end === "lost" && this.#attempt.state === "open") this.#span?.end("lost", interruption ?? this.#error("LOST"));
   }
@@ -611,7 +571,7 @@ export class TakenJob<T> implements Job<T>, Origin {
 
   /** Returns null unless the function of a worker runs in this thread, or has used steps. */
   #getSteps(): Steps | null {
-    const ends = this.#run.watcher?.ends;
+    const ends = this.#run.ends;
     if (this.#steps !== null || ends === undefined) return this.#steps;
     const { environment } = this.#client;
     const { clock, beginMoment: begin = beginMoment } = environment;
@@ -671,22 +631,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     if (end === "finished") return null;
     if (this.#isStoppedByCancel) return this.#error("ABORTED");
     if (end !== null) return this.#error(end === "lost" ? "LOST" : "RELEASED");
-    const { state, timeoutAtMs = NEVER, watcher } = this.#run;
-    if (timeoutAtMs === NEVER) return null;
-    const isLate = state === "overdue" || this.#client.environment.clock.nowMs() >= timeoutAtMs;
-    return isLate && watcher?.hasReturnedInTime?.() !== true ? this.#error("TIMEOUT") : null;
-  }
-
-  #setTimer(delayMs: number, fire: () => void): void {
-    this.#timer?.cancel();
-    this.#timer = this.#client.environment.clock.setTimer(delayMs, fire);
-  }
-
-  #abandon(): void {
-    const { watcher } = this.#run;
-    this.#run = { state: "abandoned" };
-    void this.failIfStopped();
-    watcher?.onAbandon();
+    return this.#run.hasTimedOut ? this.#error("TIMEOUT") : null;
   }
 
   /** Returns true if it has reported the failure. A cancellation is not reported. */
