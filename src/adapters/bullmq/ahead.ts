@@ -7,7 +7,7 @@
  */
 
 import type { JobInResponse } from "../../features/queue/machine/take.ts";
-import type { OfConsumer } from "../../features/queue/records.ts";
+import type { OfConsumer } from "../../features/queue/protocol.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import type { QueueLink } from "./connection.ts";
 

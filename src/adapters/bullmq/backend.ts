@@ -20,7 +20,7 @@ import { isLackOfCapacity, MAX_DELAY_MS, sendWhenItFits } from "../../features/q
 import { limitData, resultNotStored } from "../../features/queue/data.ts";
 import type { ReturnRequest } from "../../features/queue/machine/attempts.ts";
 import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
-import type { Failure, OfConsumer, OfTakenJob, Report } from "../../features/queue/records.ts";
+import type { Failure, OfConsumer, OfTakenJob, Report } from "../../features/queue/protocol.ts";
 import { batchAcks } from "../../features/queue/worker/completions.ts";
 import { toReason } from "../../features/queue/worker/failures.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";

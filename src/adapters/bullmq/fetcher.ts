@@ -9,12 +9,8 @@ import { finishOperation } from "../../features/queue/caller/batches.ts";
 import { MAX_TAKE_COUNT } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
 import type { TakeResponse } from "../../features/queue/machine/take.ts";
-import {
-  COUNTED_BY_CONSUMER,
-  type JobRateLimit,
-  needsConfirmation,
-  type OfTakenJob,
-} from "../../features/queue/records.ts";
+import { needsConfirmation, type OfTakenJob } from "../../features/queue/protocol.ts";
+import { COUNTED_BY_CONSUMER, type JobRateLimit } from "../../features/queue/records.ts";
 import { collect } from "../../features/queue/worker/completions.ts";
 import { toReason } from "../../features/queue/worker/failures.ts";
 import { prepareStart, type UnstartedJob } from "../../features/queue/worker/take.ts";

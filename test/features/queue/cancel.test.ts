@@ -1,7 +1,7 @@
 /** `cancel` in the state machine of queues. */
 
 import * as assert from "uvu/assert";
-import type { AssignedJob } from "../../../src/features/queue/records.ts";
+import type { AssignedJob } from "../../../src/features/queue/protocol.ts";
 import { CANCEL_TOPIC } from "../../../src/features/queue/transitions.ts";
 import { suite } from "../../support/suite.ts";
 import { EMPTY, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";

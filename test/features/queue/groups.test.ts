@@ -3,7 +3,8 @@
 // @deno-in-full @bun-in-full
 
 import * as assert from "uvu/assert";
-import type { AssignedJob, JobLimits, QueueLimits } from "../../../src/features/queue/records.ts";
+import type { AssignedJob } from "../../../src/features/queue/protocol.ts";
+import type { JobLimits, QueueLimits } from "../../../src/features/queue/records.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";

@@ -1,7 +1,7 @@
 /** Jobs with one deduplication id neither overlap nor pile up. `schedules.test.ts` has the same for schedules. */
 
 import * as assert from "uvu/assert";
-import type { AssignedJob } from "../../../src/features/queue/records.ts";
+import type { AssignedJob } from "../../../src/features/queue/protocol.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";
 import { EMPTY, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";

@@ -7,7 +7,8 @@ import * as assert from "uvu/assert";
 import type { SentStep } from "../../../src/features/queue/machine/journal.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
-import { type AssignedJob, JOB_STATES, type OfTakenJob } from "../../../src/features/queue/records.ts";
+import type { AssignedJob, OfTakenJob } from "../../../src/features/queue/protocol.ts";
+import { JOB_STATES } from "../../../src/features/queue/records.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { DEFAULTS, LIMITS, TestQueues, WITHOUT_LIMITS } from "./test-queues.ts";
 

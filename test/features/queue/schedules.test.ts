@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import type { AssignedJob } from "../../../src/features/queue/records.ts";
+import type { AssignedJob } from "../../../src/features/queue/protocol.ts";
 import { MISSED_RUNS } from "../../../src/features/schedule/last-runs.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { EMPTY, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";

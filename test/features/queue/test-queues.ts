@@ -8,8 +8,9 @@ import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
 import type { ScheduleRequest } from "../../../src/features/queue/machine/schedules.ts";
 import { State } from "../../../src/features/queue/machine/state.ts";
 import { DEFAULT_RETENTION } from "../../../src/features/queue/options.ts";
-import type { AssignedJob } from "../../../src/features/queue/records.ts";
-import { consumerOf, type JobState } from "../../../src/features/queue/records.ts";
+import type { AssignedJob } from "../../../src/features/queue/protocol.ts";
+import { consumerOf } from "../../../src/features/queue/protocol.ts";
+import type { JobState } from "../../../src/features/queue/records.ts";
 import type { QueueChange } from "../../../src/features/queue/transitions.ts";
 import { TestMachine } from "../test-machine.ts";
 

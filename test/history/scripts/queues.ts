@@ -2,7 +2,8 @@
 
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import { DEFAULT_RETENTION } from "../../../src/features/queue/options.ts";
-import { type Ack, consumerOf, DEFAULT_ATTEMPTS, type OfTakenJob } from "../../../src/features/queue/records.ts";
+import { type Ack, consumerOf, type OfTakenJob } from "../../../src/features/queue/protocol.ts";
+import { DEFAULT_ATTEMPTS } from "../../../src/features/queue/records.ts";
 import { MISSED_RUNS } from "../../../src/features/schedule/last-runs.ts";
 import type { Prng } from "../../simulator/engine/prng.ts";
 import {

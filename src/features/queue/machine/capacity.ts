@@ -8,7 +8,8 @@ import { OverQuota, type WorkKind } from "../../../machine/quota.ts";
 import { shallowSizeOf } from "../../../machine/size.ts";
 import { payloadBytesOf } from "../../../platform/codec/payload.ts";
 import { BRIEF_REASON_LENGTH } from "../bounds.ts";
-import { type Ack, isKeptAsData, type OpenJob } from "../records.ts";
+import type { Ack } from "../protocol.ts";
+import { isKeptAsData, type OpenJob } from "../records.ts";
 import { sizeOfAttempt, sizeOfDetail } from "./job-rows.ts";
 import type { Context, QueueState, State } from "./state.ts";
 

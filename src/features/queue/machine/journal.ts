@@ -7,15 +7,14 @@ import { Rejection } from "../../../machine/typed/definition.ts";
 import { invalid } from "../../shared/checks.ts";
 import { MAX_JOURNAL_BYTES, MAX_MESSAGES } from "../bounds.ts";
 import type { JournalPage, JournalRequest, Message, Step, StoredStep } from "../journal.ts";
+import type { JournalStatus, OfTakenJob } from "../protocol.ts";
 import {
   type AttemptOptions,
   hasSteps,
   isFinished,
   type JobData,
   type Journal,
-  type JournalStatus,
   type OfJob,
-  type OfTakenJob,
   type OpenJob,
   type Pack,
   sumOfBytes,

@@ -3,11 +3,10 @@
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { MAX_VALUE_BYTES } from "../../../platform/limits.ts";
 import { MAX_FLOW_DEPTH, TOO_DEEP } from "../bounds.ts";
+import type { Ack, Dated } from "../protocol.ts";
 import {
-  type Ack,
   byteLengthOf,
   type ChildOutcome,
-  type Dated,
   type FinishedJob,
   isDependency,
   isFinished,

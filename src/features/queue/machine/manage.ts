@@ -1,9 +1,9 @@
 /** The commands that change the delays and priorities of jobs, and that pause and limit queues. */
 
 import { invalid } from "../../shared/checks.ts";
+import type { Dated } from "../protocol.ts";
 import {
   createdAtOf,
-  type Dated,
   isFinished,
   type JobLimits,
   type OfJob,

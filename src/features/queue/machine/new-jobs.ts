@@ -3,15 +3,8 @@
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { full, invalid } from "../../shared/checks.ts";
 import { MAX_FLOW_DEPTH, TOO_DEEP } from "../bounds.ts";
-import {
-  type Children,
-  type Dated,
-  depthOf,
-  dueAtOf,
-  type JobData,
-  type ParentLink,
-  type SentOptions,
-} from "../records.ts";
+import type { Dated } from "../protocol.ts";
+import { type Children, depthOf, dueAtOf, type JobData, type ParentLink, type SentOptions } from "../records.ts";
 import { newChildren } from "./children.ts";
 import { placeInFlow } from "./flows.ts";
 import { type AddedJob, addJob, checkBytes } from "./lifecycle.ts";

@@ -1,7 +1,8 @@
 /** Decides when and at which position a job waits. These functions return its next version, which the caller stores. */
 
 import { invalid } from "../../shared/checks.ts";
-import { createdAtOf, type OpenJob, type Suspension } from "../records.ts";
+import type { Suspension } from "../protocol.ts";
+import { createdAtOf, type OpenJob } from "../records.ts";
 import { keepsPosition } from "./flows.ts";
 import { positionOf } from "./job-list.ts";
 import { newJournal } from "./journal-tables.ts";

@@ -1,6 +1,7 @@
 /** The command with which clients take jobs. */
 
-import { type AssignedJob, consumerOf, type Hold, type OfConsumer, type OpenJob, sumOfBytes } from "../records.ts";
+import { type AssignedJob, consumerOf, type OfConsumer } from "../protocol.ts";
+import { type Hold, type OpenJob, sumOfBytes } from "../records.ts";
 import { workerReportsOf } from "../waits/idle-workers.ts";
 import { admit } from "./admission.ts";
 import { assign, cancelStalledAttempt, heldJob, restartDeadline, type Start } from "./attempts.ts";

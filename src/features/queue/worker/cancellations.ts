@@ -10,7 +10,7 @@ import { withoutContext } from "../../../platform/runtime/async/async-context.ts
 import { ShortLivedMap } from "../../../platform/runtime/collections/short-lived.ts";
 import type { Timer } from "../../../platform/runtime/environment.ts";
 import { followChanges, type QueueAccess } from "../feed.ts";
-import type { OfTakenJob } from "../records.ts";
+import type { OfTakenJob } from "../protocol.ts";
 import { CANCEL_TOPIC } from "../transitions.ts";
 import { readWhenAvailable } from "../unavailable.ts";
 

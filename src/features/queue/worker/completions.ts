@@ -6,7 +6,7 @@ import { OWN_REQUEST } from "../../../client/call.ts";
 import { runSoon } from "../../../platform/runtime/clock.ts";
 import type { QueueAccess } from "../feed.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
-import type { Ack } from "../records.ts";
+import type { Ack } from "../protocol.ts";
 import type { Supply } from "./take-requests.ts";
 
 /** A completion whose result and progress are larger than this is sent separately, to keep batches small. */

@@ -16,7 +16,8 @@ import type { Pusher } from "../caller/push.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { TakeResponse } from "../machine/take.ts";
-import { type AssignedJob, needsConfirmation, type OfConsumer, type TakeOptions } from "../records.ts";
+import { type AssignedJob, needsConfirmation, type OfConsumer } from "../protocol.ts";
+import type { TakeOptions } from "../records.ts";
 import { type Supply, TakeRequests } from "./take-requests.ts";
 import { TakenJob } from "./taken-job.ts";
 

@@ -7,7 +7,7 @@ import { retryUntilAvailable } from "../../../platform/retry.ts";
 import type { Timer } from "../../../platform/runtime/environment.ts";
 import { ExpiringSignal } from "../../shared/expiring-signal.ts";
 import type { QueueClientOptions } from "../context.ts";
-import type { OfTakenJob } from "../records.ts";
+import type { OfTakenJob } from "../protocol.ts";
 import { interruptionError } from "./job-signal.ts";
 
 /** `keep` extends a job when this fraction of its `visibilityTimeoutMs` is left. */

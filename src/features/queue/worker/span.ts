@@ -2,7 +2,7 @@
 
 import { withResolvers } from "../../../platform/runtime/async/resolvers.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
-import type { AssignedJob } from "../records.ts";
+import type { AssignedJob } from "../protocol.ts";
 
 type Context = TraceContexts["conclave.job"];
 

@@ -6,7 +6,7 @@ import { translateRejections } from "../../shared/rejections.ts";
 import { describeHold } from "../capacity.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { TakeRequest, TakeResponse } from "../machine/take.ts";
-import { consumerOf, type OfConsumer } from "../records.ts";
+import { consumerOf, type OfConsumer } from "../protocol.ts";
 
 const LAST_ATTEMPT =
   "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";

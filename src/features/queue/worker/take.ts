@@ -6,7 +6,7 @@ import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { isAborted } from "../../../platform/runtime/async/abort.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_BULK_SIZE } from "../machine/arguments.ts";
-import type { OfTakenJob } from "../records.ts";
+import type { OfTakenJob } from "../protocol.ts";
 import { toContinuation } from "../repetition.ts";
 import { payloadDelayOf } from "../unavailable.ts";
 import { type Caller, takeJob } from "./consumer.ts";

@@ -25,17 +25,8 @@ import type { ReturnRequest } from "../machine/attempts.ts";
 import type { Recorded, SentStep } from "../machine/journal.ts";
 import type { Descendant } from "../machine/new-jobs.ts";
 import { type CalledChild, type ChildJob, DELAY_OPTIONS, type DelayOptions, toDuration } from "../options.ts";
-import {
-  type Ack,
-  type AssignedJob,
-  getAllowedAttempts,
-  type JobState,
-  type JournalStart,
-  type OfConsumer,
-  type PendingSchedule,
-  type Report,
-  type TakeOptions,
-} from "../records.ts";
+import type { Ack, AssignedJob, JournalStart, OfConsumer, Report } from "../protocol.ts";
+import { getAllowedAttempts, type JobState, type PendingSchedule, type TakeOptions } from "../records.ts";
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
 import { Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import { ACK_OPTIONS, type AckOptions, DISPOSED, type Job, NACK_OPTIONS, type NackOptions } from "./job.ts";

@@ -5,7 +5,7 @@
  */
 
 import type { ChildJob, Job, Queue, QueueWorker } from "../../../../src/client.ts";
-import type { Ack } from "../../../../src/features/queue/records.ts";
+import type { Ack } from "../../../../src/features/queue/protocol.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { ballast, quotaFor } from "./ballast.ts";

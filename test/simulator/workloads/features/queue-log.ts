@@ -3,7 +3,7 @@
 import type { Pushed } from "../../../../src/features/queue/machine/deduplication.ts";
 import type { JobCounts, JobResponse } from "../../../../src/features/queue/machine/queries.ts";
 import type { TakeResponse } from "../../../../src/features/queue/machine/take.ts";
-import { type AssignedJob, consumerOf } from "../../../../src/features/queue/records.ts";
+import { type AssignedJob, consumerOf } from "../../../../src/features/queue/protocol.ts";
 import { joinNames } from "../../../../src/features/shared/checks.ts";
 import type { FeatureContext } from "./feature.ts";
 import type { GrantLog } from "./grant-checker.ts";

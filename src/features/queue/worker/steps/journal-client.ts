@@ -15,7 +15,8 @@ import type { ReturnRequest } from "../../machine/attempts.ts";
 import type { Recorded, SentStep } from "../../machine/journal.ts";
 import type { Descendant } from "../../machine/new-jobs.ts";
 import type { CalledChild } from "../../options.ts";
-import { type JobData, type JournalStatus, type OfTakenJob, sumOfBytes, withoutUndefined } from "../../records.ts";
+import type { JournalStatus, OfTakenJob } from "../../protocol.ts";
+import { type JobData, sumOfBytes, withoutUndefined } from "../../records.ts";
 import { readWhenAvailable } from "../../unavailable.ts";
 
 /** A step that has run for this time is stored as running, so that operators see it. */

@@ -10,7 +10,8 @@ import {
   subjectOfMessage,
   subjectOfWait,
 } from "../../journal.ts";
-import { byteLengthOf, type JournalStatus } from "../../records.ts";
+import type { JournalStatus } from "../../protocol.ts";
+import { byteLengthOf } from "../../records.ts";
 
 /** The end of a wait: the cluster's `elapsedMs` at which the wait ended, and the index of the message, if any. */
 export interface WaitEnd<Wait> {

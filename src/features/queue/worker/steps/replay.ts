@@ -21,7 +21,7 @@ import type { Clock } from "../../../../platform/runtime/environment.ts";
 import { describeThrown } from "../../../../platform/stack.ts";
 import { MAX_JOURNAL_BYTES, MAX_STEPS } from "../../bounds.ts";
 import { keyOfStep, type Step, type StepName } from "../../journal.ts";
-import type { JournalStart } from "../../records.ts";
+import type { JournalStart } from "../../protocol.ts";
 import { markUnrecoverable } from "../unrecoverable.ts";
 import { hashOf, runAttempt, type StepOwner, toFailedStep } from "./attempt.ts";
 import type { Request, RunRequest } from "./calls.ts";

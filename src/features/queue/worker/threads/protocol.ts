@@ -5,7 +5,7 @@ import type { SentError } from "../../../../platform/runtime/thread/bridge.ts";
 import type { EncodedResult } from "../../data.ts";
 import type { Step } from "../../journal.ts";
 import type { ChildJob } from "../../options.ts";
-import type { JournalStart, OfTakenJob } from "../../records.ts";
+import type { JournalStart, OfTakenJob } from "../../protocol.ts";
 import type { SentChild } from "../child-results.ts";
 import type { Job } from "../job.ts";
 import type { Interruption } from "../job-signal.ts";

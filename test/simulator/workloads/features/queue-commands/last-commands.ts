@@ -1,7 +1,7 @@
 /** Ends all jobs that random commands have left. A job that can't end shows a deadlock, or a job that was forgotten. */
 
 import type { OperationStatus } from "../../../../../src/features/queue/machine/operation-records.ts";
-import { consumerOf } from "../../../../../src/features/queue/records.ts";
+import { consumerOf } from "../../../../../src/features/queue/protocol.ts";
 import { GROUPS, QUEUES, REPEATED, type Send, VISIBILITY_TIMEOUT_MS, WITHOUT_LIMITS } from "./random-commands.ts";
 
 const CONSUMER = "last";

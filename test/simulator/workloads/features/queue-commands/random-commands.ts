@@ -11,12 +11,8 @@ import type { queues } from "../../../../../src/features/queue/machine/machine.t
 import type { OperationStatus } from "../../../../../src/features/queue/machine/operation-records.ts";
 import type { TakeResponse } from "../../../../../src/features/queue/machine/take.ts";
 import { DEFAULT_RETENTION } from "../../../../../src/features/queue/options.ts";
-import {
-  consumerOf,
-  DEPENDENCY_RULES,
-  JOB_STATES,
-  type OfTakenJob,
-} from "../../../../../src/features/queue/records.ts";
+import { consumerOf, type OfTakenJob } from "../../../../../src/features/queue/protocol.ts";
+import { DEPENDENCY_RULES, JOB_STATES } from "../../../../../src/features/queue/records.ts";
 import { MIN_PAYLOAD_BYTES } from "../../../../../src/platform/codec/payload.ts";
 import type { Prng } from "../../../engine/prng.ts";
 

@@ -11,7 +11,8 @@ import type { OperationStatus, SweepRequest } from "../../../../../src/features/
 import type { Entry, NewJob } from "../../../../../src/features/queue/machine/producers.ts";
 import type { JobCounts, JobResponse } from "../../../../../src/features/queue/machine/queries.ts";
 import type { TakeRequest, TakeResponse } from "../../../../../src/features/queue/machine/take.ts";
-import type { Ack, AssignedJob, Failure, JobLimits, JobLog, OfJob } from "../../../../../src/features/queue/records.ts";
+import type { Ack, AssignedJob, Failure } from "../../../../../src/features/queue/protocol.ts";
+import type { JobLimits, JobLog, OfJob } from "../../../../../src/features/queue/records.ts";
 import type { Invariant } from "../../../invariants.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { MachineReader, ObservedMachineEvent } from "../log-observer.ts";

@@ -5,7 +5,8 @@
 
 import { keyOfStep } from "../../../../../src/features/queue/journal.ts";
 import type { SentStep } from "../../../../../src/features/queue/machine/journal.ts";
-import type { AssignedJob, Failure, JobState } from "../../../../../src/features/queue/records.ts";
+import type { AssignedJob, Failure } from "../../../../../src/features/queue/protocol.ts";
+import type { JobState } from "../../../../../src/features/queue/records.ts";
 import type { UndoContext } from "../../../../../src/features/queue/worker/job.ts";
 import type { Invariant } from "../../../invariants.ts";
 import type { FeatureContext } from "../feature.ts";

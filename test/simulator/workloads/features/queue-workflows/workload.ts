@@ -7,7 +7,7 @@ import type { Job, Queue, QueueWorker } from "../../../../../src/client.ts";
 import { decodeData } from "../../../../../src/features/queue/data.ts";
 import type { JobResponse } from "../../../../../src/features/queue/machine/queries.ts";
 import type { TakeResponse } from "../../../../../src/features/queue/machine/take.ts";
-import { type AssignedJob, consumerOf } from "../../../../../src/features/queue/records.ts";
+import { type AssignedJob, consumerOf } from "../../../../../src/features/queue/protocol.ts";
 import { hasCode } from "../../../../../src/platform/errors.ts";
 import type { Worker } from "../../../workload.ts";
 import { type FeatureContext, type FeatureWorkload, isExpected } from "../feature.ts";
