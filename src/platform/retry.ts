@@ -115,7 +115,7 @@ export const isNodeFault = (error: unknown): boolean => failureOf(error).isNodeF
 /** Returns true if a request might have taken effect although it has failed with this error. */
 export const mayHaveEffect = (error: unknown): boolean => isNodeFault(error) && outcomeOf(error) !== "not-done";
 
-/** The delay after the first failure. It doubles with each further failure. */
+/** The default limits of a `Backoff`. */
 const MIN_DELAY_MS = 20;
 const MAX_DELAY_MS = 1_000;
 /** The longest delay that a server can ask for. */
@@ -127,47 +127,64 @@ export const delayAfter = (waitedMs: number, minMs: number, maxMs: number): numb
 
 type RetryEnvironment = Pick<ClientEnvironment, "clock" | "random" | "closed">;
 
-/** Exponential back-off with jitter, so that clients do not all retry at the same time. */
-export class Backoff {
-  readonly #environment: RetryEnvironment;
+/**
+ * Exponential back-off with jitter, so that clients do not all retry at the same time. It is the part of `Backoff` that
+ * a page needs, whose script has to stay small.
+ */
+export class BasicBackoff {
+  protected readonly environment: RetryEnvironment;
+  readonly #minMs: number;
+  readonly #maxMs: number;
   #failures = 0;
   #untilMs = Number.NEGATIVE_INFINITY;
-  /** The end of the delay that a server has asked for. */
-  #requestedUntilMs = Number.NEGATIVE_INFINITY;
 
-  constructor(environment: RetryEnvironment) {
-    this.#environment = environment;
+  /** The delay starts at `minMs`, and doubles with each failure up to `maxMs`. Jitter shortens it by up to half. */
+  constructor(environment: RetryEnvironment, minMs = MIN_DELAY_MS, maxMs = MAX_DELAY_MS) {
+    this.environment = environment;
+    this.#minMs = minMs;
+    this.#maxMs = maxMs;
   }
 
   /** The time until the next attempt; 0 if it is due. */
   get remainingMs(): number {
-    return Math.max(0, Math.max(this.#untilMs, this.#requestedUntilMs) - this.#environment.clock.nowMs());
+    return Math.max(0, this.#untilMs - this.environment.clock.nowMs());
   }
 
-  /**
-   * Records a failure, and delays the next attempt by the back-off, or by the `retryAfterMs` of the error, up to
-   * `MAX_REQUESTED_MS` plus jitter. Further failures during a delay do not lengthen the back-off.
-   */
-  fail(error: unknown): void {
-    const { clock, random } = this.#environment;
+  /** Records a failure, and delays the next attempt. Further failures during a delay do not lengthen the back-off. */
+  fail(): void {
+    const { clock, random } = this.environment;
     const nowMs = clock.nowMs();
-    const requestedMs = retryAfterMs(error);
-    if (requestedMs !== null) {
-      const delayMs = Math.min(Math.max(requestedMs, MIN_DELAY_MS), MAX_REQUESTED_MS) * (1 + random.next() / 2);
-      this.#requestedUntilMs = Math.max(this.#requestedUntilMs, nowMs + delayMs);
-    } else if (nowMs >= this.#untilMs) {
-      // Start again with the shortest delay if the previous delay ended long ago, for example because the attempt was
-      // slow.
-      if (nowMs - this.#untilMs > MAX_DELAY_MS) this.#failures = 0;
-      this.#untilMs = nowMs + Math.min(MIN_DELAY_MS * 2 ** this.#failures++, MAX_DELAY_MS) * (0.5 + random.next() / 2);
-    }
+    if (nowMs < this.#untilMs) return;
+    // Start again with the shortest delay if the previous delay ended long ago, for example because the attempt was slow.
+    if (nowMs - this.#untilMs > this.#maxMs) this.#failures = 0;
+    this.#untilMs = nowMs + Math.min(this.#minMs * 2 ** this.#failures++, this.#maxMs) * (0.5 + random.next() / 2);
   }
 
-  /** Goes back to the shortest delay. A delay that a server has requested still applies. */
+  /** Goes back to the shortest delay. */
   reset(): void {
-    if (this.#failures === 0) return;
-    if (this.#failures > 1) this.#untilMs = Math.min(this.#untilMs, this.#environment.clock.nowMs() + MIN_DELAY_MS);
+    if (this.#failures > 1) this.#untilMs = Math.min(this.#untilMs, this.environment.clock.nowMs() + this.#minMs);
     this.#failures = 0;
+  }
+}
+
+/** A back-off that can wait, and obeys the delays that servers ask for. */
+export class Backoff extends BasicBackoff {
+  /** The end of the delay that a server has asked for. It still applies after `reset`. */
+  #requestedUntilMs = Number.NEGATIVE_INFINITY;
+
+  override get remainingMs(): number {
+    return Math.max(super.remainingMs, this.#requestedUntilMs - this.environment.clock.nowMs());
+  }
+
+  /** The `retryAfterMs` of the error replaces the back-off, up to `MAX_REQUESTED_MS` plus jitter. */
+  override fail(error?: unknown): void {
+    const { clock, random } = this.environment;
+    const requestedMs = retryAfterMs(error);
+    if (requestedMs === null) super.fail();
+    else {
+      const delayMs = Math.min(Math.max(requestedMs, MIN_DELAY_MS), MAX_REQUESTED_MS) * (1 + random.next() / 2);
+      this.#requestedUntilMs = Math.max(this.#requestedUntilMs, clock.nowMs() + delayMs);
+    }
   }
 
   /**
@@ -175,7 +192,7 @@ export class Backoff {
    * deadline has come, or the client closes.
    */
   wait(error: unknown, signal?: AbortSignal, deadlineMs = Number.POSITIVE_INFINITY): Promise<void> {
-    const { clock, closed } = this.#environment;
+    const { clock, closed } = this.environment;
     this.fail(error);
     const delayMs = Math.min(this.remainingMs, Math.max(0, deadlineMs - clock.nowMs()));
     // If the client is already closed, wait the full delay. Otherwise a loop that keeps retrying would block the event

@@ -44,6 +44,20 @@ test("delays double up to a second, and start again after an attempt that took l
   assert.is(nextDelay(), 20);
 });
 
+test("a back-off with its own limits doubles between them, and starts again after a reset", () => {
+  const environment = createEnvironment(1);
+  const backoff = new Backoff(environment, 4_000, 15_000);
+  const nextDelay = (): number => {
+    backoff.fail();
+    const { remainingMs } = backoff;
+    environment.clock.advance(remainingMs + 2_000); // The attempt is slower than the default maximum.
+    return remainingMs;
+  };
+  assert.equal(Array.from({ length: 4 }, nextDelay), [4_000, 8_000, 15_000, 15_000]);
+  backoff.reset();
+  assert.is(nextDelay(), 4_000);
+});
+
 test("a delay that a server asks for has jitter, is limited, and outlasts a reset", () => {
   const delayOf = (requestedMs: number, share: number): number => {
     const backoff = new Backoff(createEnvironment(share));

@@ -4,7 +4,7 @@
  */
 
 import { ConclaveError, checkSize, hasCode } from "../../platform/errors.ts";
-import { delayAfter } from "../../platform/retry.ts";
+import { Backoff } from "../../platform/retry.ts";
 import { isAborted, sleep } from "../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warnOfQueue } from "./context.ts";
@@ -77,8 +77,7 @@ export async function sendWhenItFits<R>(
   send: () => Promise<R>,
   beforeDelay: () => Stops | Promise<Stops>,
 ): Promise<R> {
-  const { clock, random, closed } = environment;
-  for (let waitedMs = 0; ; ) {
+  for (let backoff: Backoff | undefined; ; ) {
     try {
       return await send();
     } catch (error) {
@@ -87,9 +86,9 @@ export async function sendWhenItFits<R>(
       if (stops === null || stops.some(isAborted)) throw error;
       warnOfQueue(environment, "job-waits-for-capacity", queue, `${WAITS} ${error.message}`);
       // The jitter lets one waiting job after the other take the capacity that has become free.
-      const delayMs = delayAfter(waitedMs / 2, MIN_DELAY_MS, MAX_DELAY_MS) * (1 - random.next() / 2);
-      waitedMs += delayMs;
-      await sleep(clock, delayMs, closed, ...stops);
+      backoff ??= new Backoff(environment, MIN_DELAY_MS, MAX_DELAY_MS);
+      backoff.fail(); // Ignores the short `retryAfterMs` of a full disk, so that the delays grow.
+      await sleep(environment.clock, backoff.remainingMs, environment.closed, ...stops);
     }
   }
 }

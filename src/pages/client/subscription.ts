@@ -8,6 +8,7 @@ import type { SubscribeOptions, Subscription } from "../../features/topics/clien
 import { textBytes } from "../../platform/codec/bytes.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
+import { BasicBackoff } from "../../platform/retry.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import type { Volatile } from "../protocol.ts";
 import type { PageEnvironment } from "./connection.ts";
@@ -136,12 +137,13 @@ const isFinal = (error: unknown): boolean =>
 class Loader {
   readonly #options: LoaderOptions;
   readonly #stopping = new AbortController();
+  readonly #backoff: BasicBackoff;
   #phase: Phase = { type: "waiting" };
-  #failures = 0;
   #hasLoaded = false;
 
   constructor(options: LoaderOptions) {
     this.#options = options;
+    this.#backoff = new BasicBackoff(options.environment, FIRST_DELAY_MS, MAX_DELAY_MS);
   }
 
   /** Called when the subscription has become active, and might have missed broadcasts before. */
@@ -177,7 +179,7 @@ class Loader {
       }
       if (signal.aborted) return;
       const [token, sequence, value] = result as Positioned;
-      this.#failures = 0;
+      this.#backoff.reset();
       this.#hasLoaded = true;
       this.#setPhase({ type: "current", token, sequence });
       onLoad(value);
@@ -188,7 +190,8 @@ class Loader {
       // A method that has never worked probably has a bug. Otherwise a service that it needs might be down.
       const isBroken = !this.#hasLoaded && hasCode(error, "ACTOR_FAILED");
       if (isFinal(error) || isBroken || !waitsIndefinitely) return onError(error as Error);
-      const delayMs = Math.min(FIRST_DELAY_MS * 2 ** this.#failures++, MAX_DELAY_MS) * environment.random.next();
+      this.#backoff.fail();
+      const delayMs = this.#backoff.remainingMs;
       this.#setPhase({ type: "waiting", timer: environment.clock.setTimer(delayMs, () => this.load()) });
     }
   }

@@ -8,6 +8,7 @@
  * changes the actor later, or if the actor moves. After a crash, such a hook can therefore run again.
  */
 
+import { Backoff } from "../../../platform/retry.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
@@ -49,15 +50,15 @@ export class UserHooks {
   /** The users whose most recent hooks have failed. */
   readonly #failed = new Set<UserState>();
   readonly #retryAlarm: Alarm;
-  #retryMs = FIRST_RETRY_MS;
+  readonly #backoff: Backoff;
   #hasStopped = false;
 
   /** @param onDue is called when `hasDue` has become true */
   constructor(options: UserHooksOptions, onDue: () => void) {
     this.#options = options;
     this.#onDue = onDue;
+    this.#backoff = new Backoff(options.environment, FIRST_RETRY_MS, MAX_RETRY_MS);
     this.#retryAlarm = new Alarm(options.environment.clock, () => {
-      this.#retryMs = Math.min(2 * this.#retryMs, MAX_RETRY_MS);
       for (const { user } of this.#failed) this.update(user);
     });
     // Lists the users who are already here before their hooks run, so that `users` does not shrink when the actor moves.
@@ -142,7 +143,8 @@ export class UserHooks {
       this.#settle(state);
     } else {
       this.#failed.add(state);
-      this.#retryAlarm.setFor(this.#options.environment.clock.nowMs() + this.#retryMs);
+      this.#backoff.fail();
+      this.#retryAlarm.setFor(this.#options.environment.clock.nowMs() + this.#backoff.remainingMs);
     }
     if (hasChanged) this.update(user);
   }
@@ -164,6 +166,6 @@ export class UserHooks {
 
   #settle(state: UserState): void {
     if (!state.isListed) this.#states.delete(state.user);
-    if (this.#failed.delete(state) && this.#failed.size === 0) this.#retryMs = FIRST_RETRY_MS;
+    if (this.#failed.delete(state) && this.#failed.size === 0) this.#backoff.reset();
   }
 }
