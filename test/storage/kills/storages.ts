@@ -70,8 +70,7 @@ export function inFiles(disk: Disk, root: string): TestStorage {
 let lastId = 0;
 
 /** The disk of the PostgreSQL backend, with tables in memory. Its files only grow, and can't be truncated. */
-export function inMemoryTables(): TestStorage {
-  const database = new MemoryDatabase();
+export function inMemoryTables(database = new MemoryDatabase()): TestStorage {
   class Client extends EventEmitter {
     readonly processID = ++lastId;
     connect = async () => database.sessions.set(this.processID, () => {});
