@@ -41,5 +41,5 @@ await runProgram(async () => {
       for (const version of systems.flatMap((system) => system.versions)) versions.add(version);
     });
   }
-  report(setupText([...versions]), { measurements }, options, backendsText);
+  report(setupText([...versions]), measurements, options, backendsText);
 });

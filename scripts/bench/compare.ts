@@ -70,5 +70,5 @@ await runProgram(async () => {
   await warnAboutMemoryDisk(os.tmpdir());
   const measurements: Measurement[] = [];
   for (const [work, { measure }] of chosen) measurements.push(...(await measure(work)));
-  report(setup, { measurements }, options);
+  report(setup, measurements, options);
 });

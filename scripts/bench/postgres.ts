@@ -68,7 +68,7 @@ async function main(): Promise<void> {
     await queue.close();
   }
   await server.close();
-  report(setup, { measurements }, options);
+  report(setup, measurements, options);
 }
 
 await main().catch(fail);

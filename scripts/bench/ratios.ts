@@ -14,28 +14,21 @@ export interface Comparison {
   /** The calls of the warm-up with one caller. Older results lack it: their warm-up lasted until the rate was steady. */
   readonly warm_up_calls?: number;
   readonly measurements: readonly Measurement[];
-  readonly moves?: readonly Moves[];
-}
-
-/** For each move of an actor to another process, the longest time for which a call has waited. */
-export interface Moves {
-  readonly system: string;
-  readonly pauses_ms: readonly number[];
 }
 
 /** Prints the tables, and saves the results if the options name a file. */
 export function report(
   setup: string,
-  results: Pick<Comparison, "measurements" | "moves">,
+  measurements: readonly Measurement[],
   { seconds, warmUp, save }: { readonly seconds: number; readonly warmUp: number; readonly save?: string },
-  summaryText = results.moves ? movesText : ratiosText,
+  summaryText = ratiosText,
 ): void {
   const comparison: Comparison = {
     setup,
     cores: os.availableParallelism(),
     seconds,
     warm_up_calls: warmUp,
-    ...results,
+    measurements,
   };
   console.log(`${detailsText(comparison)}\n\n${summaryText(comparison)}`);
   const json = JSON.stringify(comparison, null, 2).replace(/\{[^{}]*\}/g, (round) => round.replace(/\s+/g, " "));
@@ -101,12 +94,6 @@ export function backendsText(comparison: Comparison): string {
   const columns = new Set(others.map(({ system }) => `against ${system}`));
   return markdown([["work", "callers", "system", ...columns], ...rows]);
 }
-
-export const movesText = ({ moves = [] }: Comparison): string =>
-  markdown([
-    ["moved", "median pause ms", "longest pause ms"],
-    ...moves.map(({ system, pauses_ms }) => [system, short(median(pauses_ms)), short(Math.max(...pauses_ms))]),
-  ]);
 
 /**
  * A process counts as the bottleneck if it uses this share of one core, and the host if it uses this share of all

@@ -30,5 +30,5 @@ await runProgram(async () => {
     () => startDbos(database.url, options.connections),
   ];
   const measurements = await withSystems(starts, (systems) => measureSpeed("steps", ONE_PROGRAM, systems, options));
-  report(setup, { measurements }, options, backendsText);
+  report(setup, measurements, options, backendsText);
 });

@@ -30,6 +30,3 @@ export async function diskBytesOf(folder: string): Promise<number> {
   const files = await Promise.all(names.map((name) => stat(path.join(folder, name)).catch(() => null)));
   return files.reduce((sum, file) => sum + 512 * (file?.blocks ?? 0), 0);
 }
-
-/** Returns the highest resident memory that a process has had, without its children. */
-export const peakMemoryOf = async (pid: number): Promise<number> => bytesOf(await readProc(`${pid}/status`), "VmHWM");

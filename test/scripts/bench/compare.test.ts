@@ -11,14 +11,12 @@ import { type BacklogResults, backlogText } from "../../../scripts/bench/backlog
 import { GETS, JOBS, LOCKS, PUTS, type StoreClient, type Work } from "../../../scripts/bench/compare/works.ts";
 import { type Load, measureSpeed, ONE_PROGRAM } from "../../../scripts/bench/comparison.ts";
 import { type CrowdResults, crowdText } from "../../../scripts/bench/crowd/results.ts";
-import { type JournalResults, longRunsText, sleepersText } from "../../../scripts/bench/journals/results.ts";
 import type { StoredValue } from "../../../scripts/bench/ledger.ts";
 import { type QuietResults, quietText } from "../../../scripts/bench/quiet/results.ts";
 import {
   backendsText,
   type Comparison,
   detailsText,
-  movesText,
   ratiosOf,
   ratiosText,
   short,
@@ -35,17 +33,13 @@ const GUIDES = ["README.md", "src/guides/reference/benchmarks.md", "src/guides/h
 const TABLES = {
   ratios: ratiosText,
   details: detailsText,
-  moves: movesText,
   backlog: backlogText,
   quiet: quietText,
   crowd: crowdText,
   backends: backendsText,
-  sleepers: sleepersText,
-  replay: longRunsText,
 };
 /** A comment that names a table and its file, and the text up to the end of the next table. */
-const PUBLISHED =
-  /^(<!-- (ratios|details|moves|backlog|quiet|crowd|backends|sleepers|replay) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
+const PUBLISHED = /^(<!-- (ratios|details|backlog|quiet|crowd|backends) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
 
 /**
  * A result of compare.json in a sentence, such as `Redis is twice as fast<!-- locks 64 redlock -->`. The rival is the first
@@ -55,7 +49,7 @@ const QUOTED = /(?:\w+ is (?:twice|\S+ times) as fast|both are about equally fas
 /** The calls per second of one system, such as `2,600<!-- rate in compare.json: puts 64 Conclave -->`. */
 const RATE = /[\d.,]+(<!-- rate in (\w+\.json): (.+?) -->)/g;
 
-const readResults = (name: string): Comparison & BacklogResults & QuietResults & CrowdResults & JournalResults =>
+const readResults = (name: string): Comparison & BacklogResults & QuietResults & CrowdResults =>
   JSON.parse(readFileSync(path.join(PROJECT, "scripts/bench/published", name), "utf8"));
 
 function quote(_: string, comment: string, work: string, callers: string, system: string): string {
