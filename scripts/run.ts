@@ -26,7 +26,7 @@ async function run() {
   const name = basename(script, ".ts");
   const command = COMMANDS.get(name);
   if (name === "simulate") await import("../test/simulator/command/main.ts");
-  else if (name === "bench") await import("./bench/command.ts");
+  else if (name === "bench") await import("./bench/main.ts");
   else {
     // Every file in src is an ES module. Node would search package.json for that at each import, which takes a quarter
     // of the time that a node needs to load.

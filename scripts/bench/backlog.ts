@@ -1,4 +1,4 @@
-/** `npm run bench:backlog`: measures a queue that holds many jobs, beside BullMQ on Redis and on PostgreSQL. */
+/** `npm run bench -- backlog`: measures a queue that holds many jobs, beside BullMQ on Redis and on PostgreSQL. */
 
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
@@ -9,9 +9,9 @@ import { measureBacklog } from "./backlog/measure.ts";
 import { type BacklogResults, type BacklogRow, backlogText, resultsOf } from "./backlog/results.ts";
 import { type QueueSystem, SYSTEMS } from "./backlog/systems.ts";
 import { checkSave, warnAboutMemoryDisk } from "./plan.ts";
-import { runProgram, withSystems } from "./systems.ts";
+import { buildPackage, runProgram, withSystems } from "./systems.ts";
 
-const options = createCommand("npm run bench:backlog --")
+const options = createCommand("npm run bench -- backlog")
   .description(
     "Fills a queue, kills and restarts its servers, and runs the jobs. It measures memory, disk space and " +
       'time. It needs Linux, "redis-server" on the PATH, and the programs of PostgreSQL.',
@@ -33,6 +33,7 @@ await runProgram(async () => {
   if (process.platform !== "linux") throw invalidArgument("This benchmark needs Linux, to measure the memory.");
   if (options.save !== undefined) checkSave(options.save);
   await warnAboutMemoryDisk(os.tmpdir());
+  buildPackage();
   const rows: BacklogRow[] = [];
   for (const [name, start] of Object.entries(SYSTEMS)) {
     if (options.only?.includes(name) === false) continue;

@@ -1,4 +1,4 @@
-/** `npm run bench:bullmq`: runs one BullMQ program on Redis, on PostgreSQL, and on Conclave. */
+/** `npm run bench -- bullmq`: runs one BullMQ program on Redis, on PostgreSQL, and on Conclave. */
 
 import * as os from "node:os";
 import { Option } from "commander";
@@ -9,7 +9,7 @@ import { checkSave, warnAboutMemoryDisk } from "./plan.ts";
 import { backendsText, report } from "./ratios.ts";
 import { runProgram, withSystems } from "./systems.ts";
 
-const options = createComparison("npm run bench:bullmq --", { rounds: 3, warmUp: 2_000 })
+const options = createComparison("npm run bench -- bullmq", { rounds: 3, warmUp: 2_000 })
   .description(
     'Runs one BullMQ program on each backend, in about 15 minutes. It needs "redis-server" on the PATH, and the ' +
       "programs of PostgreSQL. The data is in the temporary folder, which should be on a real disk.",

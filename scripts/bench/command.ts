@@ -1,4 +1,4 @@
-/** `node scripts/bench.ts`: measures a cluster of real processes, and checks its results. */
+/** The main benchmark, `npm run bench`: measures a cluster of real processes, and checks its results. */
 
 import { writeFile } from "node:fs/promises";
 import * as os from "node:os";
@@ -20,7 +20,7 @@ import { IDLE_CLIENTS } from "./workloads.ts";
 const PROGRESS_INTERVAL_MS = 250;
 
 async function run(args: readonly string[]): Promise<void> {
-  const values = define(createCommand("node scripts/bench.ts")).parse(args, { from: "user" }).opts();
+  const values = define(createCommand("npm run bench --")).parse(args, { from: "user" }).opts();
   const plan = readPlan(values);
   if (plan.ceiling !== null) checkCeiling(plan.ceiling);
   if (values.save !== undefined) checkSave(values.save);

@@ -69,7 +69,7 @@ export interface Measurement extends Load {
   readonly rounds: Round[];
 }
 
-interface SpeedOptions {
+export interface SpeedOptions {
   readonly rounds: number;
   readonly seconds: number;
   /** The number of calls before the first round with one caller. See `warmUpSystem`. */

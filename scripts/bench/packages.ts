@@ -12,7 +12,7 @@ let folder = "";
  * @param benchmark the folder whose subfolder `packages` has the manifest and the lock file
  * @returns the names and versions of the packages
  */
-export function installPackages(benchmark: "postgres" | "steps"): string {
+export function installPackages(benchmark: "pg-boss" | "dbos"): string {
   folder = mkdtempSync(path.join(os.tmpdir(), "conclave-bench-packages-"));
   process.once("exit", () => rmSync(folder, { recursive: true }));
   cpSync(path.join(import.meta.dirname, benchmark, "packages"), folder, { recursive: true });

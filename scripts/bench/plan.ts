@@ -1,4 +1,4 @@
-/** The options of `node scripts/bench.ts`. */
+/** The options of the main benchmark. */
 
 import { existsSync, statSync } from "node:fs";
 import { statfs } from "node:fs/promises";
@@ -7,6 +7,7 @@ import { type Command, InvalidArgumentError } from "commander";
 import { invalidArgument } from "../../src/platform/errors.ts";
 import { integer } from "../../src/tools/cli/processes/command.ts";
 import { MIN_VALUE_BYTES } from "./ledger.ts";
+import { COMPARISONS } from "./names.ts";
 import { COMPARED, DEFAULT_WORKLOADS, WORKLOADS, workloadsNamed } from "./workloads.ts";
 
 const MAX_NODES = 31;
@@ -36,8 +37,13 @@ Other workloads:
 
 All workloads take about four minutes, and two more with --ceiling. The exit code is 1 if a result was wrong.`;
 
+const COMPARISONS_HELP = `
+With a NAME, the command compares Conclave with another system instead. "NAME --help" lists the options.
+${[...COMPARISONS].map(([name, about]) => `  ${name.padEnd(20)}${about}`).join("\n")}`;
+
 export const define = (command: Command) =>
   command
+    .usage("[NAME] [options]")
     .description(
       "Starts a cluster of real processes, measures it under load, and checks every result. Its data is in the " +
         "temporary folder, which should be on a real disk: TMPDIR=DIR selects another one.",
@@ -59,7 +65,8 @@ export const define = (command: Command) =>
       "a program that replicates and flushes data without consensus. It runs before and after the workloads " +
         "that write, and their results are also shown relative to it",
     )
-    .addHelpText("after", WORKLOADS_HELP);
+    .addHelpText("after", WORKLOADS_HELP)
+    .addHelpText("after", COMPARISONS_HELP);
 
 type BenchArguments = ReturnType<ReturnType<typeof define>["opts"]>;
 

@@ -1,4 +1,4 @@
-/** `npm run bench:quiet`: measures the CPU time and memory of a BullMQ program that is idle, or runs a few jobs. */
+/** `npm run bench -- quiet`: measures the CPU time and memory of a BullMQ program that is idle, or runs a few jobs. */
 
 import type { ChildProcess } from "node:child_process";
 import { once } from "node:events";
@@ -16,13 +16,13 @@ import { PostgresServer } from "./postgres-server.ts";
 import { type QuietRow, quietText, REDIS } from "./quiet/results.ts";
 import { LOG_ALWAYS, RedisProcess } from "./redis/redis.ts";
 import { rounded } from "./samples.ts";
-import { nextFolder, runProgram, serverVersion, withSystems } from "./systems.ts";
+import { buildPackage, nextFolder, runProgram, serverVersion, withSystems } from "./systems.ts";
 import { usageOf } from "./usage.ts";
 
 const APP = path.join(import.meta.dirname, "quiet", "app-process.js");
 const JOBS_PER_SECOND = [0, 5];
 
-const { seconds, warmUp, save } = createCommand("npm run bench:quiet --")
+const { seconds, warmUp, save } = createCommand("npm run bench -- quiet")
   .description(
     "Measures the CPU time and memory of one BullMQ program on Redis and on Conclave, idle and at 5 jobs per second. " +
       'It needs "redis-server" on the PATH, and the programs of PostgreSQL.',
@@ -100,6 +100,7 @@ await runProgram(async () => {
   if (save !== undefined) checkSave(save);
   await warnAboutMemoryDisk(os.tmpdir());
   const setup = setupText([serverVersion("redis-server"), ...["bullmq", "ioredis", "pg"].map(versionOf)]);
+  buildPackage();
   const loads: QuietRow[] = [];
   // All systems run at the same time, so that other work on the host affects them equally.
   await withSystems(SYSTEMS, async (systems) => {

@@ -1,73 +1,33 @@
-/** `npm run bench:redis`: counts the locks and jobs that Conclave and Redis lose when their leader or primary fails. */
+/** `npm run bench -- redis`: measures locks and jobs beside redlock and BullMQ on Redis. */
 
-import { table } from "../../src/tools/cli/console/text.ts";
-import { createCommand, fail, integer } from "../../src/tools/cli/processes/command.ts";
-import { grouped, onProgress, setupText } from "./comparison.ts";
-import { startConclave } from "./redis/conclave.ts";
-import { countDamage, type Damage } from "./redis/failures.ts";
-import { DEFAULTS, LOG_ALWAYS, LOG_EVERY_SECOND, REDIS_CLIENTS, startSentinel, startServers } from "./redis/redis.ts";
-import type { System } from "./redis/system.ts";
-import { median } from "./samples.ts";
-import { nextFolder, runProgram, serverVersion, withSystems } from "./systems.ts";
+import { startConclave, startOnOneHost } from "./compare/conclave.ts";
+import { measureWith, runComparison } from "./compare/run.ts";
+import { JOBS, LOCKS } from "./compare/works.ts";
+import { DEFAULTS, LOG_ALWAYS, REDIS_CLIENTS, startServers } from "./redis/redis.ts";
+import { nextFolder, serverVersion } from "./systems.ts";
 
-const values = createCommand("npm run bench:redis --")
-  .description(
-    "Counts the locks and jobs that Conclave, and Redis with redlock and BullMQ, lose when a server fails. " +
-      'It needs "redis-server" on the PATH.',
-  )
-  .option("--failures <n>", "how often the primary or leader of each system is killed", integer(1, 1_000), 20)
-  .option("--interval <n>", "the seconds before each failure, and after each repair", integer(0, 1_000), 3)
-  .option("--freeze", "freeze it instead: nothing closes its connections, as if its host was lost", false)
-  .parse()
-  .opts();
-
-const conclave = (): Promise<System> => startConclave(nextFolder(), fail);
-const redis = (name: string, count: number, settings: readonly string[]) => (): Promise<System> =>
+const conclave = () => startConclave(nextFolder());
+const oneHost = () => startOnOneHost(nextFolder());
+const redis = (name: string, count: number, settings: readonly string[]) => () =>
   startServers(count, { name, folder: nextFolder(), settings });
 
-async function compareDamage(): Promise<Damage[]> {
-  const options = {
-    failure: values.freeze ? ("freeze" as const) : ("kill" as const),
-    times: values.failures,
-    seconds: values.interval,
-    onProgress,
-  };
-  const replicated = [
-    conclave,
-    () => startSentinel({ name: "Redis, Sentinel", folder: nextFolder(), settings: LOG_EVERY_SECOND }),
-  ];
-  const restarted = [redis("1 Redis, defaults", 1, DEFAULTS), redis("3 Redis, redlock", 3, LOG_ALWAYS)];
-  const all: Damage[] = [];
-  for (const start of values.freeze ? replicated : [...replicated, ...restarted]) {
-    all.push(await withSystems([start], ([system]) => countDamage(system as System, options)));
-  }
-  return all;
-}
-
-function damageText(all: readonly Damage[]): string {
-  const seconds = (pausesMs: readonly number[]): string =>
-    `${(median(pausesMs) / 1_000).toFixed(1)} (${(Math.max(...pausesMs) / 1_000).toFixed(1)})`;
-  const ofJobs =
-    (count: (damage: Damage & { readonly jobs: NonNullable<Damage["jobs"]> }) => string) =>
-    (damage: Damage): string =>
-      damage.jobs === null ? "-" : count({ ...damage, jobs: damage.jobs });
-  const rows: readonly (readonly [string, (damage: Damage) => string])[] = [
-    ["failures", ({ failures }) => `${failures}`],
-    ["locks acquired", ({ locks }) => grouped(locks.acquired)],
-    ["locks held by two processes at once", ({ locks }) => `${locks.heldTwice}`],
-    ["... for up to this many seconds", ({ locks }) => (locks.heldTwiceMs / 1_000).toFixed(1)],
-    ["fencing tokens that went backwards", ({ locks }) => (locks.hasTokens ? `${locks.tokensBackwards}` : "no tokens")],
-    ["jobs added", ofJobs(({ jobs }) => grouped(jobs.added))],
-    ["jobs lost", ofJobs(({ jobs }) => grouped(jobs.lost))],
-    ["jobs that ran more than once", ofJobs(({ jobs }) => grouped(jobs.ranAgain))],
-    ["jobs that ran twice at once", ofJobs(({ jobs }) => grouped(jobs.ranTwiceAtOnce))],
-    ["seconds without locks, median (max)", ({ lockPausesMs }) => seconds(lockPausesMs)],
-    ["seconds without jobs, median (max)", ofJobs(({ jobPausesMs }) => seconds(jobPausesMs))],
-  ];
-  return table([["", ...all.map(({ system }) => system)], ...rows.map(([name, cell]) => [name, ...all.map(cell)])]);
-}
-
-await runProgram(async () => {
-  console.log(setupText([serverVersion("redis-server"), REDIS_CLIENTS]));
-  console.log(`\n${damageText(await compareDamage())}`);
+await runComparison({
+  name: "redis",
+  description:
+    'Compares locks and jobs with redlock and BullMQ, in about ten minutes. It needs "redis-server" on the PATH.',
+  getVersions: () => [serverVersion("redis-server"), REDIS_CLIENTS],
+  works: {
+    locks: measureWith(LOCKS, [
+      conclave,
+      redis("redlock, 3 Redis with fsync", 3, LOG_ALWAYS),
+      redis("redlock, 1 Redis without fsync", 1, DEFAULTS),
+    ]),
+    jobs: measureWith(JOBS, [
+      conclave,
+      redis("BullMQ, 1 Redis with fsync", 1, LOG_ALWAYS),
+      redis("BullMQ, 1 Redis without fsync", 1, DEFAULTS),
+    ]),
+    "one-host-locks": measureWith(LOCKS, [oneHost, redis("redlock, 1 Redis with fsync", 1, LOG_ALWAYS)]),
+    "one-host-jobs": measureWith(JOBS, [oneHost, redis("BullMQ, 1 Redis with fsync", 1, LOG_ALWAYS)]),
+  },
 });

@@ -1,6 +1,6 @@
 /** Starts and stops the servers that a comparison measures. */
 
-import { spawnSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import { rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
@@ -20,6 +20,11 @@ export function serverVersion(program: keyof typeof INSTALL): string {
   const { stdout, error } = spawnSync(program, ["--version"], { encoding: "utf8" });
   if (error === undefined) return `${program} ${/\d+\.\d+\.\d+/.exec(stdout)?.[0] ?? "of an unknown version"}`;
   throw invalidArgument(`${program} is not on the PATH. Install it, for example with ${INSTALL[program]}.`);
+}
+
+/** Builds the package, for a comparison whose servers run from dist/, because the sources need more memory. */
+export function buildPackage(): void {
+  execFileSync(process.execPath, [path.join(import.meta.dirname, "..", "release", "build.ts")], { stdio: "inherit" });
 }
 
 const FOLDER = path.join(os.tmpdir(), `conclave-bench-${process.pid}`);

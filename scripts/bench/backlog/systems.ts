@@ -1,4 +1,4 @@
-/** The systems that `npm run bench:backlog` compares. Their servers are processes, and their clients run here. */
+/** The systems that `npm run bench -- backlog` compares. Their servers are processes, and their clients run here. */
 
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";

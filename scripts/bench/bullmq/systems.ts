@@ -1,4 +1,4 @@
-/** The backends that `npm run bench:bullmq` compares. Each acknowledges a write once it is on disk. */
+/** The backends that `npm run bench -- bullmq` compares. Each acknowledges a write once it is on disk. */
 
 import { rm } from "node:fs/promises";
 import { type BackendFactory, createPostgresBackend, createRedisBackend, type IQueueBackend } from "bullmq";

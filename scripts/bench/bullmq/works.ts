@@ -1,4 +1,4 @@
-/** The BullMQ program that `npm run bench:bullmq` runs, and the checks of its results. Only the backend differs. */
+/** The BullMQ program that `npm run bench -- bullmq` runs, and the checks of its results. Only the backend differs. */
 
 import { FlowProducer, Queue, Worker } from "bullmq";
 import type { PreparedWork, Work } from "../compare/works.ts";

@@ -1,4 +1,4 @@
-/** The calls that `npm run bench:compare` makes, and the checks of their results. They are the same for all systems. */
+/** The calls of the comparisons with etcd and Redis, and the checks of their results. All systems get the same calls. */
 
 import { type Call, type Contender, type Load, ONE_PROGRAM, PendingJobs } from "../comparison.ts";
 import { wrongResult } from "../failure.ts";

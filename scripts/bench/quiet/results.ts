@@ -1,4 +1,4 @@
-/** The results of `npm run bench:quiet`, and their table in Markdown. */
+/** The results of `npm run bench -- quiet`, and their table in Markdown. */
 
 import { grouped } from "../comparison.ts";
 import { markdown, short } from "../ratios.ts";

@@ -1,4 +1,4 @@
-/** `npm run bench:backlog`, and its checks. */
+/** `npm run bench -- backlog`, and its checks. */
 
 // @full-tier @node-only
 // @alone: it builds the package.
@@ -31,11 +31,11 @@ test.slow("the backlog fails if a job runs twice, or has the data of another job
 const NO_REDIS = spawnSync("redis-server", ["--version"]).status === 0 ? null : "this host has no redis-server";
 const NO_LINUX = process.platform === "linux" ? null : "it needs Linux";
 
-test.skipIf(NO_LINUX ?? NO_REDIS).slow("bench:backlog prints and saves a row for each system", () => {
+test.skipIf(NO_LINUX ?? NO_REDIS).slow("bench/backlog.ts prints and saves a row for each system", () => {
   const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-backlog-test-"));
   try {
     const file = path.join(folder, "results.json");
-    const args = ["run", "bench:backlog", "--", "--jobs", "200", "--save", file];
+    const args = ["run", "bench", "--", "backlog", "--jobs", "200", "--save", file];
     const { status, stdout, stderr } = spawnSync("npm", args, { cwd: PROJECT, encoding: "utf8", timeout: 580_000 });
     assert.is(status, 0, stderr);
     const results: BacklogResults = JSON.parse(readFileSync(file, "utf8"));

@@ -1,4 +1,4 @@
-/** `npm run bench:bullmq`. */
+/** `npm run bench -- bullmq`. */
 
 // @full-tier @node-only
 
@@ -21,8 +21,8 @@ test.skipIf(NO_REDIS).slow(
     const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-bullmq-test-"));
     try {
       const file = path.join(folder, "results.json");
-      const [command, script] = scriptCommand("bench/bullmq.ts");
-      const args = [...script, "--rounds", "1", "--seconds", "0.1", "--warm-up", "10", "--save", file];
+      const [command, script] = scriptCommand("bench.ts");
+      const args = [...script, "bullmq", "--rounds", "1", "--seconds", "0.1", "--warm-up", "10", "--save", file];
       const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", timeout: 580_000 });
       assert.is(status, 0, stderr);
       assert.is(stdout.match(/\*\*[\d.,]+ x\*\*/g)?.length, 32, stdout);

@@ -1,4 +1,4 @@
-/** `npm run bench:compare`, its checks, and the tables that the guides publish. */
+/** `npm run bench -- etcd` and `redis`, their checks, and the tables that the guides publish. */
 
 // @full-tier @node-only
 
@@ -10,7 +10,6 @@ import * as assert from "uvu/assert";
 import { type BacklogResults, backlogText } from "../../../scripts/bench/backlog/results.ts";
 import { GETS, JOBS, LOCKS, PUTS, type StoreClient, type Work } from "../../../scripts/bench/compare/works.ts";
 import { type Load, measureSpeed, ONE_PROGRAM } from "../../../scripts/bench/comparison.ts";
-import { type CrowdResults, crowdText } from "../../../scripts/bench/crowd/results.ts";
 import type { StoredValue } from "../../../scripts/bench/ledger.ts";
 import { type QuietResults, quietText } from "../../../scripts/bench/quiet/results.ts";
 import {
@@ -24,10 +23,11 @@ import {
 } from "../../../scripts/bench/ratios.ts";
 import type { SystemClient, WorkerOptions } from "../../../scripts/bench/redis/system.ts";
 import { median } from "../../../scripts/bench/samples.ts";
+import { type CrowdResults, crowdText } from "../../../scripts/bench/socket.io/results.ts";
 import { PROJECT, scriptCommand } from "../../end-to-end/cluster.ts";
 import { suite } from "../../support/suite.ts";
 
-const test = suite("scripts: bench/compare.ts");
+const test = suite("scripts: bench/compare");
 
 const GUIDES = ["README.md", "src/guides/reference/benchmarks.md", "src/guides/how-to/scale-beyond-one-leader.md"];
 const TABLES = {
@@ -42,22 +42,23 @@ const TABLES = {
 const PUBLISHED = /^(<!-- (ratios|details|backlog|quiet|crowd|backends) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
 
 /**
- * A result of compare.json in a sentence, such as `Redis is twice as fast<!-- locks 64 redlock -->`. The rival is the first
- * system whose name contains the last words of the comment. For a new sentence, write only the comment.
+ * A result of etcd.json or redis.json in a sentence, such as `Redis is twice as fast<!-- locks 64 redlock -->`. The rival
+ * is the first system whose name contains the last words of the comment. For a new sentence, write only the comment.
  */
 const QUOTED = /(?:\w+ is (?:twice|\S+ times) as fast|both are about equally fast)?(<!-- ([\w-]+) (\d+) ([\w ]+) -->)/g;
-/** The calls per second of one system, such as `2,600<!-- rate in compare.json: puts 64 Conclave -->`. */
+/** The calls per second of one system, such as `2,600<!-- rate in etcd.json: puts 64 Conclave -->`. */
 const RATE = /[\d.,]+(<!-- rate in (\w+\.json): (.+?) -->)/g;
 
 const readResults = (name: string): Comparison & BacklogResults & QuietResults & CrowdResults =>
   JSON.parse(readFileSync(path.join(PROJECT, "scripts/bench/published", name), "utf8"));
 
 function quote(_: string, comment: string, work: string, callers: string, system: string): string {
-  const found = ratiosOf(readResults("compare.json")).find(
+  const [rival, name] = system.includes("etcd") ? ["etcd", "etcd.json"] : ["Redis", "redis.json"];
+  const found = ratiosOf(readResults(name)).find(
     (one) => one.work === work && one.callers === Number(callers) && one.system.includes(system),
   );
   assert.ok(found, `${comment} was not measured`);
-  return `${winnerText(found.ratio, found.system.includes("etcd") ? "etcd" : "Redis")}${comment}`;
+  return `${winnerText(found.ratio, rival)}${comment}`;
 }
 
 function quoteRate(_: string, comment: string, name: string, row: string): string {
@@ -201,29 +202,29 @@ for (const [name, work, fault] of [
   });
 }
 
-const [command, script] = scriptCommand("bench/compare.ts");
+const [command, script] = scriptCommand("bench.ts");
 
-test.slow("without etcd, bench/compare.ts says how to install it", () => {
-  const { status, stderr } = spawnSync(command, script, { encoding: "utf8", env: { PATH: "" } });
+test.slow("without etcd, bench/etcd.ts says how to install it", () => {
+  const { status, stderr } = spawnSync(command, [...script, "etcd"], { encoding: "utf8", env: { PATH: "" } });
   assert.is(status, 1);
   assert.match(stderr, /etcd is not on the PATH. Install it, for example with "apt install etcd-server"/);
 });
 
-const NAME = "bench/compare.ts prints and saves the ratios to etcd and Redis, and leaves no file";
-const missing = ["etcd", "redis-server"].find((program) => spawnSync(program, ["--version"]).status !== 0);
-
-if (missing === undefined) {
-  test.slow(
-    NAME,
+for (const [name, program, ratios] of [
+  ["etcd", "etcd", 8],
+  ["redis", "redis-server", 12],
+] as const) {
+  test.skipIf(spawnSync(program, ["--version"]).status === 0 ? null : `this host has no ${program}`).slow(
+    `bench/${name}.ts prints and saves its ratios, and leaves no file`,
     () => {
       const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-compare-test-"));
       try {
         const file = path.join(folder, "results.json");
-        const args = [...script, "--rounds", "1", "--seconds", "0.1", "--warm-up", "10", "--save", file];
+        const args = [...script, name, "--rounds", "1", "--seconds", "0.1", "--warm-up", "10", "--save", file];
         const env = { ...process.env, TMPDIR: folder };
         const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", env, timeout: 580_000 });
         assert.is(status, 0, stderr);
-        assert.is(stdout.match(/\*\*[\d.,]+ x\*\*/g)?.length, 20, stdout);
+        assert.is(stdout.match(/\*\*[\d.,]+ x\*\*/g)?.length, ratios, stdout);
         assert.ok(stdout.includes(ratiosText(JSON.parse(readFileSync(file, "utf8")))));
         assert.equal(readdirSync(folder), ["results.json"]);
       } finally {
@@ -232,6 +233,6 @@ if (missing === undefined) {
     },
     { timeoutMs: 600_000 },
   );
-} else test.skip(NAME, `this host has no ${missing}`);
+}
 
 test.run();

@@ -4,6 +4,7 @@
 
 import { spawnSync } from "node:child_process";
 import * as assert from "uvu/assert";
+import { COMPARISONS } from "../../../scripts/bench/names.ts";
 import { define, readPlan } from "../../../scripts/bench/plan.ts";
 import { DEFAULT_WORKLOADS, WORKLOADS } from "../../../scripts/bench/workloads.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
@@ -58,12 +59,13 @@ for (const [args, message] of [
   });
 }
 
-test("`bench --help` lists every workload", () => {
+test("`bench --help` lists every workload and every comparison", () => {
   let help = "";
   define(throwingCommand())
     .configureOutput({ writeOut: (text) => (help += text) })
     .outputHelp();
   for (const name of WORKLOADS) assert.match(help, new RegExp(`\\b${name}\\b`));
+  for (const name of COMPARISONS.keys()) assert.match(help, new RegExp(`^  ${name} .* against `, "m"));
 });
 
 for (const [script, args, message] of [
@@ -75,6 +77,7 @@ for (const [script, args, message] of [
     /^INVALID_ARGUMENT --save: the folder .*nowhere does not exist\.\n$/,
   ],
   ["bench.ts", ["--save", "/"], /^INVALID_ARGUMENT --save: \/ is a folder.*\n$/],
+  ["bench.ts", ["zookeeper"], /^INVALID_ARGUMENT Unknown benchmark "zookeeper"\. Choose from etcd, redis, .*\n$/],
   ["bench.ts", ["--bogus"], /^INVALID_ARGUMENT .*--bogus.*--help.*\n$/],
 ] as const) {
   test.slow(`a script reports a mistake on one line, and exits with 1: ${script} ${args.join(" ")}`, () => {

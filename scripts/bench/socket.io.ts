@@ -1,4 +1,4 @@
-/** `npm run bench:crowd`: measures what many pages cost their servers, with Conclave and with Socket.IO. */
+/** `npm run bench -- socket.io`: measures what many pages cost their servers, with Conclave and with Socket.IO. */
 
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
@@ -10,25 +10,25 @@ import { invalidArgument } from "../../src/platform/errors.ts";
 import { createCommand, integer } from "../../src/tools/cli/processes/command.ts";
 import { type Processes, startProcesses } from "./compare/conclave.ts";
 import { onProgress, setupText, versionOf } from "./comparison.ts";
-import { type Ask, createAsk } from "./crowd/ask.ts";
-import { type Cost, readCost, subtract, subtractIdle, sum } from "./crowd/costs.ts";
-import type { PagesFunctions, PagesOptions } from "./crowd/pages-process.ts";
-import { type CrowdColumn, crowdText, type Figures, SYSTEMS, type System } from "./crowd/results.ts";
-import type { ServerFunctions, ServerOptions } from "./crowd/server-process.ts";
 import { failed } from "./failure.ts";
 import { checkSave } from "./plan.ts";
 import { freePorts } from "./ports.ts";
 import { rounded } from "./samples.ts";
-import { nextFolder, runProgram, withSystems } from "./systems.ts";
+import { type Ask, createAsk } from "./socket.io/ask.ts";
+import { type Cost, readCost, subtract, subtractIdle, sum } from "./socket.io/costs.ts";
+import type { PagesFunctions, PagesOptions } from "./socket.io/pages-process.ts";
+import { type CrowdColumn, crowdText, type Figures, SYSTEMS, type System } from "./socket.io/results.ts";
+import type { ServerFunctions, ServerOptions } from "./socket.io/server-process.ts";
+import { buildPackage, nextFolder, runProgram, withSystems } from "./systems.ts";
 
-const SERVER = path.join(import.meta.dirname, "crowd", "server-process.ts");
-const PAGES = path.join(import.meta.dirname, "crowd", "pages-process.ts");
+const SERVER = path.join(import.meta.dirname, "socket.io", "server-process.ts");
+const PAGES = path.join(import.meta.dirname, "socket.io", "pages-process.ts");
 const VARIABLES = { CONCLAVE_SECRET: createSecret() };
 const PROBE_INTERVAL_MS = 50;
 /** Cursors move far more often than users write. */
 const MOVES_PER_ROUND = 10;
 
-const options = createCommand("npm run bench:crowd --")
+const options = createCommand("npm run bench -- socket.io")
   .description("Measures what many pages cost their servers, with Conclave and with Socket.IO. It needs Linux.")
   .option("--pages <n>", "the number of pages", integer(10, 100_000), 1_000)
   .option("--restart-pages <n>", "the number of pages whose server restarts", integer(10, 100_000), 2_000)
@@ -192,6 +192,7 @@ await runProgram(async () => {
   const { pages, restartPages, only, save } = options;
   if (process.platform !== "linux") throw invalidArgument("This benchmark needs Linux, because it reads /proc.");
   if (save !== undefined) checkSave(save);
+  buildPackage();
   const columns: CrowdColumn[] = [];
   for (const servers of [1, 3]) {
     for (const system of SYSTEMS.filter((name) => `${name}:${servers}`.includes(only))) {

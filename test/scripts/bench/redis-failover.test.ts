@@ -1,4 +1,4 @@
-/** `npm run bench:redis`. */
+/** `npm run bench -- redis-failover`. */
 
 // @full-tier @node-only
 
@@ -8,7 +8,7 @@ import { JobTally, LockTally, PauseTally } from "../../../scripts/bench/redis/ta
 import { scriptCommand } from "../../end-to-end/cluster.ts";
 import { suite } from "../../support/suite.ts";
 
-const test = suite("scripts: bench/redis.ts");
+const test = suite("scripts: bench/redis-failover.ts");
 
 /** Returns a promise, and a function that resolves it. */
 function pause(): { readonly ended: Promise<void>; readonly end: () => void } {
@@ -71,11 +71,11 @@ test("the longest pause is that between two successes", () => {
   assert.is(tally.take(), 0);
 });
 
-const [command, script] = scriptCommand("bench/redis.ts");
+const [command, script] = scriptCommand("bench.ts");
 const HAS_REDIS = spawnSync("redis-server", ["--version"]).status === 0;
 
-test.slow("without redis-server, bench/redis.ts says how to install it", () => {
-  const { status, stderr } = spawnSync(command, script, { encoding: "utf8", env: { PATH: "" } });
+test.slow("without redis-server, bench/redis-failover.ts says how to install it", () => {
+  const { status, stderr } = spawnSync(command, [...script, "redis-failover"], { encoding: "utf8", env: { PATH: "" } });
   assert.is(status, 1);
   assert.match(stderr, /redis-server is not on the PATH. Install it, for example with "apt install/);
 });
@@ -84,9 +84,9 @@ const TIMEOUT_MS = 300_000;
 
 if (HAS_REDIS) {
   test.slow(
-    "bench/redis.ts prints what each system loses when its primary is killed",
+    "bench/redis-failover.ts prints what each system loses when its primary is killed",
     () => {
-      const args = ["--failures", "1", "--interval", "1"];
+      const args = ["redis-failover", "--failures", "1", "--interval", "1"];
       const { status, stdout, stderr } = spawnSync(command, [...script, ...args], { encoding: "utf8" });
       assert.is(status, 0, stderr);
       assert.match(stdout, /^locks held by two processes at once +0 /m);
@@ -94,6 +94,6 @@ if (HAS_REDIS) {
     },
     { timeoutMs: TIMEOUT_MS },
   );
-} else test.skip("bench/redis.ts prints the losses of each system", "this host has no redis-server");
+} else test.skip("bench/redis-failover.ts prints the losses of each system", "this host has no redis-server");
 
 test.run();

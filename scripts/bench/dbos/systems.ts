@@ -1,4 +1,4 @@
-/** The systems that `npm run bench:steps` compares. Each has stored a step on a disk before the next step starts. */
+/** The systems that `npm run bench -- dbos` compares. Each has stored a step on a disk before the next step starts. */
 
 import * as path from "node:path";
 import pg from "pg";

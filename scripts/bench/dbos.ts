@@ -1,16 +1,16 @@
-/** `npm run bench:steps`: compares jobs with steps with the workflows of DBOS. */
+/** `npm run bench -- dbos`: compares jobs with steps with the workflows of DBOS. */
 
 import * as os from "node:os";
 import { integer } from "../../src/tools/cli/processes/command.ts";
 import { createComparison, measureSpeed, ONE_PROGRAM, setupText, versionOf } from "./comparison.ts";
+import { CONCLAVE_SYSTEMS, startDbos } from "./dbos/systems.ts";
 import { installPackages } from "./packages.ts";
 import { checkSave, warnAboutMemoryDisk } from "./plan.ts";
 import { PostgresServer } from "./postgres-server.ts";
 import { backendsText, report } from "./ratios.ts";
-import { CONCLAVE_SYSTEMS, startDbos } from "./steps/systems.ts";
 import { runProgram, withSystems } from "./systems.ts";
 
-const options = createComparison("npm run bench:steps --", { rounds: 5, seconds: 2, warmUp: 500 })
+const options = createComparison("npm run bench -- dbos", { rounds: 5, seconds: 2, warmUp: 500 })
   .description(
     "Runs workflows of ten steps with Conclave and with DBOS, in about five minutes. It needs the programs of " +
       "PostgreSQL. The data is in the temporary folder, which should be on a real disk.",
@@ -22,7 +22,7 @@ const options = createComparison("npm run bench:steps --", { rounds: 5, seconds:
 await runProgram(async () => {
   if (options.save !== undefined) checkSave(options.save);
   await warnAboutMemoryDisk(os.tmpdir());
-  const packages = installPackages("steps");
+  const packages = installPackages("dbos");
   await using database = await PostgresServer.start({ fsync: "on", synchronous_commit: "on" });
   const setup = setupText([await database.version(), packages, versionOf("pg")]);
   const starts = [

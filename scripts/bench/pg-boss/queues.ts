@@ -1,4 +1,4 @@
-/** The queues that `npm run bench:postgres` compares, each with one worker in this process. */
+/** The queues that `npm run bench -- pg-boss` compares, each with one worker in this process. */
 
 import { fork } from "node:child_process";
 import { once } from "node:events";

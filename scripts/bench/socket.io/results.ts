@@ -1,4 +1,4 @@
-/** The results of `npm run bench:crowd`, and their table in Markdown. */
+/** The results of `npm run bench -- socket.io`, and their table in Markdown. */
 
 import { grouped } from "../comparison.ts";
 import { markdown, short } from "../ratios.ts";

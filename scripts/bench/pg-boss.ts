@@ -1,4 +1,4 @@
-/** `npm run bench:postgres`: compares jobs with pg-boss and graphile-worker, on one PostgreSQL. */
+/** `npm run bench -- pg-boss`: compares jobs with pg-boss and graphile-worker, on one PostgreSQL. */
 
 import { setImmediate } from "node:timers/promises";
 import { fail } from "../../src/tools/cli/processes/command.ts";
@@ -13,12 +13,12 @@ import {
 } from "./comparison.ts";
 import { sleep } from "./leader-changes.ts";
 import { installPackages } from "./packages.ts";
+import { type JobQueue, QUEUES } from "./pg-boss/queues.ts";
 import { checkSave } from "./plan.ts";
-import { type JobQueue, QUEUES } from "./postgres/queues.ts";
 import { PostgresServer } from "./postgres-server.ts";
 import { report } from "./ratios.ts";
 
-const options = createComparison("npm run bench:postgres --", { rounds: 3, warmUp: 5_000 })
+const options = createComparison("npm run bench -- pg-boss", { rounds: 3, warmUp: 5_000 })
   .description("Compares the jobs of Conclave with pg-boss and graphile-worker. It starts a PostgreSQL of its own.")
   .parse()
   .opts();
@@ -49,7 +49,7 @@ function inBatches(addJobs: (ids: readonly string[]) => Promise<unknown>): (id: 
 
 async function main(): Promise<void> {
   if (options.save !== undefined) checkSave(options.save);
-  const packages = installPackages("postgres");
+  const packages = installPackages("pg-boss");
   const server = await PostgresServer.start({ fsync: "on", synchronous_commit: "on" });
   const setup = setupText([await server.version(), packages, versionOf("pg")]);
   const queues = new Map<string, JobQueue>();
