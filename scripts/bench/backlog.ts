@@ -41,5 +41,6 @@ await runProgram(async () => {
     rows.push(row);
     if (options.save !== undefined) save(options.save, row);
   }
-  console.log(backlogText(resultsOf(rows)));
+  const results = resultsOf(rows);
+  console.log(`${results.setup}.\n\n${backlogText(results)}`);
 });

@@ -16,7 +16,7 @@ import { installPackages } from "./packages.ts";
 import { type JobQueue, QUEUES } from "./pg-boss/queues.ts";
 import { checkSave } from "./plan.ts";
 import { PostgresServer } from "./postgres-server.ts";
-import { report } from "./ratios.ts";
+import { backendsText, report } from "./ratios.ts";
 
 const options = createComparison("npm run bench -- pg-boss", { rounds: 3, warmUp: 5_000 })
   .description("Compares the jobs of Conclave with pg-boss and graphile-worker. It starts a PostgreSQL of its own.")
@@ -68,7 +68,7 @@ async function main(): Promise<void> {
     await queue.close();
   }
   await server.close();
-  report(setup, measurements, options);
+  report(setup, measurements, options, backendsText);
 }
 
 await main().catch(fail);

@@ -13,7 +13,7 @@ import { failed } from "./failure.ts";
 import { checkSave, warnAboutMemoryDisk } from "./plan.ts";
 import { freePorts } from "./ports.ts";
 import { PostgresServer } from "./postgres-server.ts";
-import { type QuietRow, quietText, REDIS } from "./quiet/results.ts";
+import { type QuietRow, quietText } from "./quiet/results.ts";
 import { LOG_ALWAYS, RedisProcess } from "./redis/redis.ts";
 import { rounded } from "./samples.ts";
 import { buildPackage, nextFolder, runProgram, serverVersion, withSystems } from "./systems.ts";
@@ -41,7 +41,8 @@ const SYSTEMS: readonly (() => Promise<Processes>)[] = [
     const redis = new RedisProcess(nextFolder(), redisPort, LOG_ALWAYS);
     await redis.start();
     const apps = await startApps({ redisPort });
-    return { ...apps, name: REDIS, pids: [...apps.pids, redis.pid], stop: () => apps.stop().then(() => redis.kill()) };
+    const stop = () => apps.stop().then(() => redis.kill());
+    return { ...apps, name: "Redis, with its server", pids: [...apps.pids, redis.pid], stop };
   },
   async () => ({ ...(await startApps({ oneHost: true, dataDir: nextFolder() })), name: "Conclave on one host" }),
   async () => ({ ...(await startNodes(nextFolder(), APP)).servers, name: "Conclave, 3 nodes" }),
@@ -107,6 +108,6 @@ await runProgram(async () => {
     await Promise.all(systems.map(warmUpSystem));
     for (const rate of JOBS_PER_SECOND) loads.push(...(await Promise.all(systems.map((one) => measure(one, rate)))));
   });
-  console.log(quietText({ setup, loads }));
+  console.log(`${setup}.\n\n${quietText({ setup, loads })}`);
   if (save !== undefined) writeFileSync(save, `${JSON.stringify({ setup, loads }, null, 2)}\n`);
 });

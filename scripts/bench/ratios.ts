@@ -45,15 +45,16 @@ export const markdown = ([header = [], ...rows]: readonly (readonly string[])[])
 /** Formats a number with two significant digits, because further digits would be noise. */
 export const short = (value: number): string => grouped(Number(value.toPrecision(2)), 6);
 
+const ratioText = (ratio: number): string => `${short(ratio)}×`;
+
 /** Returns Conclave's rate as a multiple of each other system's rate, compared round by round. Conclave comes first. */
 export const ratiosOf = ({ measurements }: Comparison) =>
   measurements.flatMap((other) => {
-    const { work, callers, system, cold, rounds } = other;
+    const { work, callers, system, rounds } = other;
     const first = measurements.find((one) => one.work === work && one.callers === callers) ?? other;
     if (first === other) return [];
     const ratios = rounds.map(({ ops }, round) => (first.rounds[round]?.ops ?? 0) / ops);
-    const range = [Math.min(...ratios), Math.max(...ratios)].map(short).join(" to ");
-    return [{ work, callers, system, ratio: median(ratios), range, cold: short(first.cold / cold) }];
+    return [{ work, callers, system, ratio: median(ratios) }];
   });
 
 const TIMES = ["twice", ...["three", "four", "five", "six", "seven", "eight", "nine", "ten"].map((n) => `${n} times`)];
@@ -68,18 +69,18 @@ export function winnerText(ratio: number, rival: string): string {
   return `${winner} is ${TIMES[Number(shown) - 2] ?? `${shown} times`} as fast`;
 }
 
-export const ratiosText = (comparison: Comparison): string =>
-  markdown([
-    ["work", "callers", "against", "Conclave's rate", "range", "cold"],
-    ...ratiosOf(comparison).map(({ work, callers, system, ratio, range, cold }) => [
-      work,
-      grouped(callers),
-      system,
-      `**${short(ratio)} x**`,
-      range,
-      `${cold} x`,
-    ]),
-  ]);
+/** The ratios of one deployment of Conclave, with a column for each number of callers. */
+export function ratiosText(comparison: Comparison): string {
+  const ratios = ratiosOf(comparison);
+  const loads = [...new Set(ratios.map(({ callers }) => callers))];
+  const rows = new Map<string, string[]>();
+  for (const { work, system, callers, ratio } of ratios) {
+    const row = rows.get(`${work} ${system}`) ?? [work, system, ...loads.map(() => "")];
+    rows.set(`${work} ${system}`, row.with(2 + loads.indexOf(callers), ratioText(ratio)));
+  }
+  const columns = loads.map((callers) => (callers === 1 ? "1 caller" : `${grouped(callers)} callers`));
+  return markdown([["work", "against", ...columns], ...rows.values()]);
+}
 
 /** The ratios of several deployments of Conclave, with a column for each other system. */
 export function backendsText(comparison: Comparison): string {
@@ -88,11 +89,11 @@ export function backendsText(comparison: Comparison): string {
   const rows = comparison.measurements.filter(isConclave).map((own) => {
     const rivals = others.filter(({ work, callers }) => work === own.work && callers === own.callers);
     const ratios = ratiosOf({ ...comparison, measurements: [own, ...rivals] });
-    const cells = ratios.map(({ ratio, range }) => `**${short(ratio)} x** (${range})`);
-    return [own.work, grouped(own.callers), own.system, ...cells];
+    return [own.work, grouped(own.callers), own.system, ...ratios.map(({ ratio }) => ratioText(ratio))];
   });
   const columns = new Set(others.map(({ system }) => `against ${system}`));
-  return markdown([["work", "callers", "system", ...columns], ...rows]);
+  const hasOneWork = new Set(rows.map(([work]) => work)).size === 1;
+  return markdown([["work", "callers", "system", ...columns], ...rows].map((row) => row.slice(hasOneWork ? 1 : 0)));
 }
 
 /**
@@ -108,7 +109,10 @@ function limitOf(measurement: Measurement, cores: number): string {
   return coresOf("client_us") + coresOf("servers_us") > BUSY * cores ? "all cores" : "";
 }
 
-/** The medians of each system. */
+const rangeOf = (rates: readonly number[]): string =>
+  `${grouped(Math.min(...rates))} to ${grouped(Math.max(...rates))}`;
+
+/** The medians of each system, and the range of its rates. */
 export function detailsText({ setup, cores, seconds, warm_up_calls, measurements }: Comparison): string {
   const medianOf = ({ rounds }: Measurement, name: keyof Round): number => median(rounds.map((round) => round[name]));
   const rows = measurements.map((measurement) => [
@@ -117,6 +121,7 @@ export function detailsText({ setup, cores, seconds, warm_up_calls, measurements
     measurement.system,
     grouped(measurement.cold),
     grouped(medianOf(measurement, "ops")),
+    rangeOf(measurement.rounds.map(({ ops }) => ops)),
     ...(["p50_ms", "p99_ms", "client_us", "servers_us"] as const)
       .map((name) => medianOf(measurement, name))
       .map((value) => (value === 0 ? "-" : short(value))),
@@ -128,6 +133,7 @@ export function detailsText({ setup, cores, seconds, warm_up_calls, measurements
     "system",
     "cold",
     "per second",
+    "range",
     "p50 ms",
     "p99 ms",
     "client µs",

@@ -40,7 +40,7 @@ export function resultsOf(all: readonly BacklogRow[]): BacklogResults {
 const memoryText = ({ node, database }: Memory): string =>
   [node, database].flatMap((mib) => (mib === 0 ? [] : [grouped(mib)])).join(" + ");
 
-export function backlogText({ setup, rows }: BacklogResults): string {
+export function backlogText({ rows }: BacklogResults): string {
   const header = ["system", "jobs", "memory MiB", "peak MiB", "disk MiB", "added per s", "run per s", "restart s"];
   const cells = rows.map((row) => [
     row.system,
@@ -50,5 +50,5 @@ export function backlogText({ setup, rows }: BacklogResults): string {
     grouped(row.disk_mib),
     ...[row.added_per_s, row.run_per_s, row.restart_s].map(short),
   ]);
-  return `${setup}.\n\n${markdown([header, ...cells])}`;
+  return markdown([header, ...cells]);
 }

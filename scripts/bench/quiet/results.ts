@@ -3,8 +3,6 @@
 import { grouped } from "../comparison.ts";
 import { markdown, short } from "../ratios.ts";
 
-export const REDIS = "Redis, with its server";
-
 export interface QuietRow {
   readonly system: string;
   readonly jobs_per_s: number;
@@ -20,12 +18,14 @@ export interface QuietResults {
   readonly loads: readonly QuietRow[];
 }
 
-export function quietText({ setup, loads }: QuietResults): string {
-  const cells = loads.map(({ system, jobs_per_s, cpu_ms_per_s, memory_mib }) => {
-    const redis = loads.find((row) => row.system === REDIS && row.jobs_per_s === jobs_per_s);
-    const ratio = system === REDIS || !redis?.cpu_ms_per_s ? "" : `**${short(cpu_ms_per_s / redis.cpu_ms_per_s)} x**`;
-    const load = jobs_per_s === 0 ? "idle" : `${jobs_per_s} jobs per s`;
-    return [load, system, short(cpu_ms_per_s), ratio, grouped(memory_mib)];
-  });
-  return `${setup}.\n\n${markdown([["load", "backend", "CPU ms per s", "CPU against Redis", "memory MiB"], ...cells])}`;
+/** Each cell has the share of one core, and the memory. */
+export function quietText({ loads }: QuietResults): string {
+  const rates = [...new Set(loads.map(({ jobs_per_s }) => jobs_per_s))];
+  const rows = [...new Set(loads.map(({ system }) => system))].map((system) => [
+    system,
+    ...loads
+      .filter((row) => row.system === system)
+      .map(({ cpu_ms_per_s, memory_mib }) => `${short(cpu_ms_per_s / 10)}%, ${grouped(memory_mib)} MiB`),
+  ]);
+  return markdown([["backend", ...rates.map((rate) => (rate === 0 ? "idle" : `${rate} jobs per s`))], ...rows]);
 }

@@ -1,4 +1,4 @@
-/** The results of `npm run bench -- socket.io`, and their table in Markdown. */
+/** The results of `npm run bench -- socket.io`, and their tables in Markdown. */
 
 import { grouped } from "../comparison.ts";
 import { markdown, short } from "../ratios.ts";
@@ -46,10 +46,20 @@ export interface CrowdResults {
   readonly columns: readonly CrowdColumn[];
 }
 
+const nameOf = ({ system, servers }: CrowdColumn): string =>
+  `${system}, ${servers === 1 ? "one host" : `${servers} servers`}`;
+
+const SUMMARY = ["page_kib", "connection_cpu_ms", "large_cpu_us", "small_cpu_us", "volatile_cpu_us"] as const;
+
+/** The main costs, as the guide shows them. */
+export const crowdSummaryText = ({ columns }: CrowdResults): string =>
+  markdown([
+    ["", ...columns.map(nameOf)],
+    ...SUMMARY.map((key) => [ROWS[key], ...columns.map(({ all }) => short(all[key] ?? Number.NaN))]),
+  ]);
+
+/** All figures. The share of the leader's process is in brackets. */
 export function crowdText({ setup, pages, restart_pages, columns }: CrowdResults): string {
-  const header = columns.map(
-    ({ system, servers }) => `${system}, ${servers === 1 ? "one host" : `${servers} servers`}`,
-  );
   const cellOf = (key: keyof Figures, { all, leader }: CrowdColumn): string => {
     const [total, share] = [all[key], leader?.[key]];
     if (total === undefined) return "";
@@ -59,5 +69,5 @@ export function crowdText({ setup, pages, restart_pages, columns }: CrowdResults
     .map(([key, name]) => [name, ...columns.map((column) => cellOf(key as keyof Figures, column))])
     .filter((row) => row.slice(1).some((cell) => cell !== ""));
   const restart = columns.some(({ all }) => "back_s" in all) ? `, and ${grouped(restart_pages)} at the restart` : "";
-  return `${setup}. ${grouped(pages)} pages${restart}.\n\n${markdown([["", ...header], ...rows])}`;
+  return `${setup}. ${grouped(pages)} pages${restart}.\n\n${markdown([["", ...columns.map(nameOf)], ...rows])}`;
 }

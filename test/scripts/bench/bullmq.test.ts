@@ -25,7 +25,7 @@ test.skipIf(NO_REDIS).slow(
       const args = [...script, "bullmq", "--rounds", "1", "--seconds", "0.1", "--warm-up", "10", "--save", file];
       const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", timeout: 580_000 });
       assert.is(status, 0, stderr);
-      assert.is(stdout.match(/\*\*[\d.,]+ x\*\*/g)?.length, 32, stdout);
+      assert.is(stdout.match(/[\d.,]+×/g)?.length, 32, stdout);
       assert.ok(stdout.includes(backendsText(JSON.parse(readFileSync(file, "utf8")))));
     } finally {
       rmSync(folder, { recursive: true });

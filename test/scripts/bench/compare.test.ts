@@ -23,7 +23,7 @@ import {
 } from "../../../scripts/bench/ratios.ts";
 import type { SystemClient, WorkerOptions } from "../../../scripts/bench/redis/system.ts";
 import { median } from "../../../scripts/bench/samples.ts";
-import { type CrowdResults, crowdText } from "../../../scripts/bench/socket.io/results.ts";
+import { type CrowdResults, crowdSummaryText } from "../../../scripts/bench/socket.io/results.ts";
 import { PROJECT, scriptCommand } from "../../end-to-end/cluster.ts";
 import { suite } from "../../support/suite.ts";
 
@@ -32,14 +32,13 @@ const test = suite("scripts: bench/compare");
 const GUIDES = ["README.md", "src/guides/reference/benchmarks.md", "src/guides/how-to/scale-beyond-one-leader.md"];
 const TABLES = {
   ratios: ratiosText,
-  details: detailsText,
   backlog: backlogText,
   quiet: quietText,
-  crowd: crowdText,
+  crowd: crowdSummaryText,
   backends: backendsText,
 };
 /** A comment that names a table and its file, and the text up to the end of the next table. */
-const PUBLISHED = /^(<!-- (ratios|details|backlog|quiet|crowd|backends) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
+const PUBLISHED = /^(<!-- (ratios|backlog|quiet|crowd|backends) of ([\w.-]+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
 
 /**
  * A result of etcd.json or redis.json in a sentence, such as `Redis is twice as fast<!-- locks 64 redlock -->`. The rival
@@ -47,7 +46,7 @@ const PUBLISHED = /^(<!-- (ratios|details|backlog|quiet|crowd|backends) of (\w+\
  */
 const QUOTED = /(?:\w+ is (?:twice|\S+ times) as fast|both are about equally fast)?(<!-- ([\w-]+) (\d+) ([\w ]+) -->)/g;
 /** The calls per second of one system, such as `2,600<!-- rate in etcd.json: puts 64 Conclave -->`. */
-const RATE = /[\d.,]+(<!-- rate in (\w+\.json): (.+?) -->)/g;
+const RATE = /[\d.,]+(<!-- rate in ([\w.-]+\.json): (.+?) -->)/g;
 
 const readResults = (name: string): Comparison & BacklogResults & QuietResults & CrowdResults =>
   JSON.parse(readFileSync(path.join(PROJECT, "scripts/bench/published", name), "utf8"));
@@ -93,12 +92,13 @@ function comparisonOf(systems: Readonly<Record<string, readonly [number[], numbe
 const cellsOf = (text: string): string[][] =>
   text
     .split("\n")
-    .filter((line) => line.startsWith("| puts"))
+    .filter((line) => line.startsWith("|"))
+    .slice(2)
     .map((line) => line.split(/ *\| */).slice(1, -1));
 
 test("a ratio is the median of the ratios of all rounds, also if Conclave is slower", () => {
   const comparison = comparisonOf({ Conclave: [[100, 200, 900], 1, 1], other: [[300, 100, 1_800], 1, 1] });
-  assert.equal(cellsOf(ratiosText(comparison)), [["puts", "1,000", "other", "**0.5 x**", "0.33 to 2", "0.33 x"]]);
+  assert.equal(cellsOf(ratiosText(comparison)), [["puts", "other", "0.5×"]]);
 });
 
 test("a sentence names the faster system, whichever it is", () => {
@@ -125,8 +125,8 @@ test("each deployment of Conclave has a row of its own, with its ratios to the o
     PostgreSQL: [[50], 1, 1],
   });
   assert.equal(cellsOf(backendsText(comparison)), [
-    ["puts", "1,000", "Conclave, 1 node", "**2 x** (2 to 2)", "**8 x** (8 to 8)"],
-    ["puts", "1,000", "Conclave, 3 nodes", "**0.5 x** (0.5 to 0.5)", "**2 x** (2 to 2)"],
+    ["1,000", "Conclave, 1 node", "2×", "8×"],
+    ["1,000", "Conclave, 3 nodes", "0.5×", "2×"],
   ]);
 });
 
@@ -224,7 +224,7 @@ for (const [name, program, ratios] of [
         const env = { ...process.env, TMPDIR: folder };
         const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", env, timeout: 580_000 });
         assert.is(status, 0, stderr);
-        assert.is(stdout.match(/\*\*[\d.,]+ x\*\*/g)?.length, ratios, stdout);
+        assert.is(stdout.match(/[\d.,]+×/g)?.length, ratios, stdout);
         assert.ok(stdout.includes(ratiosText(JSON.parse(readFileSync(file, "utf8")))));
         assert.equal(readdirSync(folder), ["results.json"]);
       } finally {

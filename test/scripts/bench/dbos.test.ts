@@ -14,7 +14,7 @@ test.slow("bench/dbos.ts prints a ratio to DBOS for each deployment and number o
   const args = [...script, "dbos", "--rounds", "1", "--seconds", "0.3", "--warm-up", "10"];
   const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", timeout: 580_000 });
   assert.is(status, 0, stderr);
-  assert.is(stdout.match(/^\| steps +\| (1|64) +\| Conclave[^|]+\| \*\*[\d.]*[1-9]/gm)?.length, 8, stdout);
+  assert.is(stdout.match(/^\| (1|64) +\| Conclave[^|]+\| [\d.]*[1-9][\d.]*×/gm)?.length, 8, stdout);
 });
 
 test.run();

@@ -10,11 +10,11 @@ import { suite } from "../../support/suite.ts";
 
 const test = suite("scripts: bench/quiet.ts");
 
-test.slow("bench/quiet.ts prints a row for each backend and load", () => {
+test.slow("bench/quiet.ts prints the CPU time and memory for each backend and load", () => {
   const args = ["run", "bench", "--", "quiet", "--seconds", "1", "--warm-up", "10"];
   const { status, stdout, stderr } = spawnSync("npm", args, { cwd: PROJECT, encoding: "utf8", timeout: 580_000 });
   assert.is(status, 0, stderr);
-  assert.is(stdout.match(/^\| (idle|5 jobs per s) /gm)?.length, 8, stdout);
+  assert.is(stdout.match(/[\d.]+%, \d+ MiB/g)?.length, 8, stdout);
 });
 
 test.run();
