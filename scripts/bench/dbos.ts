@@ -4,7 +4,6 @@ import * as os from "node:os";
 import { integer } from "../../src/tools/cli/processes/command.ts";
 import { createComparison, measureSpeed, ONE_PROGRAM, setupText, versionOf } from "./comparison.ts";
 import { CONCLAVE_SYSTEMS, startDbos } from "./dbos/systems.ts";
-import { installPackages } from "./packages.ts";
 import { checkSave, warnAboutMemoryDisk } from "./plan.ts";
 import { PostgresServer } from "./postgres-server.ts";
 import { backendsText, report } from "./ratios.ts";
@@ -22,9 +21,8 @@ const options = createComparison("npm run bench -- dbos", { rounds: 5, seconds: 
 await runProgram(async () => {
   if (options.save !== undefined) checkSave(options.save);
   await warnAboutMemoryDisk(os.tmpdir());
-  const packages = installPackages("dbos");
   await using database = await PostgresServer.start({ fsync: "on", synchronous_commit: "on" });
-  const setup = setupText([await database.version(), packages, versionOf("pg")]);
+  const setup = setupText([await database.version(), ...["@dbos-inc/dbos-sdk", "pg"].map(versionOf)]);
   const starts = [
     ...CONCLAVE_SYSTEMS.map((start) => () => start(database.url)),
     () => startDbos(database.url, options.connections),

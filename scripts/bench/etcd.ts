@@ -10,7 +10,7 @@ const SYSTEMS = [() => startConclave(nextFolder()), startEtcd];
 
 await runComparison({
   name: "etcd",
-  description: 'Compares puts, gets and locks with etcd, in about ten minutes. It needs "etcd" on the PATH.',
+  description: 'Compares puts, gets and locks with etcd, in about six minutes. It needs "etcd" on the PATH.',
   getVersions: () => [serverVersion("etcd")],
   works: { puts: measureWith(PUTS, SYSTEMS), gets: measureWith(GETS, SYSTEMS), locks: measureWith(LOCKS, SYSTEMS) },
 });

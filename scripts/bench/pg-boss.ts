@@ -12,7 +12,6 @@ import {
   versionOf,
 } from "./comparison.ts";
 import { sleep } from "./leader-changes.ts";
-import { installPackages } from "./packages.ts";
 import { type JobQueue, QUEUES } from "./pg-boss/queues.ts";
 import { checkSave } from "./plan.ts";
 import { PostgresServer } from "./postgres-server.ts";
@@ -49,9 +48,8 @@ function inBatches(addJobs: (ids: readonly string[]) => Promise<unknown>): (id: 
 
 async function main(): Promise<void> {
   if (options.save !== undefined) checkSave(options.save);
-  const packages = installPackages("pg-boss");
   const server = await PostgresServer.start({ fsync: "on", synchronous_commit: "on" });
-  const setup = setupText([await server.version(), packages, versionOf("pg")]);
+  const setup = setupText([await server.version(), ...["graphile-worker", "pg-boss", "pg"].map(versionOf)]);
   const queues = new Map<string, JobQueue>();
   const contenders: Contender[] = [];
   for (const [name, start] of Object.entries(QUEUES)) {

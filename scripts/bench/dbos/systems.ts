@@ -1,6 +1,7 @@
 /** The systems that `npm run bench -- dbos` compares. Each has stored a step on a disk before the next step starts. */
 
 import * as path from "node:path";
+import { DBOS } from "@dbos-inc/dbos-sdk";
 import pg from "pg";
 import { postgres } from "../../../src/backends/postgres/index.ts";
 import { type Client, connect, join } from "../../../src/index.ts";
@@ -8,7 +9,6 @@ import { fail } from "../../../src/tools/cli/processes/command.ts";
 import { startNodes, startProcesses } from "../compare/conclave.ts";
 import type { Contender } from "../comparison.ts";
 import { wrongResult } from "../failure.ts";
-import { loadPackage } from "../packages.ts";
 import { nextFolder } from "../systems.ts";
 
 interface System extends Contender {
@@ -82,7 +82,6 @@ export const CONCLAVE_SYSTEMS: readonly ((url: string) => Promise<System>)[] = [
 
 /** The callers call the workflow directly, which is faster than a queue of DBOS. */
 export async function startDbos(url: string, connections: number): Promise<System> {
-  const { DBOS } = loadPackage("@dbos-inc/dbos-sdk");
   const workflow = DBOS.registerWorkflow(() => count((name, run) => DBOS.runStep(run, { name })), { name: "count" });
   // The pool keeps its connections while the other systems are measured.
   const pool = new pg.Pool({ connectionString: url, max: connections, idleTimeoutMillis: 0 }).on("error", fail);

@@ -3,10 +3,11 @@
 import { fork } from "node:child_process";
 import { once } from "node:events";
 import * as path from "node:path";
+import { Logger, makeWorkerUtils, run } from "graphile-worker";
+import { PgBoss } from "pg-boss";
 import { postgres } from "../../../src/backends/postgres/index.ts";
 import { createSecret, join, type StorageOptions } from "../../../src/index.ts";
 import { fail } from "../../../src/tools/cli/processes/command.ts";
-import { loadPackage } from "../packages.ts";
 import { freePorts } from "../ports.ts";
 import type { PostgresServer } from "../postgres-server.ts";
 
@@ -70,7 +71,6 @@ const startBesideNode =
 
 /** Notifications wake the worker, which fetches and completes jobs in batches. */
 const startPgBoss: StartQueue = async (server, runJob) => {
-  const { PgBoss } = loadPackage("pg-boss");
   const boss = new PgBoss({ connectionString: server.url, max: CONNECTIONS, useListenNotify: true });
   boss.on("error", fail);
   await boss.start();
@@ -93,11 +93,10 @@ const startPgBoss: StartQueue = async (server, runJob) => {
 
 /** Starts graphile-worker with the settings from the page "Performance" of its documentation. */
 const startGraphileWorker: StartQueue = async (server, runJob) => {
-  const { Logger, makeWorkerUtils, run } = loadPackage("graphile-worker");
   const batching = { localQueue: { size: 500 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 };
   const runner = await run({
     preset: { worker: { connectionString: server.url, concurrentJobs: 24, maxPoolSize: CONNECTIONS, ...batching } },
-    taskList: { [QUEUE]: ({ id }: { id: string }) => runJob(id) },
+    taskList: { [QUEUE]: (payload) => runJob((payload as { id: string }).id) },
     crontab: "",
     noHandleSignals: true,
     logger: new Logger(() => (level: string, message: string) => {
