@@ -295,7 +295,7 @@ export class Connection {
     if (typeof text !== "string" || text.trim() === "" || text.length > MAX_TOKEN_LENGTH) {
       return new ConclaveError("SECRET_REQUIRED", "`accessToken` has given no token. Log the user in.");
     }
-    if (!/conclave-(secret|invitation)-/.test(text)) return { text: text.trim(), serial, times: null };
+    if (!text.includes("conclave-secret-")) return { text: text.trim(), serial, times: null };
     const remedy = "Replace that secret, and give pages only tokens from `client.accessToken`.";
     return new ConclaveError("SECRET_INVALID", `\`accessToken\` has given the secret of the server. ${remedy}`);
   }

@@ -9,7 +9,7 @@ const SIGNS_OF_SECRETS = [
   /^(?![a-z]:\\)[^:]*:.*@/is, // user:password@host, but not a path of Windows
   /^\w+:\/\/[^/[:]*:(?!\d*(\/|$))/, // The same in a URL that was cut off, as at a "#" in a .env file
   /(pass|password|pwd|secret|token|key)\s*=/i,
-  /conclave-(secret|access|invitation)-[\w-]{30}/,
+  /conclave-(secret|access)-[\w-]{30}/,
   /\beyJ[\w-]{10}/, // A JSON Web Token
 ];
 

@@ -30,8 +30,6 @@ import { parseSmallJson } from "./small-json.ts";
 const SECRET_BYTES = 32;
 const CLUSTER_PREFIX = "conclave-secret-";
 const ACCESS_PREFIX = "conclave-access-";
-/** An invitation is the secret of a cluster with addresses, see `platform/config/invitation.ts`. */
-export const INVITATION_PREFIX = "conclave-invitation-";
 
 /** The longest chain of secrets that are derived from each other. */
 export const MAX_GRANTS = 8;
@@ -83,7 +81,7 @@ export function createSecret(...rest: []): string {
  * malformed.
  */
 export const hasSecretPrefix = (text: string): boolean =>
-  [CLUSTER_PREFIX, ACCESS_PREFIX, INVITATION_PREFIX].some((prefix) => text.includes(prefix));
+  [CLUSTER_PREFIX, ACCESS_PREFIX].some((prefix) => text.includes(prefix));
 
 /** Whether this is a derived secret of some cluster, and not a token of another issuer. */
 export const isAccessSecret = (text: string): boolean => text.startsWith(ACCESS_PREFIX);
@@ -107,19 +105,10 @@ export function parseSecret(text: string, source = "This"): Secret {
 function readSecret(text: string): Secret | string {
   if (text.startsWith(CLUSTER_PREFIX)) return parseClusterSecret(text.slice(CLUSTER_PREFIX.length));
   if (text.startsWith(ACCESS_PREFIX)) return parseAccessSecret(text);
-  if (text.startsWith(INVITATION_PREFIX)) return parseInvitation(text.slice(INVITATION_PREFIX.length));
   if (/^["'`]/.test(text)) return "It is in quotes: remove them.";
   return text === ""
     ? "The list of secrets has an extra comma."
     : `A secret begins with ${CLUSTER_PREFIX} or ${ACCESS_PREFIX}.`;
-}
-
-function parseInvitation(text: string): Secret | string {
-  try {
-    return parseSecret(String(JSON.parse(Buffer.from(text, "base64url").toString()).secret));
-  } catch {
-    return "It is an invitation that is incomplete, or was changed.";
-  }
 }
 
 function parseClusterSecret(text: string): Secret | string {

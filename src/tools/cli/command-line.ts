@@ -35,7 +35,6 @@ const COMMANDS: Readonly<Record<string, ListedCommand>> = {
     summary: "print the certificate with which other programs verify the nodes",
     load: () => import("./certificate.ts"),
   },
-  invite: { summary: "create an invitation for a new node", load: () => import("./invite.ts") },
   init: {
     summary: "write files that run a cluster with Docker, Kubernetes or systemd",
     load: () => import("./init.ts"),

@@ -5,17 +5,9 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { JSON_SCHEMA_FILE, jsonSchemaText } from "../../../scripts/release/json-schema.ts";
-import {
-  configOfInvitation,
-  createInvitation,
-  hostOf,
-  parseConfig,
-  portOf,
-  readConfig,
-} from "../../../src/platform/config/index.ts";
+import { hostOf, parseConfig, portOf, readConfig } from "../../../src/platform/config/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { DEFAULT_LIMIT_SETTINGS, deriveLimits } from "../../../src/platform/limits.ts";
-import { createSecret } from "../../../src/platform/security/secret.ts";
 import { suite } from "../../support/suite.ts";
 
 const FILE = "my.config.json";
@@ -217,14 +209,6 @@ test("the host and the port to bind are those of the URL, unless another host is
   assert.is(hostOf({ url: "ws://[::1]:7101" }), "::1");
   assert.is(hostOf({ url: "ws://example.org:7101", host: "0.0.0.0" }), "0.0.0.0");
   assert.is(hostOf({ url: "ws://example.org:7101", host: "[::]" }), "::");
-});
-
-test("an invitation carries the settings that all nodes need to have in common", () => {
-  const nodes = [{ id: "n1", url: "ws://127.0.0.1:7101" }];
-  const timing = { heartbeatMs: 500, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 3_000, maxClockDrift: 0.01 };
-  const limits = { maxValueBytes: 2 * 1024 * 1024 };
-  const config = parseConfig({ cluster: "shop", nodes, ...timing, limits }, "test");
-  assert.equal(configOfInvitation([createInvitation(config, createSecret())]), config);
 });
 
 test.run();

@@ -61,7 +61,6 @@ const MALFORMED: readonly (readonly [string, RegExp])[] = [
   [`${SECRET},`, /comma/],
   [",", /comma/],
   [`${SECRET},${PASSWORD}`, /begins with conclave-secret-/],
-  [`conclave-invitation-${Buffer.from(`{"secret":"${SECRET}`).toString("base64url")}`, /invitation/],
 ];
 
 test("a malformed secret starts no node and no client, whether it is in an option, a variable or a file", async () => {
@@ -207,7 +206,7 @@ test.slow("commands that use a secret end with one line if it is malformed", () 
   const nodes = [{ id: "a", url: "ws://127.0.0.1:7101" }];
   const directories = [{ url: "ws://127.0.0.1:7100" }];
   fileWith("cluster.config.json", JSON.stringify({ cluster: "demo", nodes, directories }));
-  const commands = ["node --id a", "directory", "start", "client get a", "ui", "invite", "secret --read"];
+  const commands = ["node --id a", "directory", "start", "client get a", "ui", "secret --read"];
   for (const command of commands) {
     const args = [
       ...(runtime === "deno" ? ["run", "--allow-all"] : []),

@@ -31,12 +31,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "platform/security/secret-variables",
     "platform/security/secret-files",
   ],
-  "the command line, and what only it calls": [
-    "tools/cli/",
-    "platform/config/invitation",
-    "platform/config/json-schema",
-    "storage/inspect",
-  ],
+  "the command line, and what only it calls": ["tools/cli/", "platform/config/json-schema", "storage/inspect"],
   "pages over HTTP": [
     "live-page/",
     "transport/mailbox/pages",
@@ -51,7 +46,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
 
 /** The functions that are not counted in other files, by the reason: patterns of the path and the name. */
 export const EXCLUDED_FUNCTIONS: Readonly<Record<string, RegExp>> = {
-  "called only by the command line": /^platform\/security\/secret.ts (createSecret|idOfSecret|parseInvitation)$/,
+  "called only by the command line": /^platform\/security\/secret.ts (createSecret|idOfSecret)$/,
   "called only by `conclave copy`":
     /^features\/(rate-limit\/\w+.ts (limitOfKey|isSharedKey)|schedule\/\w+.ts (list|get)|custom\/machine.ts exists)$/,
   "called only by `conclave backup`": /^(backup.ts testRestore|storage\/backup-file.ts readBackupHead)$/,

@@ -1,18 +1,14 @@
 /** Default file names, options and process names for a configuration. */
 
-import { existsSync } from "node:fs";
 import { Option } from "commander";
 import { DEFAULT_DATA_DIR } from "../../../join/data-dir.ts";
-import { type Config, configOfInvitation, readConfig } from "../../../platform/config/index.ts";
+import type { Config } from "../../../platform/config/index.ts";
 import { integer } from "./command.ts";
 
 /** Where commands look for the configuration and the data unless options say otherwise. */
 export const CONFIG_FILE = "cluster.config.json";
 
-/**
- * The option has no default value, because an invitation in CONCLAVE_SECRET can stand in for a missing default file,
- * but not for a file that the user names.
- */
+/** The option has no default value, because `connectByOptions` has to know whether the user has named a file. */
 export const CONFIG_OPTION = new Option("--config <file>", `the cluster's configuration (default: "${CONFIG_FILE}")`);
 export const DATA_DIR_OPTION = new Option("--data-dir <dir>", "a node stores its data in DIR/ID").default(
   DEFAULT_DATA_DIR,
@@ -36,17 +32,6 @@ export const CLOCK_OFFSET_OPTION = new Option(
   "a restored or forced cluster takes its revisions and fencing tokens from the clock. If the clocks of the old " +
     "cluster were ahead of this host's clock, pass the difference",
 ).argParser(integer(0, Number.MAX_SAFE_INTEGER));
-
-/**
- * Reads the configuration of the cluster: from the given file, from the default one if it exists, or from the
- * invitation in CONCLAVE_SECRET.
- *
- * @throws ConclaveError `CONFIG_INVALID`
- */
-export async function configOf(file: string | undefined): Promise<Config> {
-  const invitation = file === undefined && !existsSync(CONFIG_FILE) ? configOfInvitation() : null;
-  return invitation ?? readConfig(file ?? CONFIG_FILE);
-}
 
 /** The name of a directory's process: `directory` for the first one, `directory2` for the second. */
 export function directoryName({ directories }: Config, url: string): string {
