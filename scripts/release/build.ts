@@ -44,10 +44,7 @@ const COPIED = {
   "src/tools/cli/monitoring": "cli/monitoring",
 };
 
-/**
- * Replaces the module that builds the live page by a module with the finished page. A node loads it at the first
- * request.
- */
+/** Replaces the module that builds the live page by a module with the finished page, which loads at the first request. */
 const livePage = (page: string): Plugin => ({
   name: "live-page",
   load: {

@@ -10,7 +10,7 @@ import { suite } from "../support/suite.ts";
 import { binOf } from "./guide.ts";
 import { installProject, removeAll, run } from "./project.ts";
 
-/** Uses sockets with TLS, and the parts that are loaded late or are not JavaScript. */
+/** Uses sockets with TLS, and the parts that are loaded late. */
 const PROGRAM = `
 import { ConclaveError, connect, createSecret, join, defineActor, Rejection } from "conclave";
 
@@ -23,7 +23,6 @@ const shop = defineActor({
 async function main() {
   const [url, secureUrl] = process.argv.slice(2);
   const plain = await join({ id: "a", peers: { a: url }, dataDir: "plain" });
-  const page = await (await fetch(url.replace("ws:", "http:") + "/ui")).text();
   await plain.close();
 
   const secret = createSecret();
@@ -32,7 +31,6 @@ async function main() {
   await client.put("large", "x".repeat(100_000));
   await client.queue("reports").schedule("daily", {}, { cron: "0 2 * * *" });
   console.log(JSON.stringify({
-    hasPage: page.includes("<script"),
     length: (await client.get("large")).value.length,
     isConclaveError: await client.increment("large").catch((error) => error instanceof ConclaveError),
     isRejection: await client.actor(shop, "a").buy().catch((error) => error instanceof Rejection),
@@ -46,7 +44,7 @@ async function main() {
 }
 main();
 `;
-const EXPECTED = { hasPage: true, length: 100_000, isConclaveError: true, isRejection: true };
+const EXPECTED = { length: 100_000, isConclaveError: true, isRejection: true };
 
 const NODE = [process.execPath];
 const BUNDLES = [

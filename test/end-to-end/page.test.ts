@@ -6,30 +6,38 @@ import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
+import { serveLivePage } from "../../src/tools/cli/page/server.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { suite } from "../support/suite.ts";
 import { type Cluster, LONG_TIMEOUTS, leaderOf, withCluster } from "./cluster.ts";
 
 const test = suite("end-to-end: live page");
 
-const pageOf = (cluster: Cluster, id: string): string => `${cluster.urls.get(id)?.replace(/^ws/, "http")}/ui`;
 const heading = (page: Page, name: RegExp | string) => page.getByRole("heading", { level: 1, name }).waitFor();
 
-const inBrowser = (name: string, body: (browser: Browser, cluster: Cluster) => Promise<void>): void => {
+type Body = (browser: Browser, cluster: Cluster, url: string) => Promise<void>;
+
+async function withPage(cluster: Cluster, body: Body): Promise<void> {
+  const client = await cluster.client();
+  const server = await serveLivePage({ client, urls: [...cluster.urls.values()], supervisor: null });
+  await withBrowser((browser) => body(browser, cluster, server.url)).finally(server.close);
+}
+
+const inBrowser = (name: string, body: Body): void => {
   // A browser that starts can delay the heartbeats of the leader.
-  const run = () => withCluster(3, (cluster) => withBrowser((browser) => body(browser, cluster)), LONG_TIMEOUTS);
+  const run = () => withCluster(3, (cluster) => withPage(cluster, body), LONG_TIMEOUTS);
   if (NO_BROWSER === null) test.slow(name, run, { timeoutMs: 90_000 });
   else test.skip(name, NO_BROWSER);
 };
 
 inBrowser(
-  "the page of a killed leader shows and explains the election of the next one, and the time before",
-  async (browser, cluster) => {
+  "the page shows and explains the election after a leader was killed, and the time before",
+  async (browser, cluster, url) => {
     const client = await cluster.client();
     await client.put("greeting", "hello");
     const killed = await leaderOf(client);
     const page = await browser.newPage();
-    await page.goto(pageOf(cluster, killed));
+    await page.goto(url);
     await heading(page, `Healthy. ${killed} leads.`);
 
     await cluster.node(killed).kill("SIGKILL");
@@ -54,16 +62,16 @@ inBrowser(
     }
     await heading(page, `Healthy. ${killed} leads.`);
 
-    // The address shows the same moment to a colleague. The page of the killed node is gone, those of the others are not.
+    // The address shows the same moment to a colleague.
     const other = await browser.newPage();
-    await other.goto(pageOf(cluster, next) + new URL(page.url()).hash);
+    await other.goto(page.url());
     await other.getByText(/^Right now: It works/).waitFor();
   },
 );
 
 const AXE = readFileSync(fileURLToPath(import.meta.resolve("axe-core/axe.min.js")), "utf8");
 
-inBrowser("the page is accessible in light and dark, on a phone, and without motion", async (browser, cluster) => {
+inBrowser("the page is accessible in light and dark, on a phone, and without motion", async (browser, cluster, url) => {
   const client = await cluster.client();
   await client.put("greeting", "hello");
   const phone = { width: 390, height: 844 };
@@ -76,7 +84,7 @@ inBrowser("the page is accessible in light and dark, on a phone, and without mot
       reducedMotion: "reduce",
       ...(viewport === null ? {} : { viewport }),
     });
-    await page.goto(pageOf(cluster, "n1"));
+    await page.goto(url);
     await heading(page, /^Healthy/);
     for (const view of ["Cluster", "Members"]) {
       await page.getByRole("link", { name: view, exact: true }).click();

@@ -250,7 +250,7 @@ test("a gateway serves health checks, is not ready without a leader, and leaves 
     await response.text();
     return response.status;
   };
-  assert.equal(await Promise.all(["livez", "readyz", "metrics", "ui"].map(statusAt)), [200, 503, 404, 404]);
+  assert.equal(await Promise.all(["livez", "readyz", "metrics"].map(statusAt)), [200, 503, 404]);
   const servers = await Promise.all(others.map((options) => startServer(options)));
   await eventually("the readiness", async () => (await statusAt("readyz")) === 200);
   await Promise.all([node, ...servers.map((one) => one.node)].map((one) => one.close()));

@@ -27,13 +27,14 @@ test("after a pause, the page is connecting until each node has responded, or ha
     setInterval(callback: () => void) {
       onTick = callback;
     },
-    async fetch({ hostname }: URL) {
-      if (down.includes(hostname)) throw new TypeError("refused");
-      return { ok: true, json: () => setImmediate(recording(hostname, [], { nowMs })) };
+    async fetch({ searchParams }: URL) {
+      const id = searchParams.get("node") ?? "n2";
+      if (down.includes(id)) throw new TypeError("refused");
+      return { ok: true, json: () => setImmediate(recording(id, [], { nowMs })) };
     },
   });
   try {
-    const recordings = new Recordings("http://n2/");
+    const recordings = new Recordings("http://page/");
     const stateOf = () => [recordings.connection(nowMs), recordings.isReady];
     recordings.start(() => true);
     await tick();

@@ -190,7 +190,6 @@ test("old configurations that a node reports when it starts do not change the me
     id,
     url: `ws://${id}`,
     role: "voter" as const,
-    recordingUrl: "",
     isLinked: true,
   }));
   history.add(recording("n2", records, { members }), 0, START_MS + 1_100);

@@ -5,13 +5,13 @@
 import { gzipSync } from "node:zlib";
 import * as assert from "uvu/assert";
 import { getPage } from "../../src/live-page/page.ts";
-import { getUiHeaders } from "../../src/transport/mailbox/pages.ts";
+import { getUiHeaders } from "../../src/tools/cli/page/local-server.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { suite } from "../support/suite.ts";
 import { electionRecords, event, membersWith, recording, START_MS, state } from "./recordings.ts";
 
 const test = suite("live page");
-const PAGE_URL = "http://n2/ui";
+const PAGE_URL = "http://page/ui";
 const MAX_BYTES = 50_000;
 
 test("the page is one small document that loads nothing else", async () => {
@@ -42,7 +42,7 @@ inBrowser("the page shows the cluster without the node that is down, and its pas
     await page.route("**/*", async (route) => {
       const url = new URL(route.request().url());
       if (url.pathname === "/ui") return route.fulfill({ headers: getUiHeaders(html), body: html });
-      const id = url.pathname === "/ui/recording" ? "n2" : url.hostname;
+      const id = url.searchParams.get("node") ?? "n2";
       if (url.pathname === "/ui/access" || id === "n1") return route.abort("connectionrefused");
       const term = { term: 2, leader: "n2", lastTerm: 2 };
       const records = [
@@ -53,8 +53,7 @@ inBrowser("the page shows the cluster without the node that is down, and its pas
       const isFirst = url.searchParams.get("after") === "0";
       const nowMs = START_MS + 5_000 + Date.now() - openedMs;
       const body = JSON.stringify(recording(id, isFirst ? records : [], { nowMs, next: 3 }));
-      const headers = { "access-control-allow-origin": "*" };
-      return route.fulfill({ contentType: "application/json", headers, body });
+      return route.fulfill({ contentType: "application/json", body });
     });
     await page.goto(PAGE_URL);
     await page.getByRole("heading", { name: "It works, but n1 is down." }).waitFor();
@@ -93,9 +92,9 @@ inBrowser("only the Cluster tab shows the past, says so, and does not replay wha
     let isLeaving = false;
     const openedMs = Date.now();
     await page.route("**/*", async (route) => {
-      const { pathname, hostname, searchParams } = new URL(route.request().url());
+      const { pathname, searchParams } = new URL(route.request().url());
       if (pathname === "/ui") return route.fulfill({ headers: getUiHeaders(html), body: html });
-      const id = pathname === "/ui/recording" ? "n2" : hostname;
+      const id = searchParams.get("node") ?? "n2";
       const isLater = searchParams.has("later");
       if (pathname === "/ui/access" || (isLater && id === "n1")) return route.abort("connectionrefused");
       const all = [state(-9_000, { role: id === "n1" ? "leader" : "follower" })];
@@ -109,7 +108,7 @@ inBrowser("only the Cluster tab shows the past, says so, and does not replay wha
       const json = recording(id, all.slice(Number(searchParams.get("after"))), { nowMs, next: all.length });
       // The last response from n1 is on its way while the tab is away.
       if (isLeaving && id === "n1") await page.evaluate("comeBack()");
-      return route.fulfill({ headers: { "access-control-allow-origin": "*" }, json });
+      return route.fulfill({ json });
     });
     const headline = page.getByRole("heading", { level: 1 });
     await page.goto(PAGE_URL);
@@ -154,7 +153,7 @@ function adversarialResponses(value: unknown): Readonly<Record<string, object>> 
   const part = (item: object) => ({ items: [item], more: false });
   const members = membersWith([])
     .slice(0, 1)
-    .map((member) => ({ ...member, id: MARKUP, url: MARKUP, recordingUrl: "recording" }));
+    .map((member) => ({ ...member, id: MARKUP, url: MARKUP }));
   const records = [state(0, { role: "leader", leader: MARKUP }), event(1_500, "snapshot-failed", { reason: value })];
   const cells = [{ text: MARKUP, link: ["javascript:alert(1)", MARKUP] }, { text: value }];
   const buttons = [{ label: "Retry", question: MARKUP, consequence: MARKUP, command: [] }];

@@ -36,7 +36,6 @@ export const membersWith = (linked: readonly string[]): Recording["members"] =>
     id,
     url: `ws://${id}`,
     role: "voter",
-    recordingUrl: `http://${id}`,
     isLinked: linked.includes(id),
   }));
 

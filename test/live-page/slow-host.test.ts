@@ -30,11 +30,13 @@ for (const [how, fail] of Object.entries(FAILURES)) {
       setInterval(callback: () => void) {
         onTick = callback;
       },
-      fetch: async ({ hostname }: URL) =>
-        slow.includes(hostname) ? fail() : { ok: true, json: async () => recording(hostname, [], { nowMs: START_MS }) },
+      fetch: async ({ searchParams }: URL) => {
+        const id = searchParams.get("node") ?? "n2";
+        return slow.includes(id) ? fail() : { ok: true, json: async () => recording(id, [], { nowMs: START_MS }) };
+      },
     });
     try {
-      const recordings = new Recordings("http://n2/");
+      const recordings = new Recordings("http://page/");
       const lost = () =>
         IDS.flatMap((id) => {
           const outages = recordings.history.node(id).outages.filter(({ toMs }) => toMs === null);

@@ -10,13 +10,7 @@ import { momentAt } from "../../src/live-page/browser/moment.ts";
 import { Playback } from "../../src/live-page/browser/playback.ts";
 import { describe } from "../../src/live-page/browser/sentences.ts";
 import { shellWord } from "../../src/live-page/browser/text.ts";
-import {
-  type Verdict,
-  verdictOf,
-  withApplication,
-  withoutApplication,
-  withQuotas,
-} from "../../src/live-page/browser/verdict.ts";
+import { type Verdict, verdictOf, withApplication, withQuotas } from "../../src/live-page/browser/verdict.ts";
 import { describeQuotas } from "../../src/machine/quota-use.ts";
 import { suite } from "../support/suite.ts";
 import {
@@ -322,7 +316,6 @@ test("the headline is healthy only if the jobs are known to run well, and a prob
     ],
   );
   assert.is(textOf(withApplication(degraded, { ...calm, trouble })), `${textOf(degraded)} Jobs fail.`);
-  assert.equal([withoutApplication(healthy).title, withoutApplication(degraded)], ["The node works.", degraded]);
 });
 
 test.run();

@@ -41,7 +41,7 @@ const STATIC_IMPORT = /^(?:import|export) .*"(\..+)";$/gm;
 /** The comment with which the bundler begins the code of a source file. */
 const SOURCE_COMMENT = /^\/\/ src\/(\S+)$/gm;
 
-const NODE_SOURCES = /^(raft\/(?!types)|server\/(?!directory|ui\/page)|storage\/(?!files))/;
+const NODE_SOURCES = /^(raft\/(?!types)|server\/(?!directory)|storage\/(?!files))/;
 const MACHINE_SOURCES = /^features\/[^/]+\/(machine\/)?machine\.ts$/;
 const CLIENT_SOURCES = /^client\//;
 const LINK_SOURCES = /^transport\/link\/link\.ts$/;
@@ -277,7 +277,7 @@ if (SKIP_REASON !== null) {
     });
 
     slow(`the traced files of a .${format} program are enough for nodes and jobs in threads`, async () => {
-      assert.equal(await runTraced(await traced, `nodes.${format}`, await getUrl()), ["true", "49", "49"]);
+      assert.equal(await runTraced(await traced, `nodes.${format}`, await getUrl()), ["49", "49"]);
     });
 
     slow(`the traced files of a .${format} program are enough for a client with jobs in threads`, async () => {

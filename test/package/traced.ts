@@ -20,8 +20,6 @@ const PROGRAMS = {
     const url = process.argv[2];
     for (const options of [{ id: "a", peers: { a: url }, dataDir: "data" }, { oneHost: true }]) {
       const node = await join({ ...options, thread: true });
-      const page = options.peers && (await fetch(url.replace("ws:", "http:") + "/ui"));
-      if (page) console.log((await page.text()).includes("<script"));
       await useJobs(node.client);
       await node.close();
     }`,

@@ -21,7 +21,6 @@ import {
   type NodeEvent,
   type ReplicaOptions,
 } from "../../src/index.ts";
-import { getPage } from "../../src/live-page/page.ts";
 import { PageGateway } from "../../src/pages/gateway/gateway.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../src/platform/limits.ts";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
@@ -131,7 +130,6 @@ export class Nodes {
       dataDir: path.join(this.folder, id),
       machine: new KeyValueMachine(),
       softStates: SOFT_STATES,
-      getPage,
       timing: this.timing,
       onEvent: (event) => this.eventsOf(id).add(event),
       onFatal: (error) => this.fatal.add({ id, error }),

@@ -24,7 +24,7 @@ import { connectionVerdict, DATA_ONLY, drawQuotas, drawVerdict } from "./status.
 import { html, nothing, render } from "./template.ts";
 import { clock, duration, milliseconds } from "./text.ts";
 import { drawTimeline, type Range } from "./timeline.ts";
-import { type Verdict, verdictOf, withApplication, withoutApplication, withQuotas } from "./verdict.ts";
+import { type Verdict, verdictOf, withApplication, withQuotas } from "./verdict.ts";
 
 /** The live view is this far behind the present, so that the records of all nodes have arrived. */
 const DELAY_MS = 700;
@@ -93,7 +93,6 @@ function drawFrame(nowMs: number): void {
   const isConnecting = connection === "connected" && !recordings.isReady;
   const verdict = connectionVerdict(isConnecting ? "connecting" : connection, recordings.respondedMs);
   if (verdict !== null && isTextDue) drawVerdict(verdict);
-  if (recordings.localUrl !== null) location.replace(recordings.localUrl + location.hash);
   const isReady = recordings.isReady && server.isKnown;
   document.body.classList.toggle("empty", !isReady);
   wasAway ||= verdict !== null;
@@ -179,8 +178,7 @@ const quotasOf = ({ leader }: Moment) => (leader === null ? null : history.node(
 
 function presentVerdict(moment: Moment): Verdict {
   const cluster = withQuotas(verdictOf(moment, server.access?.processes), quotasOf(moment));
-  if (server.access !== null) return withApplication(cluster, application.state);
-  return moment.nodes.length === 1 && !isReplay() ? withoutApplication(cluster) : cluster;
+  return server.access === null ? cluster : withApplication(cluster, application.state);
 }
 
 function drawText(moment: Moment, newestMs: number): void {

@@ -1,6 +1,4 @@
-/**
- * Requests the recordings of all members, so that the page does not depend on a leader, or on the node that served it.
- */
+/** Requests the recordings of all members, so that the page does not depend on a leader. */
 
 import type { Recording } from "../../transport/protocol/recording.ts";
 import { Clocks } from "./clocks.ts";
@@ -17,11 +15,11 @@ const SILENT_POLLS = 5;
 const RECORD_AGE_MS = 1_200;
 const CONNECTION_LOST_MS = 3_000;
 
-/** `secret-required`: the cluster has a secret, so that only `conclave ui` can show it. */
-export type Connection = "connecting" | "connected" | "lost" | "secret-required";
+export type Connection = "connecting" | "connected" | "lost";
 
 interface Source {
-  url: string;
+  /** Null until the first response, which can come from any node. */
+  id: string | null;
   /** The `after` of the next request, for the process that started at `startedMs`. */
   after: number;
   startedMs: number;
@@ -34,8 +32,8 @@ interface Source {
   hasEnded: boolean;
 }
 
-const createSource = (url: string): Source => ({
-  url,
+const createSource = (id: string | null): Source => ({
+  id,
   after: 0,
   startedMs: 0,
   isBusy: false,
@@ -49,31 +47,26 @@ export class Recordings {
   readonly clocks = new Clocks();
   readonly #pageUrl: string;
   readonly #sources = new Map<string, Source>();
-  /** The source on the server of this page. It is polled separately until the id of its node is known. */
-  readonly #first: Source;
-  #firstId: string | null = null;
-  /** The URL that the list of members has for the node of `#first`. */
-  #ownUrl: string | null = null;
+  /** The first node that responds. It is polled separately until its id is known. */
+  readonly #first = createSource(null);
   #respondedMs = 0;
   /** When the requests began again after a pause. */
   #resumedMs = 0;
-  #isSecretRequired = false;
   /** The end of a recording that is only replayed; null if the cluster is running. */
   endMs: number | null = null;
 
   constructor(pageUrl: string) {
     this.#pageUrl = pageUrl;
-    this.#first = createSource(new URL("recording", pageUrl).href);
   }
 
   /** Requests are sent only while `isActive` returns true, for example while the page is visible. */
   start(isActive: () => boolean): void {
     setInterval(() => {
       if (!isActive()) return;
-      if (this.#firstId === null) void this.#poll(null, this.#first);
-      for (const [id, source] of this.#sources) void this.#poll(id, source);
+      if (this.#first.id === null) void this.#poll(this.#first);
+      for (const source of this.#sources.values()) void this.#poll(source);
     }, POLL_MS);
-    void this.#poll(null, this.#first);
+    void this.#poll(this.#first);
   }
 
   /**
@@ -83,9 +76,9 @@ export class Recordings {
   resume(): void {
     if (this.endMs !== null || Date.now() - this.#respondedMs < RECORD_AGE_MS) return;
     this.#resumedMs = Date.now();
-    for (const [id, source] of this.#sources) {
+    for (const source of this.#sources.values()) {
       source.isTried = false;
-      void this.#poll(id, source);
+      void this.#poll(source);
     }
   }
 
@@ -95,22 +88,10 @@ export class Recordings {
   }
 
   connection(nowMs: number): Connection {
-    if (this.#isSecretRequired) return "secret-required";
     if (this.#respondedMs === 0) return "connecting";
     if (this.endMs !== null) return "connected";
     if (this.#respondedMs < this.#resumedMs && nowMs - this.#resumedMs <= CONNECTION_LOST_MS) return "connecting";
     return nowMs - this.#respondedMs > CONNECTION_LOST_MS ? "lost" : "connected";
-  }
-
-  /**
-   * The address of this page that the other nodes accept, if it differs: browsers treat `localhost` and `127.0.0.1` as
-   * different sites.
-   */
-  get localUrl(): string | null {
-    const page = new URL(this.#pageUrl);
-    const own = this.#ownUrl === null ? page : new URL(this.#ownUrl);
-    const isOther = page.hostname === "localhost" && own.hostname === "127.0.0.1" && own.port === page.port;
-    return isOther ? `${own.origin}${page.pathname.replace(/\/$/, "")}` : null;
   }
 
   /** The time of the most recent response from any node, on the time axis. */
@@ -118,16 +99,16 @@ export class Recordings {
     return this.clocks.toAxis(this.#respondedMs);
   }
 
-  async #poll(id: string | null, source: Source): Promise<void> {
+  async #poll(source: Source): Promise<void> {
     if (source.isBusy || source.hasEnded) return;
     source.isBusy = true;
     try {
-      while ((await this.#request(source))?.hasMore) source.responsesOfOthers.clear();
+      while ((await this.#request(source)).hasMore) source.responsesOfOthers.clear();
       source.isTried = true;
       this.#countResponse(source);
     } catch (error) {
       const isTimeout = error instanceof DOMException;
-      if (!isTimeout) this.#noteSilence(id, true);
+      if (!isTimeout) this.#noteSilence(source.id, true);
       // A refused connection counts only once another node has responded. A timeout counts only if no node responds,
       // because otherwise `#countResponse` decides.
       const connection = this.connection(Date.now());
@@ -151,16 +132,15 @@ export class Recordings {
     }
   }
 
-  async #request(source: Source): Promise<Recording | null> {
-    const url = new URL(source.url);
+  async #request(source: Source): Promise<Recording> {
+    const url = new URL("recording", this.#pageUrl);
+    if (source.id !== null) url.searchParams.set("node", source.id);
     url.searchParams.set("after", String(source.after));
     const sentMs = Date.now();
     const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS), cache: "no-store" });
     const receivedMs = Date.now();
-    this.#isSecretRequired = response.status === 401 || response.status === 426;
-    if (this.#isSecretRequired) return null;
-    // A proxy, such as `conclave ui`, responds in place of a node that is slow (504) or down.
-    if (response.status === 504) throw new DOMException("The node has not responded to the proxy.", "TimeoutError");
+    // The server responds in place of a node that is slow (504) or down.
+    if (response.status === 504) throw new DOMException("The node has not responded to the server.", "TimeoutError");
     if (!response.ok) throw new Error(`status ${response.status}`);
     const recording = (await response.json()) as Recording;
     const isRestarted = source.startedMs !== 0 && source.startedMs !== recording.startedMs;
@@ -190,18 +170,11 @@ export class Recordings {
       source.hasEnded = !recording.hasMore;
       if (source.hasEnded && lastMs < endMs - RECORD_AGE_MS) this.history.addSilence(id, true);
     }
-    if (this.#firstId === null) {
-      this.#firstId = recording.id;
-      this.#sources.set(recording.id, source);
+    if (source.id === null) {
+      source.id = id;
+      this.#sources.set(id, source);
     }
-    for (const { id, recordingUrl } of recording.members) {
-      const url = new URL(recordingUrl, this.#pageUrl).href;
-      if (id === this.#firstId) this.#ownUrl = url;
-      const known = this.#sources.get(id);
-      if (known === undefined) this.#sources.set(id, createSource(url));
-      // Keeps the page's own URL for its own node. Behind a proxy, the URL in the list of members might not reach it.
-      else if (id !== this.#firstId || new URL(url).origin === new URL(this.#pageUrl).origin) known.url = url;
-    }
+    for (const { id } of recording.members) if (!this.#sources.has(id)) this.#sources.set(id, createSource(id));
     const members = this.history.members.at(-1)?.members ?? [];
     for (const id of this.#sources.keys()) {
       const isMember =

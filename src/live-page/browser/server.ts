@@ -1,6 +1,4 @@
-/**
- * Requests to the server of the page, if that is `conclave ui` or `conclave start`. Nodes serve no data and no actions.
- */
+/** Requests to the server of the page. The replay of a simulation has no data and no actions. */
 
 import type { Access, CommandWords, Listing, LiveData, Overview, PageAction } from "../protocol.ts";
 
@@ -8,7 +6,7 @@ const POLL_MS = 1_000;
 
 export class Server {
   readonly #pageUrl: string;
-  /** Null if a node serves the page, and until the first response. */
+  /** Null in a replay, and until the first response. */
   access: Access | null = null;
   /** True once the first request for `access` has ended. */
   isKnown = false;

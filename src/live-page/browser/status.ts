@@ -60,13 +60,6 @@ export function connectionVerdict(connection: Connection, respondedMs: number): 
       return null;
     case "connecting":
       return { level: "warn", title: "Connecting …", details: "The nodes have not responded yet.", advice: null };
-    case "secret-required":
-      return {
-        level: "warn",
-        title: "This cluster has a secret.",
-        details: "This address does not show it without the secret. A page on your own host can.",
-        advice: { text: "Set CONCLAVE_SECRET, and open the page with", command: "npx --no-install conclave ui" },
-      };
     case "lost":
       return {
         level: "bad",

@@ -77,12 +77,6 @@ export function withApplication(cluster: Verdict, application: Overview | string
   return { ...cluster, details: `${cluster.details} ${trouble.title}` };
 }
 
-/** Returns the verdict on the page that a single node serves itself. That page can't see whether jobs fail. */
-export function withoutApplication(cluster: Verdict): Verdict {
-  const advice = { text: "To see whether its jobs succeed, run", command: "npx --no-install conclave ui" };
-  return cluster.level === "ok" ? { ...cluster, title: "The node works.", advice } : cluster;
-}
-
 /**
  * Returns the command that undoes an experiment of the demo. Returns null if none is needed, as while a node restarts.
  */
@@ -173,14 +167,13 @@ function withoutMajority(moment: Moment): Verdict {
   );
 }
 
-/** Returns the verdict if the browser can't read from some nodes, although other nodes have links to them. */
+/** Returns the verdict if the page can't read from some nodes, although other nodes have links to them. */
 function withUnreadable({ nodes, leader }: Moment): Verdict {
   const unknown = nodes.filter(({ contact }) => contact === "unknown");
-  const [seen] = nodes.filter(isUp);
   const title = `${leader === null ? "The leader is not known." : `${leader.id} leads.`} This page cannot see all nodes.`;
-  const details = `It has no records of ${namesOf(unknown)}. A firewall may be the reason, or the address of this page.`;
-  const address = seen?.url.replace(/^ws/, "http").replace(/\/$/, "") ?? "";
-  return verdict("warn", title, details, { text: "Open it at the address of a member", command: `${address}/ui` });
+  const details = `It has no records of ${namesOf(unknown)}. A firewall may be the reason.`;
+  const advice = { text: "On a host that reaches all nodes, run", command: "npx --no-install conclave ui" };
+  return verdict("warn", title, details, advice);
 }
 
 function withoutLeader({ candidates, voters, atMs, leaderlessMs, commitIndex }: Moment): Verdict {

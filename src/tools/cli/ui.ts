@@ -9,9 +9,7 @@ export const define = (command: Command) =>
   withClusterOptions(command)
     .description(
       "Serves a page on this computer that shows the cluster live: its leader, elections, log, members, " +
-        "keys, jobs, locks and actors. It can change jobs and members if the secret in CONCLAVE_SECRET allows that. " +
-        "Without a secret, every node serves the same page itself, but without data and changes: " +
-        "http://HOST:PORT/ui.",
+        "keys, jobs, locks and actors. It can change jobs and members if the secret in CONCLAVE_SECRET allows that.",
     )
     .option("--port <port>", "the port of the page; 0 for a free one", integer(0, 65_535), 0);
 

@@ -158,8 +158,7 @@ function createTable(): string {
     rows.set(row, [...(rows.get(row) ?? []), `\`${name}\``]);
   };
   for (const call of CALLS) add(call.to, call.name, rightOf(call));
-  const ui = { getPage: async () => "", getRecording: () => "", isMemberOrigin: () => false };
-  for (const [page, { right }] of Object.entries(createPages({ ui }))) add("HTTP", page, right);
+  for (const [page, { right }] of Object.entries(createPages({}))) add("HTTP", page, right);
   return [
     "This table lists the right that a program's secret needs for each message, command and query of the protocol. A higher",
     "right is enough too. From the lowest to the highest, the rights are `none`, `read`, `write`, `admin` and `node`.",

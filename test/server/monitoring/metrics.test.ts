@@ -65,7 +65,7 @@ test.real("the metrics and the page show the disk quota, and the metrics its rej
     const names = ["disk_quota_rejections_total", "disk_damaged_payload_files_total", "disk_damaged_payloads"];
     for (const name of names) assert.is(growth(before, after, name), 1, name);
     assert.is(growth(before, after, "state_quota_rejections_total"), 0);
-    const { quotas } = JSON.parse(await (await fetch(`${url.replace(/^ws/, "http")}/ui/recording?after=0`)).text());
+    const { quotas } = JSON.parse(await node.client.cluster.readRecording(url, 0));
     assert.equal(quotas.disk, { text: "71 % of 8.0 MiB", state: "nearly-used" });
   }),
 );

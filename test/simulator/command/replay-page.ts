@@ -1,7 +1,7 @@
 /** Serves the live page on this host for a finished run, such as a simulation, from the recordings of its nodes. */
 
 import type { Page } from "../../../src/platform/runtime/environment.ts";
-import { json, type LocalServer, servePage, withLocalUrls } from "../../../src/tools/cli/page/local-server.ts";
+import { json, type LocalServer, servePage } from "../../../src/tools/cli/page/local-server.ts";
 import type { Recording } from "../../../src/transport/protocol/recording.ts";
 
 /** The recordings of each node by its id: one or more for each of its processes, oldest first. */
@@ -24,6 +24,6 @@ function recordingsOf(complete: Replay): Page["respond"] {
     const recording = recordings[position];
     if (recording === undefined) return { status: 404, body: "There is no such recording.\n" };
     const next = position + 1;
-    return json({ ...recording, members: withLocalUrls(members), next, hasMore: next < recordings.length, endMs });
+    return json({ ...recording, members, next, hasMore: next < recordings.length, endMs });
   };
 }

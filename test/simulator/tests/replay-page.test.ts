@@ -21,10 +21,10 @@ test("every process of a simulated node can be replayed, on one time axis", asyn
   const { members, endMs } = await read("recording?after=0");
   assert.ok(members.length >= 3);
   const starts: number[] = [];
-  for (const { id, recordingUrl } of members) {
+  for (const { id } of members) {
     let recording: Recording | undefined;
     do {
-      recording = await read(`${recordingUrl}&after=${recording?.next ?? 0}`);
+      recording = await read(`recording?node=${id}&after=${recording?.next ?? 0}`);
       assert.is(recording.id, id);
       starts.push(recording.startedMs);
       const last = recording.records.at(-1)?.atMs ?? 0;

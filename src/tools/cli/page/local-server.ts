@@ -5,8 +5,6 @@ import { standardRandom } from "../../../platform/runtime/clock.ts";
 import type { Page, PageContent } from "../../../platform/runtime/environment.ts";
 import { network } from "../../../platform/runtime/network/network.ts";
 import { readSecrets } from "../../../platform/security/secret-variables.ts";
-import { getUiHeaders } from "../../../transport/mailbox/pages.ts";
-import type { RecordedMember } from "../../../transport/protocol/recording.ts";
 
 const HOST = "127.0.0.1";
 /** The page has no WebSockets. */
@@ -41,25 +39,30 @@ export async function servePage(
   return { url: `http://${HOST}:${listener.port}${start}/ui`, close: listener.close };
 }
 
-/**
- * Returns the page with a second content security policy, which lets it connect only to this server. The page shows all
- * data of the cluster, and must not be able to send that data elsewhere.
- */
 async function getDocument(): Promise<PageContent> {
   const body = await getPage();
-  const headers = getUiHeaders(body);
-  headers["content-security-policy"] += ", connect-src 'self'";
-  return { headers, body };
+  return { headers: getUiHeaders(body), body };
+}
+
+/**
+ * Returns the headers of the live page. They repeat the content security policy of the document, and also forbid other
+ * pages to embed it, which only a header can do. A second policy lets the page connect only to this server, because the
+ * page shows all data of the cluster, and must not be able to send that data elsewhere.
+ */
+export function getUiHeaders(html: string) {
+  const policy = /"content-security-policy" content="([^"]+)"/.exec(html)?.[1] ?? "default-src 'none'";
+  return {
+    "content-type": "text/html; charset=utf-8",
+    "content-security-policy": `${policy}; frame-ancestors 'none', connect-src 'self'`,
+    // The URL of the page can contain a secret, which must not be sent as the referrer.
+    "referrer-policy": "strict-origin",
+  };
 }
 
 export const json = (value: object): PageContent => ({
   headers: { "content-type": "application/json" },
   body: JSON.stringify(value),
 });
-
-/** Returns the members with the addresses at which this server has their recordings. */
-export const withLocalUrls = (members: readonly RecordedMember[]): readonly RecordedMember[] =>
-  members.map((member) => ({ ...member, recordingUrl: `recording?node=${encodeURIComponent(member.id)}` }));
 
 /**
  * Without these headers, another web site in the same browser could load a response as a script, and learn its values.
