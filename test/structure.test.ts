@@ -160,8 +160,8 @@ test("each folder imports only from itself and from folders above it in ORDER", 
 /** The folders above `features`, except for `platform`, which has the error codes and limits of the whole package. */
 const CORE = ["raft/", "storage/", "transport/", "machine/", "server/", "client/"];
 /** Words of features in names, and the names of the built-in machines. */
-const FEATURE_NAME = /job|worker|presence|publish|barrier|(topics|waits)_?(actor|protocol)|queue_?machine/i;
-const MACHINE_NAME = /"(actors|barriers|locks|queues|schedules)"/;
+const FEATURE_NAME = /job|worker|presence|publish|(topics|waits)_?(actor|protocol)|queue_?machine/i;
+const MACHINE_NAME = /"(actors|locks|queues|schedules)"/;
 /** The files of the core that still name jobs. None of them changes what a node or a client does with a command. */
 const NAMES_JOBS = [
   "client/errors.ts", // The remedy for a full queue.

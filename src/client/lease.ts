@@ -1,7 +1,7 @@
 /**
  * A lease of this client in the cluster, and the handles that share it.
  *
- * Each lock, registration or `client.lease()` has its own `LeaseHandle`. With a Conclave cluster, handles with the same
+ * Each lock or `client.lease()` has its own `LeaseHandle`. With a Conclave cluster, handles with the same
  * time to live share one `SharedLease`, so that one renewal serves all of them. An *attachment* is anything in the
  * cluster that ends with a handle, such as a held lock or a key.
  *

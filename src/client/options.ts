@@ -55,7 +55,7 @@ export interface ConnectOptions {
    */
   readonly timeoutMs?: number | undefined;
   /**
-   * The default time to live of this client's locks, elections, singletons, registrations, leases and actors. If this
+   * The default time to live of this client's locks, elections, singletons, leases and actors. If this
    * process dies, other processes take these over after at most this time. Choose five times the longest time for which
    * your event loop is blocked. From 10 ms to 24 hours; default 10,000 ms.
    */

@@ -22,16 +22,10 @@ import { nameCallers } from "../platform/caller.ts";
 import { checkNoOptions, checkOptions, rejectInvalid } from "../platform/options.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { type Counter, counter } from "./counter/client.ts";
-import {
-  type KeySpace,
-  type KeyValueStore,
-  PUT_OPTIONS,
-  type PutOptions,
-  type SpaceClientOptions,
-} from "./key-value/client.ts";
+import { type KeySpace, type KeyValueStore, PUT_OPTIONS, type PutOptions } from "./key-value/client.ts";
 import type { Expected, Value } from "./key-value/commands.ts";
 import type { Change, KeyValueEntry, KeyValuePage, KeyValueResults } from "./key-value/responses.ts";
-import { ONCE, RATE_LIMITS, SERVICES } from "./key-value/spaces.ts";
+import { ONCE, RATE_LIMITS } from "./key-value/spaces.ts";
 import type { Transaction, TransactionOperation, TransactionResult } from "./key-value/transactions.ts";
 import type { ElectedLeader, LockBackend } from "./lock/backend.ts";
 import {
@@ -51,17 +45,8 @@ import {
 import { ONCE_OPTIONS, type OnceOptions, runOnce } from "./once/client.ts";
 import { RATE_LIMIT_OPTIONS, type RateLimiter, rateLimiter } from "./rate-limit/client.ts";
 import type { RateLimit } from "./rate-limit/machine.ts";
-import {
-  type Instance,
-  instances,
-  type RegisterOptions,
-  type Registration,
-  register,
-  watchInstances,
-} from "./registry/client.ts";
 import type { Reloads } from "./reloads.ts";
 import type { RunBackend } from "./schedule/backend.ts";
-import { type Settings, settings } from "./settings/client.ts";
 
 /** The parts that each backend implements. */
 export interface Backend {
@@ -88,7 +73,6 @@ export abstract class BaseClient implements KeyValueStore {
   readonly #environment: ClientEnvironment;
   readonly #store: KeyValueStore;
   readonly #locks: Locks;
-  readonly #registry: SpaceClientOptions;
   readonly #reloads: Reloads | undefined;
 
   static {
@@ -105,7 +89,6 @@ export abstract class BaseClient implements KeyValueStore {
     this.#store = store;
     this.lockBackend = locks;
     this.#locks = new Locks(environment, leases, locks);
-    this.#registry = { environment, leases, store: space(SERVICES) };
     this.#reloads = reloads;
   }
 
@@ -296,24 +279,6 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Returns typed settings, which are stored in the keys with a prefix.
-   *
-   * @example
-   * ```ts
-   * const settings = client.settings<{ theme: string; pageSize: number }>("app/");
-   * await settings.set("pageSize", 50);
-   * for await (const change of settings.watch()) {
-   *   if (change.type === "current") console.log(change.values.pageSize); // 50
-   *   break;
-   * }
-   * ```
-   */
-  settings<T = Readonly<Record<string, unknown>>>(prefix: string, ...rest: []): Settings<T> {
-    checkNoOptions("settings", rest);
-    return nameCallers(settings(this, this.#environment, prefix));
-  }
-
-  /**
    * Waits for a lock, and holds it until it is released. Clients get the lock in the order of their requests. The
    * client renews the lock automatically. If the holder dies or is disconnected, the next client gets the lock after at
    * most `ttlMs`.
@@ -487,53 +452,5 @@ export abstract class BaseClient implements KeyValueStore {
    */
   lease(options: LeaseOptions = {}): Promise<Lease> {
     return rejectInvalid("lease", options, LEASE_OPTIONS) ?? this.leases.grant(options);
-  }
-
-  /**
-   * Registers this process as an instance of a service. The instance is listed until it is unregistered, the client is
-   * closed, or the process dies.
-   *
-   * @example
-   * ```ts
-   * await using registration = await client.register("search", { address: "http://10.0.0.7:8080", meta: { zone: "a" } });
-   * ```
-   *
-   * @throws ConclaveError `INVALID_ARGUMENT`, `BUSY`, `ABORTED`
-   */
-  register(service: string, options: RegisterOptions): Promise<Registration> {
-    return register(this.#registry, service, options);
-  }
-
-  /**
-   * Lists the registered instances of a service, in the order of their ids.
-   *
-   * @example
-   * ```ts
-   * await using registration = await client.register("mail", { address: "http://10.0.0.8:8080" });
-   * const [first] = await client.instances("mail");
-   * console.log(first?.address); // http://10.0.0.8:8080
-   * ```
-   */
-  instances(service: string, options: ReadOptions = {}): Promise<readonly Instance[]> {
-    return rejectInvalid("instances", options, READ_OPTIONS) ?? instances(this.#registry, service, options);
-  }
-
-  /**
-   * Yields the list of all instances of a service now, and again after every change. Ends with `ABORTED` or `CLOSED`.
-   *
-   * @example
-   * ```ts
-   * for await (const instances of client.watchInstances("search")) {
-   *   console.log(instances.map(({ address }) => address));
-   *   break;
-   * }
-   * ```
-   */
-  watchInstances(
-    service: string,
-    options: { readonly signal?: AbortSignal } = {},
-  ): AsyncIterableIterator<readonly Instance[]> {
-    checkOptions("watchInstances", options, SIGNAL_OPTIONS);
-    return watchInstances(this.#registry, service, options.signal);
   }
 }

@@ -13,5 +13,3 @@ export type { ElectedLeader } from "./lock/backend.ts";
 export type { LeaderContext, Leadership, Lock, LockOptions } from "./lock/client.ts";
 export type { RateLimiter } from "./rate-limit/client.ts";
 export type { RateLimit, RateLimitResult } from "./rate-limit/machine.ts";
-export type { Instance, Registration } from "./registry/client.ts";
-export type { Settings, SettingsChange } from "./settings/client.ts";

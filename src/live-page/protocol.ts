@@ -112,30 +112,22 @@ export interface ProcessState {
   readonly isIsolated: boolean;
 }
 
-/** A page of items, or the reason why they can't be read. */
-export type Part<Item> =
-  | { readonly items: readonly Item[]; readonly more: boolean }
+/** A page of keys, or the reason why they can't be read. */
+export type KeyPage =
+  | { readonly items: readonly KeyView[]; readonly more: boolean }
   | { readonly items: null; readonly more?: undefined; readonly reason: string };
 
 /** The response of `GET /ui/data?prefix=TEXT&after=KEY`. All values are strings for display, and shortened. */
 export interface LiveData {
-  readonly keys: Part<KeyView>;
-  readonly instances: Part<InstanceView>;
+  readonly keys: KeyPage;
 }
 
-export interface KeyView {
+interface KeyView {
   readonly key: string;
   readonly value: string;
   readonly revision: number;
   readonly ttlMs?: number;
   readonly isLeased?: true;
-}
-
-export interface InstanceView {
-  readonly service: string;
-  readonly id: string;
-  readonly address: string;
-  readonly meta: string | null;
 }
 
 /** The body of `POST /ui/actions`. */

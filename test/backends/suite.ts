@@ -4,7 +4,6 @@ import type { Feature } from "./feature.ts";
 import { backups, status, tokens } from "./features/administration.ts";
 import { bullmq } from "./features/bullmq.ts";
 import { croner, nestjsSchedule, nodeCron } from "./features/cron-adapters.ts";
-import { barriers } from "./features/locks.ts";
 import { presence, topics } from "./features/messages.ts";
 import { commandSpans, keyv, lockSpans, redlock } from "./features/other-adapters.ts";
 import { actors, stateMachine } from "./features/programs.ts";
@@ -36,7 +35,7 @@ export const ETCD: Backend = {
   title: "[etcd](use-etcd.md)",
   lacks: [
     ...[queues, queueGroups, queueFlows, queueSchedules, queueWorkers, bullmq],
-    ...[barriers, actors, stateMachine, topics, presence, tokens, backups, status],
+    ...[actors, stateMachine, topics, presence, tokens, backups, status],
     ...[socketIo, commandSpans],
   ],
 };

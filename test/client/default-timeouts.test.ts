@@ -116,7 +116,7 @@ test("close does not wait for the timeout of open calls", async () => {
   const client = await cluster.connect({ actors: [counter] });
   await client.actor(counter, "a").add();
   await client.lock("a");
-  await client.register("web", { id: "a", address: "a:80" });
+  await client.put("web", "a:80", { lease: await client.lease() });
   const worker = client.queue("mails").work(() => {});
   await sleep(1_000);
   cluster.kill("n1");

@@ -90,7 +90,6 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     pageAccess: undefined,
     counts: undefined,
   },
-  barriers: { enter: { ...owner, parties: 2 }, withdraw: { ...owner, departures: 0 }, inspect: { name: "a" } },
   locks: {
     acquire: { ...owner, permits: 1, value: "v", wait: true, process: "p" },
     acquireFor: { ...owner, ttlMs: 100, process: "p" },

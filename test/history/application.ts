@@ -71,7 +71,6 @@ export async function recordApplication(): Promise<MemoryDisk> {
 async function writeData(client: Client, name: string): Promise<void> {
   await client.put(name, "text");
   await client.counter(`${name} visits`).add(3);
-  await client.settings(`${name}/`).set("size", 50);
   await client.runOnce(name, () => {});
   await client.rateLimiter(name, RATE_LIMIT).take("ann");
   await client.command(new TextEncoder().encode(name));
@@ -90,7 +89,6 @@ async function writeData(client: Client, name: string): Promise<void> {
 export async function checkData(client: Client, name: string): Promise<void> {
   assert.is((await client.get(name))?.value, "text");
   assert.is(await client.counter(`${name} visits`).get(), 3);
-  assert.is(await client.settings(`${name}/`).get("size"), 50);
   assert.is(await client.runOnce(name, () => {}), false);
   assert.is((await client.rateLimiter(name, RATE_LIMIT).take("ann")).remaining, 3);
   assert.match(new TextDecoder().decode(await client.query(new Uint8Array())), name);

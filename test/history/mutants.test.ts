@@ -44,8 +44,8 @@ test.slow("a new version with a new rule, command and field lacks only its own h
     fourAttemptsFrom(highest + 1),
     NEW_COMMAND,
     insertAfter(
-      "features/barrier/machine.ts",
-      "{ id: owner, parties",
+      "features/lock/machine.ts",
+      "holders.put(name, { id, permits",
       `, ...(context.version > ${highest} && { at: 1 })`,
     ),
   );
@@ -88,7 +88,6 @@ const SAMPLE = [
   "time-between-leaders-lost",
   "rejected-transaction-partly-applied",
   "lock-granted-twice",
-  "barrier-opens-early",
   "rate-limiter-forgets-old-buckets",
   "cron-run-claimed-twice",
   "replaced-job-loses-outcome",

@@ -160,10 +160,9 @@ export class Programs {
       rooms.clear();
       await client.actor(room, name).enter();
       for (const signal of rooms) void watch("actor", signal);
-      await client.register(name, { address: name });
+      const { revision } = await client.put(name, "", { lease: await client.lease() });
       void (async () => {
-        for await (const instances of observer.client.watchInstances(name))
-          if (instances.length === 0) lost.add("registration");
+        for await (const _ of observer.client.watch(name, { fromRevision: revision + 1 })) lost.add("key");
       })().catch(() => {});
       await client.presence(name, { value: name });
       await observer.client.presence(name, { onChange: ({ type }) => type === "left" && lost.add("presence") });

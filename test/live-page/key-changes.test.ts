@@ -4,17 +4,17 @@
 
 import * as assert from "uvu/assert";
 import { KeyChanges } from "../../src/live-page/browser/key-changes.ts";
-import type { KeyView, Part } from "../../src/live-page/protocol.ts";
+import type { KeyPage } from "../../src/live-page/protocol.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("live page: key changes");
 
 /** Keys such as `a1`, with their revisions. */
-const keys = (text: string, more = false): Part<KeyView> => ({
+const keys = (text: string, more = false): KeyPage => ({
   items: text.split(" ").map((item) => ({ key: item.charAt(0), value: item, revision: Number(item.slice(1)) })),
   more,
 });
-const found = (...pages: readonly Part<KeyView>[]): string[] => {
+const found = (...pages: readonly KeyPage[]): string[] => {
   const changes = new KeyChanges();
   pages.forEach((page, i) => void changes.add(page, i));
   return changes.changes.map(({ atMs, key, value }) => `${atMs}: ${key} ${value ?? "deleted"}`);

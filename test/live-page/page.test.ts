@@ -171,7 +171,6 @@ function adversarialResponses(value: unknown): Readonly<Record<string, object>> 
     "/ui/access": { isAdmin: true, processes: null },
     "/ui/data": {
       keys: part({ key: MARKUP, value, revision: 1 }),
-      instances: part({ service: MARKUP, id: MARKUP, address: MARKUP, meta: value }),
     },
   };
 }
@@ -211,15 +210,13 @@ inBrowser("names and values from a cluster or a recording never become elements,
     assert.is(await page.locator('a:not([href^="#"])').count(), 0);
     await page.getByRole("button", { name: "Cancel" }).click();
     await page.getByRole("link", { name: "Data" }).click();
-    await seeText("key-rows", "instances");
+    await seeText("key-rows");
     for (const forged of FORGED) {
       responses = adversarialResponses(forged);
       await page.reload();
-      await seeText("key-rows", "instances");
+      await seeText("key-rows");
       const text = JSON.stringify(Array.isArray(forged) ? forged[0] : forged);
-      for (const id of ["key-rows", "instances"]) {
-        assert.match((await page.locator(`#${id}`).textContent()) ?? "", text, id);
-      }
+      assert.match((await page.locator("#key-rows").textContent()) ?? "", text);
     }
     const write = page.evaluate(`document.body.innerHTML = "<b></b>"`);
     assert.match(await write.then(String, String), "TrustedHTML", "the browser rejects HTML from a string");

@@ -97,7 +97,7 @@ test(
 test(
   "a token for all names shows only plain keys, even if it is derived from the secret of an administrator",
   withGateway(async ({ server, cluster, connectPage }) => {
-    await Promise.all([server.put("a", "1"), server.lock("b"), server.register("c", { address: "" })]);
+    await Promise.all([server.put("a", "1"), server.lock("b")]);
     await Promise.all([server.runOnce("d", () => {}), server.queue("e").push(1)]);
     const admin = await cluster.connect({ secret: secretFor({ right: "admin" }) });
     const eve = await connectPage(admin.accessToken({ allow: ALL, expiresInMs: 60_000 }));

@@ -148,9 +148,7 @@ export const INVARIANTS = {
 
   // Other features
   "lock-order": "Clients get a lock in the order of their requests.",
-  "barrier-complete": "A barrier opens only when as many calls wait as it has parties, and only these calls pass.",
   "rate-limit": "A rate limiter allows what its limit and its rate allow, and nothing more.",
-  "registry-exact": "An instance that believes it is registered is listed, with its newest data.",
   "schedule-exact":
     "A schedule runs once for each of its times, and never early. Missed runs are made up if its options say so.",
   "topics-exact":

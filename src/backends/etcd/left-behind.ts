@@ -23,8 +23,8 @@ export const describeTooLarge = (noun: string, reasons: ReadonlyMap<string, stri
   [...reasons].map(([key, reason]) => `${noun} ${quote(shorten(key, MAX_KEY_SHOWN))}: ${reason.replace(/\.$/, "")}`);
 
 /**
- * Returns a line for each thing that can't be moved. Locks, leases, registrations and barriers are not listed, because
- * they end with their processes.
+ * Returns a line for each thing that can't be moved. Locks and leases are not listed, because they end with their
+ * processes.
  */
 export async function findLeftBehind(client: Client): Promise<string[]> {
   const finders = [findQueues, findActors, findSentCalls, findStateMachine, findReservedKeys, findSharedCounters];

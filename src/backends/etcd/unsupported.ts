@@ -17,7 +17,6 @@ export const UNSUPPORTED: {
   command: "replicated state machines",
   query: "replicated state machines",
   queue: "work queues",
-  barrier: "barriers",
   actor: "actors",
   actors: "actors",
   messenger: "actors",

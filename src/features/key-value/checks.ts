@@ -90,7 +90,7 @@ export class Checks {
   value(value: Value): void {
     if (typeof value === "string" ? !value.isWellFormed() : !(value instanceof Uint8Array)) {
       throw invalidArgument(
-        "A value must be a string without lone surrogates, or a Uint8Array. `settings` stores other values.",
+        "A value must be a string without lone surrogates, or a Uint8Array. Use JSON.stringify for other values.",
       );
     }
     if (value.length * 3 > this.maxValueBytes) checkValueSize("value", valueBytes(value), this.maxValueBytes);

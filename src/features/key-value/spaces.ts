@@ -9,10 +9,9 @@ import { checkName, SEPARATOR } from "../shared/checks.ts";
 export const CACHES = "caches";
 export const ONCE = "once";
 export const RATE_LIMITS = "rate-limits";
-export const SERVICES = "services";
 
 /**
- * Returns the prefix of the keys of a cache, job, rate limiter or service.
+ * Returns the prefix of the keys of a cache, job or rate limiter.
  *
  * @throws ConclaveError `INVALID_ARGUMENT`
  */

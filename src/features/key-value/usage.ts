@@ -53,7 +53,7 @@ export class SpaceUsage {
   #bytes = 0;
   #expiryBytes = 0;
   /**
-   * The memory of each name, such as a service. Null in the program's own store, whose keys do not start with names.
+   * The memory of each name, such as a cache. Null in the program's own store, whose keys do not start with names.
    */
   readonly #names: Map<string, Name> | null;
   /** The caches, sorted by size with the largest last. Null unless this is the space of caches. */
@@ -93,7 +93,7 @@ export class SpaceUsage {
     return { key, before, after, growth, expiryGrowth };
   }
 
-  /** Returns the name that a key belongs to, such as a service, with its memory; null in the program's own store. */
+  /** Returns the name that a key belongs to, such as a cache, with its memory; null in the program's own store. */
   shareOf(key: string): Share | null {
     if (this.#names === null) return null;
     const name = nameOf(key);

@@ -1,10 +1,10 @@
-/** Draws the data of the cluster: keys and services. */
+/** Draws the keys of the cluster. */
 
-import type { InstanceView, LiveData, Part } from "../protocol.ts";
+import type { LiveData } from "../protocol.ts";
 import { element, setText } from "./dom.ts";
 import { KeyChanges } from "./key-changes.ts";
 import type { Server } from "./server.ts";
-import { html, nothing, render, type TemplateResult } from "./template.ts";
+import { html, render } from "./template.ts";
 import { clock, duration } from "./text.ts";
 
 const POLL_MS = 1_000;
@@ -53,8 +53,7 @@ export function connectData(server: Server, isActive: () => boolean): void {
   element("data").hidden = false;
 }
 
-function drawData(data: LiveData, changes: KeyChanges, isLater: boolean): void {
-  const { keys, instances } = data;
+function drawData({ keys }: LiveData, changes: KeyChanges, isLater: boolean): void {
   const nowMs = Date.now();
   const rows = (keys.items ?? []).map(({ key, value, revision, ttlMs, isLeased }) => {
     const changedMs = changes.changedMs(key);
@@ -72,23 +71,9 @@ function drawData(data: LiveData, changes: KeyChanges, isLater: boolean): void {
   render(rows.length > 0 ? rows : empty, element("key-rows"));
   element("first-keys").hidden = !isLater;
   element("next-keys").hidden = keys.more !== true;
-  drawPart("instances", instances, "No registered instances.", drawInstance);
   const changed = changes.changes.map(({ atMs, key, value }) => {
     return html`<li><b>${key}</b> ${value === null ? "was deleted" : `= ${value}`}<time>${clock(atMs)}</time></li>`;
   });
-  drawPart("key-changes", { items: changed, more: false }, "None since this page was opened.", (item) => item);
-}
-
-function drawPart<Item>(id: string, part: Part<Item>, empty: string, draw: (item: Item) => TemplateResult): void {
-  const items = part.items?.map(draw) ?? [];
-  const more = part.more === true ? "There are more. A prefix shows fewer." : null;
-  const note = part.items === null ? part.reason : items.length === 0 ? empty : more;
-  render([items, note === null ? nothing : html`<li class="minor">${note}</li>`], element(id));
-}
-
-function drawInstance({ service, id, address, meta }: InstanceView): TemplateResult {
-  return html`<li>
-    <b>${service}</b> <span class="minor">instance ${id}</span>
-    <p>${address} <span class="minor">${meta}</span></p>
-  </li>`;
+  const none = html`<li class="minor">None since this page was opened.</li>`;
+  render(changed.length > 0 ? changed : none, element("key-changes"));
 }

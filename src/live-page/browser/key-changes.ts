@@ -1,6 +1,6 @@
 /** Finds the keys that have changed between two requests, and remembers when. */
 
-import type { KeyView, Part } from "../protocol.ts";
+import type { KeyPage } from "../protocol.ts";
 
 const MAX_CHANGES = 100;
 
@@ -15,7 +15,7 @@ export class KeyChanges {
   /** The newest first. */
   readonly changes: KeyChange[] = [];
   readonly #changedMs = new Map<string, number>();
-  #before: Part<KeyView> | null = null;
+  #before: KeyPage | null = null;
 
   /** Returns when a key was seen to change; null if it has not since the page was opened. */
   changedMs(key: string): number | null {
@@ -27,13 +27,13 @@ export class KeyChanges {
     this.#before = null;
   }
 
-  add(now: Part<KeyView>, atMs: number): void {
+  add(now: KeyPage, atMs: number): void {
     const before = this.#before;
     this.#before = now;
     if (before === null || before.items === null || now.items === null) return;
     const old = new Map(before.items.map(({ key, revision }) => [key, revision]));
     // A key beyond the end of the page is neither new nor deleted: it might have moved from or to the next page.
-    const isCovered = (key: string, { items, more }: Part<KeyView>): boolean =>
+    const isCovered = (key: string, { items, more }: KeyPage): boolean =>
       more !== true || key <= (items?.at(-1)?.key ?? "");
     const existing = new Set(now.items.map(({ key }) => key));
     const changed = now.items.filter(({ key, revision }) => old.get(key) !== revision && isCovered(key, before));

@@ -15,7 +15,7 @@ export const define = (command: Command) =>
       "Copies all keys, and then each change, until Ctrl-C. Then it compares all keys, and copies the results of " +
         "once, the entries of Keyv, the last runs of cron jobs and the rate limits. It fails if the new store can't " +
         "carry something, such as jobs or actors, and names it. " +
-        "Locks, leases and registrations are not copied.\n\n" +
+        "Locks and leases are not copied.\n\n" +
         "The environment variables of etcdctl name the user and the certificates for etcd: " +
         "ETCDCTL_USER=NAME:PASSWORD, ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY.",
     )
@@ -66,8 +66,8 @@ function report({ keys, onceResults, cacheEntries, cronJobs, rateLimits, leftBeh
   for (const line of leftBehind) console.log(`not copied: ${line}`);
   const rest =
     leftBehind.length === 0
-      ? "the new store has everything but locks, leases and registrations"
-      : `the new store lacks the ${counted(leftBehind.length, "item")} above, and locks, leases and registrations`;
+      ? "the new store has everything but locks and leases"
+      : `the new store lacks the ${counted(leftBehind.length, "item")} above, and locks and leases`;
   console.log(`verified ${counted(keys, "key")}: ${rest}`);
 }
 

@@ -38,7 +38,7 @@ test("everything that etcd does not have is missing in the types, and fails at o
   }
   assert.is(
     missing.toSorted().join(" "),
-    "accessToken actor actors barrier cluster command leader machine messenger on presence publish query queue subscribe",
+    "accessToken actor actors cluster command leader machine messenger on presence publish query queue subscribe",
   );
   // @ts-expect-error the types have no queues
   const readQueue = (): unknown => etcd.queue;

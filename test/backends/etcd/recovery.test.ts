@@ -31,14 +31,13 @@ const FAULTS: readonly Fault[] = [
   { code: 14, message: "etcdserver: leader changed" },
 ];
 
-add("locks, leases and registrations begin and end, whichever request fails", 1, async (cluster, proxy) => {
+add("locks and leases begin and end, whichever request fails", 1, async (cluster, proxy) => {
   await using client = await connect({ nodes: [proxy.url], timeoutMs: 30_000 });
   await using other = await connect({ nodes: cluster.urls, timeoutMs: 30_000 });
   const uses: Record<string, (one: EtcdClient, name: string) => Promise<unknown>> = {
     runSingleton: async (one, name) => assert.is(await one.runSingleton(name, () => 7), 7),
     elect: async (one, name) => (await one.elect(name)).release(),
     semaphore: async (one, name) => (await one.semaphore(name, { permits: 2 })).release(),
-    register: async (one, name) => (await one.register(name, { address: "a" })).unregister(),
     lease: async (one) => (await one.lease()).release(),
     tryLock: async (one, name) => (await one.tryLock(name))?.release() ?? assert.unreachable(name),
   };
@@ -152,22 +151,12 @@ add(
         repeat(async () => (await nextOf(watch)) && counts.watch++),
       ];
     };
-    await using direct = await connect({ nodes: cluster.urls, timeoutMs: 60_000 });
-    const registrations = await Promise.all(
-      clients.map(async (client, i) => {
-        for (;;) {
-          const registration = await client.register("api", { address: `${i}` }).catch(() => null);
-          if (registration !== null) return registration;
-        }
-      }),
-    );
-    const lost = registrations.map(async ({ signal }) => Promise.reject(await whenAborted(signal)));
-    const failed = Promise.all([...clients.flatMap(work), ...lost]);
+    const failed = Promise.all(clients.flatMap(work));
     const progress = async (): Promise<void> => {
       const before = { ...counts };
       const isBehind = (): boolean =>
         Object.entries(counts).some(([kind, count]) => count < Reflect.get(before, kind) + 3);
-      while (isBehind() || (await direct.instances("api")).length < 2) {
+      while (isBehind()) {
         await Promise.race([failed, new Promise((resolve) => setTimeout(resolve, 50))]);
         for (const proxy of proxies) void proxy.deliverLate();
       }

@@ -1,16 +1,10 @@
 /** The key-value store, and the features that are only its keys. */
 
 import * as assert from "uvu/assert";
-import type { Change, Comparison, Settings } from "../../../src/client.ts";
+import type { Change, Comparison } from "../../../src/client.ts";
 import { nextOf } from "../../features/clients.ts";
 import { codeOf } from "../../support/network.ts";
 import { callDuringFailover, type Feature } from "../feature.ts";
-
-interface App {
-  readonly theme: string;
-  readonly pageSize: number;
-  readonly owners: readonly string[];
-}
 
 /** Comparisons with text in "a" and bytes in "b", whose revisions are `a` and `b`, and whether they hold. */
 const comparisons = (a: number, b: number): readonly (readonly [Comparison, boolean])[] => [
@@ -238,63 +232,6 @@ export const counters: Feature = {
       await a.put("text", "1.5");
       assert.is(await codeOf(a.counter("text").get()), "NOT_A_NUMBER");
       assert.is(await codeOf(a.counter("text").reset(0.5)), "NOT_A_NUMBER");
-    });
-  },
-};
-
-export const settings: Feature = {
-  title: "[`settings`](store-and-watch-keys.md#share-settings)",
-  addTests(test) {
-    test("settings keep their types, and can be read together", async ([a, b]) => {
-      const settings: Settings<App> = a.settings<App>("app/");
-      assert.is(await settings.get("theme"), null);
-      await settings.set("theme", "true");
-      await settings.set("pageSize", 50);
-      await settings.set("owners", ["ann", "bob"]);
-      await a.put("application", "no setting");
-      await b.put("app/more", "no JSON");
-      const others = b.settings<App & { more: string }>("app/");
-      assert.equal(await others.all(), { theme: "true", pageSize: 50, owners: ["ann", "bob"], more: "no JSON" });
-      assert.equal(await others.get("owners"), ["ann", "bob"]);
-      assert.ok(await settings.delete("theme"));
-      assert.not(await settings.delete("theme"));
-      assert.is(await settings.get("theme"), null);
-      const untyped = a.settings("other/");
-      assert.is(await codeOf(untyped.set("f", () => {})), "INVALID_ARGUMENT");
-      assert.is(await codeOf(untyped.set("n", undefined)), "INVALID_ARGUMENT");
-    });
-
-    test("a watch yields all settings first, and then every change, also after a change of leader", async ([a, b], {
-      killLeader,
-    }) => {
-      const settings = a.settings<App>("app/");
-      await settings.set("theme", "dark");
-      const changes = b.settings<App>("app/").watch();
-      assert.equal(await nextOf(changes), { type: "current", values: { theme: "dark" } });
-      await settings.set("pageSize", 50);
-      await killLeader();
-      await a.put("other", "1");
-      await settings.set("pageSize", 60);
-      await settings.delete("theme");
-      assert.equal(await nextOf(changes), { type: "set", key: "pageSize", value: 50 });
-      assert.equal(await nextOf(changes), { type: "set", key: "pageSize", value: 60 });
-      assert.equal(await nextOf(changes), { type: "deleted", key: "theme" });
-      await changes.return?.();
-      const end = new AbortController();
-      const others = b.settings("app/").watch({ signal: end.signal });
-      await nextOf(others);
-      const failing = codeOf(others.next());
-      end.abort();
-      assert.is(await failing, "ABORTED");
-    });
-
-    test("settings that are too large for one message are read in several parts", async ([a]) => {
-      const settings = a.settings<Record<string, string>>("large/");
-      const text = "x".repeat(900_000);
-      for (let i = 0; i < 10; i++) await settings.set(`${i}`, text);
-      const all = await settings.all();
-      assert.is(Object.keys(all).length, 10);
-      assert.is(all["9"], text);
     });
   },
 };

@@ -1,7 +1,7 @@
-/** Leases, and the registry of services. */
+/** Leases. */
 
 import * as assert from "uvu/assert";
-import { nextOf, whenAborted } from "../../features/clients.ts";
+import { nextOf } from "../../features/clients.ts";
 import { codeOf } from "../../support/network.ts";
 import type { Feature } from "../feature.ts";
 
@@ -40,50 +40,6 @@ export const leases: Feature = {
       assert.equal(await keys(), ["kept", "moved"]);
       await a.close();
       assert.equal(await keys(), ["kept"]);
-    });
-  },
-};
-
-export const registry: Feature = {
-  title: "[`register`, `instances`, `watchInstances`](find-services.md)",
-  addTests(test) {
-    test("a watch of a service yields all instances after each change", async ([a, b, c], { killLeader }) => {
-      const updates = c.watchInstances("search");
-      assert.equal(await nextOf(updates), []);
-      const options = { ttlMs: 20_000 }; // Longer than an election.
-      const first = await a.register("search", { id: "1", address: "ws://one", meta: { zone: "x" }, ...options });
-      const one = { id: "1", address: "ws://one", meta: { zone: "x" }, fencingToken: first.fencingToken };
-      assert.equal(await nextOf(updates), [one]);
-      await killLeader();
-      const second = await b.register("search", { address: "ws://two", ...options });
-      const two = { id: second.id, address: "ws://two", meta: null, fencingToken: second.fencingToken };
-      assert.equal((await nextOf(updates)).length, 2);
-      assert.equal(new Set(await c.instances("search")), new Set([one, two]));
-      assert.equal(await c.instances("search/1"), []);
-      assert.equal((await c.list("")).entries, [], "the store does not include instances");
-      await first.update({ zone: "y" });
-      assert.equal(
-        (await nextOf(updates)).find(({ id }) => id === "1"),
-        { ...one, meta: { zone: "y" } },
-      );
-      await first.unregister();
-      assert.ok(first.signal.aborted);
-      assert.is(await codeOf(first.update(1)), "LOST");
-      assert.equal(await nextOf(updates), [two]);
-      await b.close();
-      assert.equal(await nextOf(updates), []);
-      assert.ok(second.signal.aborted);
-      assert.is(await codeOf(a.register("search", { id: "", address: "x" })), "INVALID_ARGUMENT");
-    });
-
-    test("the signal of an instance is aborted when another process registers its id", async ([a, b]) => {
-      const old = await a.register("search", { id: "1", address: "ws://old", ttlMs: 300 });
-      const next = await b.register("search", { id: "1", address: "ws://new", ttlMs: 300 });
-      assert.is(((await whenAborted(old.signal)) as { code: string }).code, "LOST");
-      assert.is(await codeOf(old.update(1)), "LOST");
-      assert.not(old.isListed);
-      assert.ok(next.isListed);
-      assert.is((await a.instances("search"))[0]?.address, "ws://new");
     });
   },
 };

@@ -2,11 +2,10 @@
 
 import * as assert from "uvu/assert";
 import { type Client, ConclaveError } from "../../../src/client.ts";
-import { barriers as barrierMachine } from "../../../src/features/barrier/machine.ts";
 import { nextOf, whenAborted } from "../../features/clients.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { type Feature, notSupported } from "../feature.ts";
+import type { Feature } from "../feature.ts";
 
 /** Longer than a change of leader. */
 const LONG_TTL = { ttlMs: 60_000 };
@@ -237,39 +236,6 @@ export const once: Feature = {
     test("a job does not run again if the leader changes while it runs", async ([a, b], { killLeader }) => {
       assert.is(await a.runOnce("report", killLeader, LONG_TTL), true);
       assert.is(await b.runOnce("report", () => assert.unreachable("the job runs again")), false);
-    });
-  },
-};
-
-/** Waits until this many clients wait at a barrier. */
-async function whenWaiting(client: Client, name: string, count: number): Promise<void> {
-  while ((await client.machine(barrierMachine).inspect({ name })).waiting !== count) await sleep(10);
-}
-
-export const barriers: Feature = {
-  title: "[`barrier`](wait-at-a-barrier.md)",
-  ifMissing: notSupported((client) => client.barrier("start", { parties: 2 })),
-  addTests(test) {
-    test("clients pass a barrier together when all parties have arrived, also after a change of leader", async ([
-      a,
-      b,
-      c,
-    ], { killLeader }) => {
-      let passed = 0;
-      const wait = async (client: Client): Promise<number> => {
-        const { fencingToken: token } = await client.barrier("start", { parties: 3, ttlMs: 120_000 });
-        passed++;
-        return token;
-      };
-      const first = [wait(a), wait(b)];
-      await whenWaiting(c, "start", 2);
-      await killLeader();
-      await c.put("key", "value"); // Waits for the new leader.
-      assert.is(passed, 0);
-      const tokens = await Promise.all([...first, wait(c)]);
-      assert.is(new Set(tokens).size, 1);
-      const again = await Promise.all([wait(a), wait(a), wait(b)]);
-      assert.ok((again[0] ?? 0) > (tokens[0] ?? 0));
     });
   },
 };

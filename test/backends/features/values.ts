@@ -68,14 +68,6 @@ async function takeJob(client: Client, name: string, data: unknown = 0) {
 }
 
 const ON_ALL_BACKENDS: Readonly<Record<string, Carrier>> = {
-  async setting(client, value, name) {
-    await client.settings("s/").set(name, value);
-    return client.settings("s/").get(name);
-  },
-  async meta(client, meta, name) {
-    await using _ = await client.register(name, { address: "a", meta });
-    return (await client.instances(name))[0]?.meta;
-  },
   async election(client, value, name) {
     await using _ = await client.elect(name, { value });
     for await (const leader of client.watchElection(name)) if (leader !== null) return leader.value;
@@ -187,7 +179,7 @@ export const values: Feature = {
         deepStrictEqual((await client.get(key))?.value, typed([...value, 7]));
       }
       const error = await client.put("a", {} as never).catch((reason: unknown) => reason);
-      assert.match(String(error), /`settings` stores other values/);
+      assert.match(String(error), /Use JSON.stringify for other values/);
     });
   },
 };

@@ -103,15 +103,10 @@ test("`timeoutMs` also ends a wait for the cluster, and the request is undone wh
     await client.put("connected", "yes");
     cluster.partition(["client"], cluster.ids);
     const options = { ttlMs: 3_600_000, timeoutMs: 300 };
-    const waits = [
-      client.lock("door", options),
-      client.tryLock("door", options),
-      client.barrier("door", { ...options, parties: 2 }),
-    ];
-    assert.equal(await Promise.all(waits.map(codeOf)), ["TIMEOUT", "TIMEOUT", "TIMEOUT"]);
+    const waits = [client.lock("door", options), client.tryLock("door", options)];
+    assert.equal(await Promise.all(waits.map(codeOf)), ["TIMEOUT", "TIMEOUT"]);
     cluster.heal();
     await client.lock("door", { timeoutMs: 60_000 });
-    assert.is(await codeOf(client.barrier("door", { ...options, parties: 2 })), "TIMEOUT");
   }));
 
 test("a lock is held across changes of the leader", () =>

@@ -1,7 +1,6 @@
 /** The ids with which clients prove that they hold a lock, a lease or a job. Other clients must not learn them. */
 
 import * as assert from "uvu/assert";
-import { barriers } from "../../../src/features/barrier/machine.ts";
 import { locks } from "../../../src/features/lock/machine.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { MachineCall } from "../../../src/transport/protocol/machine-calls.ts";
@@ -37,12 +36,6 @@ test("queries and changes of locks do not reveal the ids of holders and waiting 
   checkResponses(machine);
 });
 
-test("queries and changes of barriers do not reveal the ids of the clients", () => {
-  const machine = new TestMachine(barriers);
-  for (const owner of OWNERS) machine.command("enter", { name: "b", owner, parties: 2 }, "lease");
-  checkResponses(machine, query("inspect", { name: "b" }));
-});
-
 test("queries and changes of queues do not reveal the ids of consumers, and only the consumer can acknowledge a job", () => {
   const machine = new TestMachine(queues);
   const options = { first: 0, count: 1, visibilityTimeoutMs: TTL_MS, maxAttempts: 1 };
@@ -61,7 +54,6 @@ test("queries and changes of queues do not reveal the ids of consumers, and only
 test("clients can't call the commands of timers", () => {
   const commands = {
     "locks.leave": () => new TestMachine(locks).command("leave", { name: "a", owner: "b" }),
-    "barriers.leave": () => new TestMachine(barriers).command("leave", { name: "a", owner: "b" }),
     "queues.wake": () => new TestMachine(queues).command("wake", { queue: "a" }),
     "queues.scheduleDue": () => new TestMachine(queues).command("scheduleDue", { queue: "a", id: "b" }),
     "queues.jobExpired": () => new TestMachine(queues).command("jobExpired", { queue: "a", id: "b" }),

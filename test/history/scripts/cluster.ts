@@ -1,6 +1,5 @@
 /** Scripts for sessions, leases and the time of the cluster, and for the small machines that build on them. */
 
-import { barriers } from "../../../src/features/barrier/machine.ts";
 import { custom } from "../../../src/features/custom/machine.ts";
 import { encodeCommand } from "../../../src/features/key-value/commands.ts";
 import { locks } from "../../../src/features/lock/machine.ts";
@@ -89,25 +88,23 @@ export const CLUSTER_SCRIPTS: Scripts = {
   },
 };
 
-/** Sends a random command for a lease, a lock, a barrier or a cron job. */
+/** Sends a random command for a lease, a lock or a cron job. */
 function coordinate(log: ScriptedLog, prng: Prng): void {
-  const [lock, barrier, schedule] = [log.callerOf(locks), log.callerOf(barriers), log.callerOf(schedules)];
+  const [lock, schedule] = [log.callerOf(locks), log.callerOf(schedules)];
   const [id, name, ttlMs] = [prng.pick(LEASES), prng.pick(["x:lock", "y"]), prng.pick([200, 500])];
   const owner = { name, owner: id };
   const permits = (name === "y") === prng.chance(0.9) ? 2 : 1;
   const run = { name: `${prng.below(6)}`, timeMs: log.timeMs + prng.pick([-500, -100, 0, 0, 100, 60_100]) };
   const acquire = () => lock("acquire", { ...owner, permits, value: [id], wait: prng.chance(0.8), process: "p" }, id);
-  const enter = () => barrier("enter", { ...owner, parties: permits + 1 }, id);
   const claim = () => schedule("claim", { ...run, owner: prng.pick([id, id, null]), mayBeFirst: prng.chance(0.5) });
   const tick = () => log.tick(prng.pick([100, 200, 500]));
   if (log.state.leases.ttlMsOf(id) === null && prng.chance(0.8)) log.lease({ type: "open", id, ttlMs: 4 * ttlMs });
   prng.pick<() => unknown>([
-    ...[acquire, acquire, acquire, enter, enter, claim, claim, tick, tick],
+    ...[acquire, acquire, acquire, claim, claim, tick, tick],
     () => lock("acquireFor", { ...owner, ttlMs }),
     () => lock("extend", { ...owner, ttlMs }),
     () => lock("update", { ...owner, value: new Map([[`${id}\ud83d`, new Date(ttlMs)]]) }),
     () => lock("release", owner),
-    () => barrier("withdraw", { ...owner, departures: prng.below(2) }),
     () => schedule("finish", run),
     () => log.append({ type: "renew-leases", ids: [id] }),
     () => log.lease({ type: prng.pick(["token", "token", "end"]), id }),

@@ -40,8 +40,7 @@ const relay: conclave.Actor<
 /** Returns the functions that reject, and those that throw. */
 async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: Calls; throwing: Calls }> {
   const { client } = cluster;
-  const [counter, settings, queue] = [client.counter("a"), client.settings("s/"), client.queue("a")];
-  const registration = await client.register("a", { address: "a" });
+  const [counter, queue] = [client.counter("a"), client.queue("a")];
   await queue.push(1);
   const job = await queue.take();
   const worker = client.queue("b").work(() => {});
@@ -87,10 +86,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Client.elect(options)": (o) => client.elect("a", o),
     "Client.runSingleton(options)": (o) => client.runSingleton("b", run, o),
     "Client.lease(options)": (o) => client.lease(o),
-    "Client.register(options)": (o) => client.register("a", o),
-    "Client.instances(options)": (o) => client.instances("a", o),
     "Client.runOnce(options)": (o) => client.runOnce("a", run, o),
-    "Client.barrier(options)": (o) => client.barrier("a", o),
     "Client.publish(options)": (o) => client.publish("a", 1, o),
     "Client.subscribe(options)": (o) => client.subscribe("a", run, o),
     "Client.presence(options)": (o) => client.presence("a", o),
@@ -106,11 +102,6 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Counter.add(options)": (o) => counter.add(1, o),
     "Counter.get(options)": (o) => counter.get(o),
     "Counter.reset(options)": (o) => counter.reset(0, o),
-    "Settings.get(options)": (o) => settings.get("a", o),
-    "Settings.set(options)": (o) => settings.set("a", 1, o),
-    "Settings.delete(options)": (o) => settings.delete("a", o),
-    "Settings.all(options)": (o) => settings.all(o),
-    "Registration.update(options)": (o) => registration.update(1, o),
     "RateLimiter.take(options)": (o) => client.rateLimiter("a", { limit: 1, windowMs: 1_000 }).take("a", 1, o),
     "Queue.push(options)": (o) => queue.push(1, o),
     "Queue.take(options)": (o) => queue.take(o),
@@ -177,14 +168,12 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "defineActor(options)": conclave.defineActor,
     "Client.watch(options)": (o) => client.watch("a", o),
     "Client.watchElection(options)": (o) => client.watchElection("a", o),
-    "Client.watchInstances(options)": (o) => client.watchInstances("a", o),
     "Client.accessToken(options)": (o) => client.accessToken(o),
     "Client.actor(options)": (o) => client.actor(relay, "a", o),
     "PageClient.actor(options)": (o) => page.actor<typeof relay>(relay.name, "a", o),
     "Client.queue(options)": (o) => client.queue("a", o),
     "Client.rateLimiter(limit)": (o) => client.rateLimiter("a", o),
     "ClusterAdmin.backup(options)": (o) => client.cluster.backup(o),
-    "Settings.watch(options)": (o) => settings.watch(o),
     "Queue.watchJob(options)": (o) => queue.watchJob("a", o),
     "Queue.work(options)": (o) => queue.work(run, o),
     "runInOneProcess(options)": (o) => runInOneProcess(client, UNUSED, run, o),

@@ -1,11 +1,9 @@
 /** The numbers and values that a client chooses cause bounded work for others, and its revocation ends their effects. */
 
 import * as assert from "uvu/assert";
-import { prefixOf, SERVICES } from "../../../src/features/key-value/spaces.ts";
 import { locks } from "../../../src/features/lock/machine.ts";
 import type { Client } from "../../../src/index.ts";
 import { MAX_FIRED_PER_ENTRY } from "../../../src/machine/leases.ts";
-import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { withNodes } from "../../support/nodes.ts";
 import { outcomeOf, SECRET, secretFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -39,19 +37,6 @@ test(
     }
     assert.is(await outcomeOf(program.lock("a")), "done");
     assert.is(await outcomeOf(program.elect("a")), "done");
-  }),
-);
-
-test(
-  "readers of a service skip an instance that would take long to decode, and register rejects it",
-  withClient(async (client, program) => {
-    const meta = new Set(Array.from({ length: 2_000 }, (_, i) => BigInt(i)));
-    const value = encodeValue({ address: "", meta, author: "", token: null });
-    await client.space(SERVICES).put(prefixOf("a") + prefixOf("1"), value);
-    assert.is((await program.instances("a")).length, 0);
-    assert.is(await outcomeOf(client.register("a", { address: "", meta })), "INVALID_ARGUMENT");
-    await client.register("a", { address: "", meta: [...meta].map((i) => ({ path: `/rooms/${i}` })) });
-    assert.is((await program.instances("a")).length, 1);
   }),
 );
 

@@ -93,7 +93,7 @@ function startLoops(client: Client): Events<string> {
   const follow = async (name: string, changes: AsyncIterable<unknown>): Promise<void> => {
     for await (const _ of changes) events.add(name);
   };
-  follow("settings", client.settings("ui/").watch()).catch(ended);
+  follow("watch", client.watch("theme", { fromRevision: 1 })).catch(ended);
   follow("election", client.watchElection("mailer")).catch(ended);
   return events;
 }
@@ -101,9 +101,9 @@ function startLoops(client: Client): Events<string> {
 async function assertWorking(loops: Events<string>, { client }: ClusterNode): Promise<void> {
   const before = loops.all.length;
   await client.queue("mails").push("mail");
-  await client.settings<{ theme: string }>("ui/").set("theme", "dark");
+  await client.put("theme", "dark");
   await sleep(OUTAGE_MS);
-  assert.equal([...new Set(loops.all.slice(before))].sort(), ["election", "leader", "settings", "worker"]);
+  assert.equal([...new Set(loops.all.slice(before))].sort(), ["election", "leader", "watch", "worker"]);
   assert.not.match(loops.all.join(), "ended");
 }
 

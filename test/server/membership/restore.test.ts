@@ -120,8 +120,9 @@ test("a running client continues, and what it remembers of the old generation fa
     const { revision } = await client.put("k", "lost");
     const watched = codeOf(client.watch("", { fromRevision: revision + 1 }).next());
     const lease = await client.lease({ ttlMs: 600_000 });
-    const settings = client.settings("").watch();
-    assert.equal((await settings.next()).value, { type: "current", values: { k: "lost" } });
+    await client.elect("mailer", { value: "lost", ttlMs: 600_000 });
+    const leaders = client.watchElection("mailer");
+    assert.is((await leaders.next()).value?.value, "lost");
     hosts.cut("a", "b", "c");
     hosts.cut("b", "c");
     const inFlight = codeOf(client.increment("n", 1, { timeoutMs: 60_000 }));
@@ -131,7 +132,7 @@ test("a running client continues, and what it remembers of the old generation fa
     await restore(hosts, backup);
     assert.is(await inFlight, "UNKNOWN_OUTCOME");
     assert.equal([await watched, lease.signal.reason?.code], ["COMPACTED", "LOST"]);
-    assert.equal((await settings.next()).value, { type: "current", values: { k: "saved" } });
+    assert.is((await leaders.next()).value, null);
     assert.is((await client.get("k", { consistency: "stale" }))?.value, "saved");
     await client.put("k", "new");
     assert.not((await client.cas("k", { revision }, "based on the lost value")).swapped);
@@ -178,7 +179,7 @@ test("a lease that the old cluster grants while the new one starts is lost when 
     assert.equal([await valueAt(client), lease.signal.reason?.code], ["saved", "LOST"]);
   }));
 
-test("a running process loads its actors from the backup, and registers again although the backup has an earlier one", () =>
+test("a running process loads its actors from the backup", () =>
   withNodes({}, async (hosts) => {
     const counter = defineActor({
       name: "counter",
@@ -186,19 +187,13 @@ test("a running process loads its actors from the backup, and registers again al
       methods: { add: ({ state }) => ++state.sum },
     });
     const { client } = await prepare(hosts, ["a"]);
-    await using executor = await connect({ nodes: [urlOf("a")], actors: [counter] });
-    await client.register("search", { id: "1", address: "old" });
+    await using _executor = await connect({ nodes: [urlOf("a")], actors: [counter] });
     const add = (): Promise<number> => client.actor(counter, "one", { timeoutMs: 60_000 }).add();
     await add();
     const backup = await backUp(client);
     assert.equal([await add(), await add()], [2, 3]);
-    const registration = await executor.register("search", { id: "1", address: "new" });
     await restore(hosts, backup, ["a"]);
     assert.is(await add(), 2);
-    await client.register("search", { id: "2", address: "after" });
-    await sleep(15_000);
-    const addresses = (await client.instances("search")).map(({ address }) => address);
-    assert.equal([addresses, registration.signal.aborted], [["new", "after"], false]);
   }));
 
 test("a delayed job of a backup is ready at its time", () =>

@@ -30,7 +30,7 @@ const RARE_RUNS: readonly Run[] = [
   { features: ["key-value"], faultKinds: ["address-change", "membership-change", "directory-crash"] },
   { features: ["key-value"], faultKinds: ["cloned-disk"], profile: "faulty" },
   { features: ["key-value"], faultKinds: ["rolled-back-disk"], profile: "faulty" },
-  { features: ["registry", "barriers", "queue-workers"], faultKinds: ["client-pause", "client-crash", "shutdown"] },
+  { features: ["queue-workers"], faultKinds: ["client-pause", "client-crash", "shutdown"] },
   { features: ["queue-backlogs"], faultKinds: ["payload-damage", "isolation", "snapshot-crash", "full-disk"] },
   { features: ["backups"], faultKinds: ["kill", "connection-reset", "shutdown"] },
   { features: ["backups"], faultKinds: ["power-loss", "partition"] },

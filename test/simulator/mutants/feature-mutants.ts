@@ -32,20 +32,6 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "barrier-opens-early",
-    rule: "A barrier opens once all of its parties have arrived.",
-    profile: "calm",
-    features: ["barriers"],
-    caughtBy: ["barrier-complete"],
-    edits: [
-      {
-        file: "features/barrier/machine.ts",
-        find: "state.waiting.countOf(name) < parties ?",
-        replace: "state.waiting.countOf(name) < parties - 1 ?",
-      },
-    ],
-  },
-  {
     name: "counter-read-is-stale",
     rule: "A read of a counter sees every addition before it.",
     profile: "faulty",
@@ -56,20 +42,6 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
         file: "features/counter/client.ts",
         find: "store.get(key, options)",
         replace: 'store.get(key, { consistency: "stale" })',
-      },
-    ],
-  },
-  {
-    name: "watch-of-state-skips-change",
-    rule: "A watch of settings continues right after the state that it has reported.",
-    profile: "faulty",
-    features: ["settings"],
-    caughtBy: ["resources-released", "changes-exact"],
-    edits: [
-      {
-        file: "features/shared/watch-state.ts",
-        find: "if (revision > current.revisionOf(change.key))",
-        replace: "if (revision > current.revisionOf(change.key) + 1)",
       },
     ],
   },
@@ -130,21 +102,6 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
         file: "features/rate-limit/machine.ts",
         find: "ttlMs: cleanupMs - nowMs",
         replace: "ttlMs: Math.ceil(filled / limit / 4)",
-      },
-    ],
-  },
-  {
-    name: "lost-instance-not-registered-again",
-    rule: "An instance that the cluster has removed is registered again.",
-    profile: "calm",
-    faultKinds: ["client-pause", "slow-client"],
-    features: ["registry"],
-    caughtBy: ["resources-released", "registry-exact"],
-    edits: [
-      {
-        file: "features/registry/client.ts",
-        find: "(lease, signal) => this.#write(lease, { ...OWN_REQUEST, signal })",
-        replace: "async () => new Promise(() => {})",
       },
     ],
   },

@@ -113,7 +113,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     name: "size-depends-on-history",
     rule: "The size of a state is the same after a snapshot.",
     profile: "faulty",
-    features: ["locks", "barriers"],
+    features: ["locks"],
     caughtBy: ["snapshot-exact"],
     edits: [
       {

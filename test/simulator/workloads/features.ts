@@ -11,7 +11,6 @@ import { createAdministrationWorkload } from "./features/administration-workload
 import { createAttachmentWorkload } from "./features/attachment-workload.ts";
 import { createBackupWorkload } from "./features/backup-workload.ts";
 import { createBankWorkload } from "./features/bank-workload.ts";
-import { createBarrierWorkload } from "./features/barrier-workload.ts";
 import { createCacheWorkload } from "./features/cache-workload.ts";
 import { createClientWorkload } from "./features/client-workload.ts";
 import { createCounterWorkload } from "./features/counter-workload.ts";
@@ -51,10 +50,8 @@ import { WorkflowWorkload } from "./features/queue-workflows/workload.ts";
 import { createQueueWorkload } from "./features/queue-workload.ts";
 import { createQuotaWorkload } from "./features/quota-workload.ts";
 import { createRateLimitWorkload } from "./features/rate-limit-workload.ts";
-import { createRegistryWorkload } from "./features/registry-workload.ts";
 import { createRestoreWorkload } from "./features/restore-workload.ts";
 import { createRowsWorkload } from "./features/rows-workload.ts";
-import { createSettingsWorkload } from "./features/settings-workload.ts";
 import { createTopicWorkload } from "./features/topic-workload.ts";
 import { keyValueWorkload } from "./key-value/workload.ts";
 import { createUserWorkload } from "./pages/users/workload.ts";
@@ -110,7 +107,6 @@ const OTHER_WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   adversary: createAdversaryWorkload,
   attachments: createAttachmentWorkload,
   backups: createBackupWorkload,
-  barriers: createBarrierWorkload,
   caches: createCacheWorkload,
   clients: createClientWorkload,
   counters: createCounterWorkload,
@@ -126,9 +122,7 @@ const OTHER_WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   presence: createPresenceWorkload,
   quota: createQuotaWorkload,
   "rate-limits": createRateLimitWorkload,
-  registry: createRegistryWorkload,
   restores: createRestoreWorkload,
-  settings: createSettingsWorkload,
   topics: createTopicWorkload,
 };
 

@@ -28,23 +28,21 @@ const withPage = (
 const readData = async (url: string, query = ""): Promise<LiveData> =>
   (await (await fetch(`${url}/data?${query}`)).json()) as LiveData;
 
-withPage("the data has keys and services", async (url, { client }) => {
+withPage("the data has the keys with a prefix", async (url, { client }) => {
   await client.put("a/text", "hello");
   await client.put("a/bytes", Uint8Array.of(1, 255));
   const lease = await client.lease();
   await client.put("workers/1", "idle", { lease });
   await client.put("workers/2", "gone", { ttlMs: 60_000 });
-  await client.register("search", { id: "1", address: "ws://one", meta: { zone: "a" } });
 
-  const { keys, instances } = await readData(url);
+  const { keys } = await readData(url);
   assert.equal(
     keys.items?.map(({ key, value, ttlMs, isLeased }) => `${key} ${value}${ttlMs ? " ttl" : isLeased ? " lease" : ""}`),
     ["a/bytes 0x01ff", "a/text hello", "workers/1 idle lease", "workers/2 gone ttl"],
   );
-  assert.equal(instances.items, [{ service: "search", id: "1", address: "ws://one", meta: "{ zone: 'a' }" }]);
 
-  const filtered = await readData(url, "prefix=se");
-  assert.equal([filtered.keys.items, filtered.instances.items?.length], [[], 1]);
+  const filtered = await readData(url, "prefix=a");
+  assert.is(filtered.keys.items?.length, 2);
 });
 
 withPage("a request for a listing runs no command that changes something", async (url, { client }) => {

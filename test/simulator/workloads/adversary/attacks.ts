@@ -109,7 +109,6 @@ const ARGS: Readonly<Record<string, object>> = {
     ...{ start: "", maxBytes: 1_000 },
     ...{ id: `${USER_TYPE}/1`, failures: 0, sent: [], receipts: [] },
   },
-  barriers: { owner: "a", parties: 2, departures: 0 },
   locks: { ...PAGE, owner: "a", permits: 1, value: VALUE, wait: true, ttlMs: TTL_MS, count: 10 },
   queues: {
     ...{ ...PAGE, id: "a", data: BYTES, delayMs: 0, maxItems: 3, maxBytes: 1_000, durationMs: TTL_MS },
