@@ -28,8 +28,8 @@ export async function buildPage(): Promise<string> {
 }
 
 /**
- * Allows only the script and the styles that the document has now. The page loads nothing but the recordings of nodes,
- * and only its template library is allowed to turn strings into HTML.
+ * Allows only the script and the styles that the document has now. The page shows all data of the cluster, so it may
+ * connect only to its own server. Only its template library is allowed to turn strings into HTML.
  */
 function policyOf(html: string): string {
   const hashOf = (tag: string): string => {
@@ -38,7 +38,7 @@ function policyOf(html: string): string {
     return `'sha256-${createHash("sha256").update(content).digest("base64")}'`;
   };
   return (
-    `default-src 'none'; script-src ${hashOf("script")}; style-src ${hashOf("style")}; img-src data:; connect-src *; ` +
+    `default-src 'none'; script-src ${hashOf("script")}; style-src ${hashOf("style")}; img-src data:; connect-src 'self'; ` +
     "base-uri 'none'; form-action 'none'; require-trusted-types-for 'script'; trusted-types lit-html"
   );
 }

@@ -126,7 +126,7 @@ withPage("no other web site can load a response as a script", async (url) => {
 
 withPage("the page may run only its own script, and send requests only to its own server", async (url) => {
   const policy = (await fetch(url)).headers.get("content-security-policy") ?? "";
-  assert.match(policy, /script-src 'sha256-[^' ]+';.*frame-ancestors 'none', connect-src 'self'$/);
+  assert.match(policy, /script-src 'sha256-[^' ]+';.*connect-src 'self';.*frame-ancestors 'none'$/);
   assert.not.match(policy, "unsafe");
 });
 

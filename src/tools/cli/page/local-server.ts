@@ -46,14 +46,13 @@ async function getDocument(): Promise<PageContent> {
 
 /**
  * Returns the headers of the live page. They repeat the content security policy of the document, and also forbid other
- * pages to embed it, which only a header can do. A second policy lets the page connect only to this server, because the
- * page shows all data of the cluster, and must not be able to send that data elsewhere.
+ * pages to embed it, which only a header can do.
  */
 export function getUiHeaders(html: string) {
   const policy = /"content-security-policy" content="([^"]+)"/.exec(html)?.[1] ?? "default-src 'none'";
   return {
     "content-type": "text/html; charset=utf-8",
-    "content-security-policy": `${policy}; frame-ancestors 'none', connect-src 'self'`,
+    "content-security-policy": `${policy}; frame-ancestors 'none'`,
     // The URL of the page can contain a secret, which must not be sent as the referrer.
     "referrer-policy": "strict-origin",
   };
