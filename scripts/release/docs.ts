@@ -2,6 +2,7 @@
 
 import { spawnSync } from "node:child_process";
 import {
+  appendFileSync,
   cpSync,
   existsSync,
   globSync,
@@ -32,6 +33,8 @@ const PACKAGE = "conclave";
 const MAX_HIGHLIGHTED_LENGTH = 4_000;
 /** Lists every guide. Its sections are the groups of the sidebar. */
 const INDEX = "src/guides/README.md";
+/** Without these rules, a long name or example makes a page of the reference wider than a phone. */
+const FIT_TO_PHONES = ".ddoc * { min-width: 0; overflow-wrap: anywhere; } .ddoc pre { overflow-x: auto; }";
 
 const output = out === undefined ? path.join(PROJECT, "docs") : path.resolve(out);
 if (out === undefined) rmSync(output, { recursive: true, force: true });
@@ -66,6 +69,11 @@ function writeReference(): void {
   }
   writeFileSync(path.join(copy, "deno.json"), JSON.stringify({ name: `@${PACKAGE}/${PACKAGE}`, exports: EXPORTS }));
   symlinkSync(path.join(PROJECT, "node_modules"), path.join(copy, "node_modules"), "junction");
+  // `deno doc` has another tag for hidden members, and shows inherited methods only in a base class that is exported.
+  for (const file of globSync("src/**/*.ts", { cwd: copy })) {
+    writeFileSync(path.join(copy, file), read(file).replaceAll("@internal", "@ignore"));
+  }
+  appendFileSync(path.join(copy, "src", "client.ts"), 'export type { BaseClient } from "./features/base-client.ts";');
   const deno = path.join(PROJECT, "node_modules", "deno", "deno");
   run(copy, deno, "doc", "--quiet", "--html", `--name=${PACKAGE}`, `--output=${api}`, ...Object.values(EXPORTS));
   // `deno doc` omits the name of the package, so `from "client"` has to become `from "conclave/client"`.
@@ -75,6 +83,7 @@ function writeReference(): void {
     );
     writeFileSync(file, text);
   }
+  appendFileSync(path.join(api, "page.css"), FIT_TO_PHONES);
 }
 
 /** Writes a page that links to every name of the reference, so that the search finds them. */

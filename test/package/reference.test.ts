@@ -149,6 +149,8 @@ if (SKIP_REASON === null) {
       const [index = ""] = globSync("assets/chunks/@localSearchIndex*", { cwd: site });
       assert.match(read(index), "/#use-it");
       assert.match(read(index), "/reference.html#connect");
+      assert.match(read("reference.html"), "prototype.runSingleton.html"); // `Client` inherits this method.
+      assert.not.match(read("reference.html"), "prototype.machine.html"); // This method is internal.
       for (const { name } of publicNames.filter((one) => !/[./]/.test(one.name))) {
         const file = Object.keys(EXPORTS)
           .map((entry) => path.join(pages, entry, "~", `${name}.html`))

@@ -31,12 +31,23 @@ export default defineConfig({
   // A dead link fails the build. Links to the API reference are exempt, because `deno doc` adds these pages later.
   ignoreDeadLinks: [/^\.\/api\//],
   markdown: { html: false, anchor: { slugify }, config: drawDiagrams },
+  // On a phone, a table scrolls sideways, instead of showing one word in each line.
+  head: [["style", {}, "@media (max-width: 640px) { .vp-doc td + td { min-width: 14em; } }"]],
   themeConfig: {
     nav: [
       { text: "Guides", link: "/src/guides/" },
       { text: "API reference", link: "/reference" },
     ],
     sidebar,
-    search: { provider: "local" },
+    search: {
+      provider: "local",
+      options: {
+        miniSearch: {
+          // Keeps a code such as UNKNOWN_OUTCOME in one piece.
+          options: { tokenize: (text) => text.split(/[^\p{L}\p{N}_]+/u) },
+          searchOptions: { combineWith: "AND" },
+        },
+      },
+    },
   },
 });
