@@ -7,6 +7,7 @@
  * `Date`, `performance.now`, `AbortSignal.timeout` and `fetch` are virtual too. Real I/O fails the test.
  */
 
+import { fileURLToPath } from "node:url";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { loadCroner } from "../../src/features/schedule/cron.ts";
 import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
@@ -30,8 +31,12 @@ const EPOCH_MS = Date.UTC(2027, 0, 1);
 /** The time for which the host has run when a test starts. */
 const BOOTED_MS = 3_600_000;
 const ID_CHARACTERS = "0123456789abcdefghijklmnopqrstuv";
+const PROJECT = new URL("../../", import.meta.url);
+/** Node and Deno name the file of a frame by its URL, and Bun by its path. */
+const PROJECT_PREFIXES = [PROJECT.href, fileURLToPath(PROJECT)];
 
 const { setImmediate } = globalThis;
+const { prepareStackTrace } = Error;
 
 /** The network and the disk behind `realEnvironment`, through which a test injects faults. */
 export interface VirtualHost {
@@ -85,6 +90,7 @@ export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<
     replace(performance, { now: clock.nowMs }),
     replace(AbortSignal, { timeout: (ms: number) => createTimeoutSignal(clock, ms) }),
   ];
+  Error.prepareStackTrace = formatRelativeStack; // Bun notices only an assignment.
   virtualHost = host;
   lastVirtualPort = FIRST_PORT;
   try {
@@ -106,12 +112,22 @@ export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<
     }
   } finally {
     virtualHost = null;
+    Error.prepareStackTrace = prepareStackTrace;
     for (const restore of restores) restore();
   }
 }
 
 /** Lists the real I/O in progress, during which virtual time would run on. Only Node reports all kinds. */
 const listRealIo = (): string[] => process.getActiveResourcesInfo().filter((type) => /Req|TCP|Process/.test(type));
+
+/**
+ * Formats a stack with paths that are relative to the project. The cluster stores the stacks of failed jobs, so with
+ * absolute paths, the size of its state would depend on the path of the checkout.
+ */
+function formatRelativeStack(error: Error, frames: NodeJS.CallSite[]): string {
+  const stack: string = prepareStackTrace?.(error, frames) ?? [error, ...frames].join("\n    at ");
+  return PROJECT_PREFIXES.reduce((text, prefix) => text.replaceAll(prefix, ""), stack);
+}
 
 /** Replaces properties of an object. Returns a function that restores them. */
 export function replace(target: object, substitutes: object): () => void {
