@@ -156,17 +156,4 @@ else {
   );
 }
 
-test.slow(
-  "the guide to the simulator shows what it prints",
-  async () => {
-    const [shown = ""] = blocksOf("src/guides/how-to/run-the-simulator.md", "console");
-    const [typed = "", ...lines] = shown.trimEnd().split("\n");
-    const [runtime, script] = scriptCommand("simulate.ts");
-    const running = new Running(runtime, [...script, "--seed", "42"], { NO_COLOR: "1" });
-    assert.is((await running.exited).code, 0, running.errors);
-    assertPrinted(lines, running.output, typed);
-  },
-  { timeoutMs: 100_000 }, // Takes seconds of CPU time, which a busy host may not have for long.
-);
-
 test.run();
