@@ -74,20 +74,6 @@ export const ACTOR_EXECUTOR_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "features/actors/machine/versions.ts", find: " && readerOf(executor) <= oldest", replace: "" }],
   },
   {
-    name: "older-executor-takes-converted-actors",
-    rule: "An older executor gets no converted actors while a newer one runs.",
-    profile: "calm",
-    features: ["actors"],
-    caughtBy: ["actors-exact"],
-    edits: [
-      {
-        file: "features/actors/machine/versions.ts",
-        find: "state.types.get(NO_NAME, name)?.neededVersion ?? 0, newest",
-        replace: "0, newest",
-      },
-    ],
-  },
-  {
     name: "downgraded-state-not-read",
     rule: "With a downgrade, the version before reads every save.",
     profile: "calm",

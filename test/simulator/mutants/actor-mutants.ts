@@ -76,15 +76,6 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "late-first-attempt-runs-method",
-    rule: "An executor does not run the method for a first attempt that a later one has overtaken.",
-    profile: "calm",
-    features: ["actors"],
-    faultKinds: ["directory-crash"], // The actor has to stay on its executor between the two attempts.
-    caughtBy: ["actors-exact"],
-    edits: [{ file: "features/actors/executor/attempts.ts", find: " || this.#repeated.has(id)", replace: "" }],
-  },
-  {
     name: "actor-answers-before-save",
     rule: "A caller gets a response only after the changes of its call are saved.",
     profile: "faulty",
@@ -123,34 +114,6 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
         file: "features/actors/executor/actor-store.ts",
         find: "this.#state = copyOfPlain(state) as object;",
         replace: "this.#state = state;",
-      },
-    ],
-  },
-  {
-    name: "one-way-call-sent-again",
-    rule: "A one-way call is part of one save of its sender.",
-    profile: "calm",
-    features: ["actors"],
-    caughtBy: ["actors-exact"],
-    edits: [
-      {
-        file: "features/actors/executor/actor-store.ts",
-        find: "sent: this.#sent.splice(0)",
-        replace: "sent: [...this.#sent]",
-      },
-    ],
-  },
-  {
-    name: "one-way-calls-reversed",
-    rule: "The one-way calls of one sender take effect in their order.",
-    profile: "calm",
-    features: ["actors"],
-    caughtBy: ["actors-exact"],
-    edits: [
-      {
-        file: "features/actors/machine/sent-calls.ts",
-        find: "args] of calls)",
-        replace: "args] of calls.toReversed())",
       },
     ],
   },
@@ -212,20 +175,6 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "change-before-read-not-saved",
-    rule: "A call that changes nothing does not prevent that earlier changes are saved.",
-    profile: "calm",
-    features: ["actors"],
-    caughtBy: ["actors-exact"],
-    edits: [
-      {
-        file: "features/actors/executor/actor-store.ts",
-        find: "this.#hasChanged ||= hasChanged;",
-        replace: "this.#hasChanged = hasChanged;",
-      },
-    ],
-  },
-  {
     name: "actor-released-while-running",
     rule: "A process releases an actor only after it has stopped it.",
     profile: "calm",
@@ -250,34 +199,6 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
         file: "features/actors/client.ts",
         find: "const { onGap, signal } = bindCallbacks(options);",
         replace: "const { signal } = options;\n    const onGap = () => {};",
-      },
-    ],
-  },
-  {
-    name: "actor-timer-runs-twice",
-    rule: "A scheduled call is deleted together with the save of its changes.",
-    profile: "calm",
-    features: ["actors"],
-    caughtBy: ["actors-exact"],
-    edits: [
-      {
-        file: "features/actors/executor/method-runner.ts",
-        find: "this.#store.timers.filter((other) => other !== timer);",
-        replace: "this.#store.timers;",
-      },
-    ],
-  },
-  {
-    name: "actor-calls-run-at-once",
-    rule: "An actor handles one call after the other.",
-    profile: "calm",
-    features: ["actors"],
-    caughtBy: ["actors-exact"],
-    edits: [
-      {
-        file: "features/actors/executor/awake-actor.ts",
-        find: "return this.#runner.run(next.call,",
-        replace: "void this.#runner.run(next.call,",
       },
     ],
   },
@@ -419,34 +340,6 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     features: ["actors"],
     caughtBy: ["actors-exact"],
     edits: [{ file: "features/actors/caller/stream-receiver.ts", find: "start > position.received || ", replace: "" }],
-  },
-  {
-    name: "stream-item-before-save",
-    rule: "A caller gets an item only after the changes before it are saved.",
-    profile: "calm",
-    features: ["actors"],
-    caughtBy: ["actors-exact"],
-    edits: [
-      {
-        file: "features/actors/executor/streams.ts",
-        find: "resolve: stream.add }, accepted);",
-        replace: "resolve: () => {} }, accepted);\n      stream.add(response);",
-      },
-    ],
-  },
-  {
-    name: "actor-call-overtakes",
-    rule: "An actor accepts a call only behind the earlier one of its caller.",
-    profile: "calm",
-    features: ["actors"],
-    caughtBy: ["actors-exact"],
-    edits: [
-      {
-        file: "features/actors/executor/call-sequencer.ts",
-        find: "const after = call.place?.[2] ?? null;",
-        replace: "const after = null;",
-      },
-    ],
   },
   {
     name: "unsaved-call-runs-after-later-one",

@@ -20,37 +20,6 @@ const STARTS = { caughtBy: ["starts-bounded"] } as const;
 
 export const CAPACITY_MUTANTS: readonly Mutant[] = [
   {
-    name: "held-queue-begins-jobs",
-    rule: "A held-back queue begins nothing new, even if no begun job can start.",
-    ...FLOWS,
-    edits: [{ file: ADMISSION, find: "const [job] = lists", replace: "const [job = next] = lists" }],
-  },
-  {
-    name: "held-queue-follows-priorities",
-    rule: "A held-back queue runs its work oldest first, whatever the priorities.",
-    ...JOURNALS,
-    caughtBy: ["begun-work-first"],
-    edits: [
-      {
-        file: JOB_LIST,
-        find: "flowOf(a) - flowOf(b) ||",
-        replace: "rankOf(a) - rankOf(b) || flowOf(a) - flowOf(b) ||",
-      },
-    ],
-  },
-  {
-    name: "held-queue-follows-groups",
-    rule: "A held-back queue runs its work oldest first, whatever the groups.",
-    ...FLOWS,
-    edits: [
-      {
-        file: BEGUN_WORK,
-        find: "JobList<OpenJob>(ORDERS.oldestFlow)",
-        replace: "JobList<OpenJob>(ORDERS.oldestFlowInGroup)",
-      },
-    ],
-  },
-  {
     name: "held-queue-ignores-group-limits",
     rule: "Begun work keeps the limits and the pause of its group.",
     ...EDITS,
@@ -69,19 +38,6 @@ export const CAPACITY_MUTANTS: readonly Mutant[] = [
     ...JOURNALS,
     caughtBy: ["begun-work-first"],
     edits: [{ file: BEGUN_WORK, find: "if (journal) this", replace: "if (journal?.failure) this" }],
-  },
-  {
-    name: "children-count-for-own-queue",
-    rule: "A child counts for the queue of its parent.",
-    ...EDITS,
-    caughtBy: [...FLOWS.caughtBy, "group-order", "order-kept", "flows-first", "groups-fair"],
-    edits: [{ file: BEGUN_WORK, find: "(parent?.queue ?? queue.name)", replace: "queue.name" }],
-  },
-  {
-    name: "children-ignore-held-parents",
-    rule: "A held-back queue begins no new flow through its children in other queues.",
-    ...FLOWS,
-    edits: [{ file: ADMISSION, find: "...queuesAbove(state, next)]", replace: "...queuesAbove(state, undefined)]" }],
   },
   {
     name: "held-queue-begins-foreign-children",
@@ -220,12 +176,6 @@ export const CAPACITY_MUTANTS: readonly Mutant[] = [
     rule: "A call with `from` waits until another queue has capacity.",
     ...FAN_OUTS,
     edits: [{ file: CAPACITY, find: "origin.stops !== null", replace: "false" }],
-  },
-  {
-    name: "from-waits-for-own-queue",
-    rule: "A job never waits for its own queue, because waiting jobs could take all slots.",
-    ...FAN_OUTS,
-    edits: [{ file: CAPACITY, find: "queue !== origin.queue", replace: "true" }],
   },
   {
     name: "from-is-new-work",

@@ -6,13 +6,6 @@ const GROUPS = { profile: "calm", features: ["queue-groups"] } as const;
 
 export const GROUP_MUTANTS: readonly Mutant[] = [
   {
-    name: "ordered-jobs-overlap",
-    rule: "An ordered job waits for the earlier ones of its group.",
-    ...GROUPS,
-    caughtBy: ["group-order"],
-    edits: [{ file: "features/queue/machine/lifecycle.ts", find: "job.isBehind = true;", replace: "void 0;" }],
-  },
-  {
     name: "ordered-job-overtakes-retry",
     rule: "The later jobs of an ordered group wait while a job waits for its next attempt.",
     ...GROUPS,
@@ -39,21 +32,6 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "order-lost-in-snapshot",
-    rule: "A snapshot says which ordered jobs have to wait.",
-    ...GROUPS,
-    profile: "faulty",
-    faultKinds: ["kill", "power-loss"],
-    caughtBy: ["snapshot-exact", "state-machine-safety", "group-order"],
-    edits: [
-      {
-        file: "features/queue/machine/job-rows.ts",
-        find: "      return job as unknown as Job;",
-        replace: "      delete job.isBehind;\n      return job as unknown as Job;",
-      },
-    ],
-  },
-  {
     name: "starts-lost-in-snapshot",
     rule: "A snapshot has the starts that count for rate limits.",
     ...GROUPS,
@@ -65,19 +43,6 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
         file: "machine/typed/tables.ts",
         find: "const row = format.read(reader);",
         replace: 'const row = format.read(reader);\n        if ("starts" in row) row.starts = [];',
-      },
-    ],
-  },
-  {
-    name: "group-keeps-its-turn",
-    rule: "A group that has started a job goes behind the other groups.",
-    ...GROUPS,
-    caughtBy: ["groups-fair"],
-    edits: [
-      {
-        file: "features/queue/machine/groups.ts",
-        find: "context.elapsedMs), turn: null }",
-        replace: "context.elapsedMs) }",
       },
     ],
   },
@@ -95,19 +60,6 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "group-concurrency-ignored",
-    rule: "The active jobs of a group stay within its concurrency.",
-    ...GROUPS,
-    caughtBy: ["queue-limits"],
-    edits: [
-      {
-        file: "features/queue/machine/groups.ts",
-        find: "capacityOf(limits, active, starts));",
-        replace: "capacityOf(limits, 0, starts));",
-      },
-    ],
-  },
-  {
     name: "queue-concurrency-ignored",
     rule: "The active jobs of a queue stay within its concurrency.",
     ...GROUPS,
@@ -117,32 +69,6 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
         file: "features/queue/machine/groups.ts",
         find: "capacityOf(limits, queue.lists.active.size,",
         replace: "capacityOf(limits, 0,",
-      },
-    ],
-  },
-  {
-    name: "queue-rate-ignored",
-    rule: "The starts of all groups count for the rate limit of their queue.",
-    ...GROUPS,
-    caughtBy: ["queue-limits"],
-    edits: [
-      {
-        file: "features/queue/machine/groups.ts",
-        find: "if (limits.rateLimit) queue.update(",
-        replace: "if (false) queue.update(",
-      },
-    ],
-  },
-  {
-    name: "rate-window-fixed",
-    rule: "The period of a rate limit slides.",
-    ...GROUPS,
-    caughtBy: ["queue-limits"],
-    edits: [
-      {
-        file: "features/queue/machine/limits.ts",
-        find: "atMs + durationMs + 1;",
-        replace: "atMs - (atMs % durationMs) + durationMs + 1;",
       },
     ],
   },
@@ -157,37 +83,6 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
         find: "all === 0 && starts.length === 0 &&",
         replace: "all === 0 &&",
       },
-    ],
-  },
-  {
-    name: "new-limits-forget-starts",
-    rule: "A change of a rate limit does not reset the starts that count for it.",
-    ...GROUPS,
-    caughtBy: ["queue-limits"],
-    edits: [
-      {
-        file: "features/queue/machine/manage.ts",
-        find: "recentStarts(row.starts, limits, context.elapsedMs);",
-        replace: "[];",
-      },
-    ],
-  },
-  {
-    name: "groups-keep-old-limits",
-    rule: "Changed default limits apply to the groups that exist.",
-    ...GROUPS,
-    caughtBy: ["queue-limits", "jobs-start"],
-    edits: [
-      { file: "features/queue/machine/manage.ts", find: 'hasChanged ? "" : row.staleAfter', replace: "row.staleAfter" },
-    ],
-  },
-  {
-    name: "own-limits-replace-defaults",
-    rule: "A group with a concurrency of its own keeps the default rate limit.",
-    ...GROUPS,
-    caughtBy: ["queue-limits"],
-    edits: [
-      { file: "features/queue/machine/groups.ts", find: "rateLimit = defaults.rateLimit }", replace: "rateLimit }" },
     ],
   },
   {

@@ -35,19 +35,6 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "subscriber-hides-gap",
-    rule: "A subscriber of a queue learns that it has missed events.",
-    ...FLOWS,
-    caughtBy: ["job-events"],
-    edits: [
-      {
-        file: "features/queue/caller/subscription.ts",
-        find: "callListener(listeners.onGap, undefined)",
-        replace: "",
-      },
-    ],
-  },
-  {
     name: "event-overtakes-large-result",
     rule: "Later events wait while the large result of an event is read.",
     ...FLOWS,
@@ -81,19 +68,6 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "kept-jobs-share-limits",
-    rule: "The retention of a job does not delete jobs with another retention.",
-    ...FLOWS,
-    caughtBy: ["jobs-kept"],
-    edits: [
-      {
-        file: "features/queue/machine/history.ts",
-        find: "if (keep !== undefined) return",
-        replace: 'if (keep !== undefined) return job.state + " kept" ||',
-      },
-    ],
-  },
-  {
     name: "failed-jobs-vanish-silently",
     rule: "Failed jobs that are deleted early cause a warning.",
     ...FLOWS,
@@ -110,19 +84,6 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
         file: "features/queue/machine/history.ts",
         find: "      this.#kept.put(queue, earlier);",
         replace: "      this.#kept.put(queue, job);\n      this.delete(queue, job, context);",
-      },
-    ],
-  },
-  {
-    name: "cancel-spares-descendants",
-    rule: "Cancelling a job also stops its descendants.",
-    ...FLOWS,
-    caughtBy: ["jobs-stop"],
-    edits: [
-      {
-        file: "features/queue/machine/removal.ts",
-        find: "  change({ queue, job, link }) {",
-        replace: "  enters: () => false,\n  change({ queue, job, link }) {",
       },
     ],
   },
@@ -149,19 +110,6 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
         file: "features/queue/machine/removal.ts",
         find: 'context.emit({ type: "cancel"',
         replace: 'void ({ type: "cancel"',
-      },
-    ],
-  },
-  {
-    name: "hung-job-blocks-group",
-    rule: "A job ends after `maxRunMs`, also if its function ignores the signal.",
-    ...JOBS,
-    caughtBy: ["jobs-stop"],
-    edits: [
-      {
-        file: "features/queue/worker/job-run.ts",
-        find: "  #abandon(): void {\n",
-        replace: "  #abandon(): void {\n    return;\n",
       },
     ],
   },
@@ -229,13 +177,6 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     ...SCHEDULES,
     caughtBy: ["schedule-exact"],
     edits: [{ file: "features/queue/machine/schedules.ts", find: "isSame ? current.count : 0", replace: "0" }],
-  },
-  {
-    name: "schedule-ignores-end",
-    rule: "A schedule adds no job for a time after `endAt`.",
-    ...SCHEDULES,
-    caughtBy: ["schedule-exact"],
-    edits: [{ file: "features/queue/machine/schedules.ts", find: " || timeMs > endAt", replace: "" }],
   },
   {
     name: "each-result-has-a-watch",

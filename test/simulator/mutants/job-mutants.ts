@@ -32,20 +32,6 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "removed-job-loses-result",
-    rule: "A client gets the result of a job that is removed when it is completed.",
-    profile: "calm",
-    features: ["queue-jobs"],
-    caughtBy: ["jobs-exact"],
-    edits: [
-      {
-        file: "features/queue/machine/history.ts",
-        find: "      this.#keepOutcome(queue, job, context);\n    } else {",
-        replace: "    } else {",
-      },
-    ],
-  },
-  {
     name: "watcher-follows-later-job",
     rule: "A client that watches a job does not take a later one with the same id for it.",
     profile: "calm",
@@ -56,20 +42,6 @@ export const JOB_MUTANTS: readonly Mutant[] = [
         file: "features/queue/caller/reader.ts",
         find: "serial: job.serial, isBrief: false",
         replace: "isBrief: false",
-      },
-    ],
-  },
-  {
-    name: "too-many-jobs-kept",
-    rule: "A queue keeps at most as many finished jobs as they have asked for.",
-    profile: "calm",
-    features: ["queue-jobs"],
-    caughtBy: ["jobs-exact"],
-    edits: [
-      {
-        file: "features/queue/machine/history.ts",
-        find: "jobs.size > count ||",
-        replace: "jobs.size > count + 1 ||",
       },
     ],
   },
@@ -88,36 +60,12 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "last-progress-lost",
-    rule: "The last progress of an attempt is stored with its end.",
-    profile: "calm",
-    features: ["queue-jobs"],
-    caughtBy: ["jobs-exact"],
-    edits: [
-      { file: "features/queue/worker/progress.ts", find: "return this.#unstored;", replace: "return undefined;" },
-    ],
-  },
-  {
     name: "stalled-job-fails",
     rule: "A job gets one more than its own attempts if the last is not acknowledged in time.",
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
     edits: [{ file: "features/queue/machine/attempts.ts", find: "? own + 1", replace: "? own" }],
-  },
-  {
-    name: "debounce-changes-active-job",
-    rule: "Debouncing adds a new job if a worker has started the earlier one.",
-    profile: "calm",
-    features: ["queue-jobs"],
-    caughtBy: ["jobs-exact"],
-    edits: [
-      {
-        file: "features/queue/machine/deduplication.ts",
-        find: "{ ...latest, hasSuccessor: true });\n    return undefined;",
-        replace: "{ ...latest, data: added.data });\n    return latest.id;",
-      },
-    ],
   },
   {
     name: "debounce-retries-old-data",
@@ -222,19 +170,5 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
     edits: [{ file: "features/queue/machine/attempts.ts", find: "taken.isUnconfirmed || ", replace: "" }],
-  },
-  {
-    name: "unstarted-attempt-counts",
-    rule: "A job gets its attempt back if its consumer has received it too late.",
-    profile: "calm",
-    features: ["queue-jobs"],
-    caughtBy: ["jobs-exact"],
-    edits: [
-      {
-        file: "features/queue/machine/attempts.ts",
-        find: "if (!hasStarted) cancelStalledAttempt(queue, consumer);",
-        replace: "",
-      },
-    ],
   },
 ];

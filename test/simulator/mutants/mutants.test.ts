@@ -9,8 +9,9 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { afterTest, suite } from "../../support/suite.ts";
+import { INVARIANTS, type Invariant } from "../invariants.ts";
 import { applyEdits } from "./mutant.ts";
-import { MUTANTS } from "./mutants.ts";
+import { DETECTED_MUTANTS, MUTANTS } from "./mutants.ts";
 
 const test = suite("simulation: mutants");
 
@@ -22,6 +23,22 @@ test("there are at least 20 mutants with different names", () => {
   const names = MUTANTS.map(({ name }) => name);
   assert.is(new Set(names).size, names.length);
   assert.ok(MUTANTS.filter(({ redundant }) => redundant === undefined).length >= 20);
+});
+
+/** No mutant names these invariants. Most mutants of the core name none, because they violate several at once. */
+// biome-ignore format: one line for each name would be long
+const UNNAMED_INVARIANTS: readonly Invariant[] = [
+  "election-safety", "one-vote-per-term", "vote-durable", "leader-completeness", "check-quorum",
+  "messages-before-election", "leader-append-only", "acknowledged-durable", "committed-durable", "current-term-commit",
+  "committed-forever", "commit-survives-elections", "no-stale-commit", "applied-in-order", "wrong-disk-detected",
+  "admission-durable", "lease-exclusive", "client-order", "monotonic-stale-reads", "presence-exact", "status-exact",
+  "elapsed-time-monotonic", "upgrade-without-outage", "directory-monotonic",
+];
+
+test("each invariant is in the `caughtBy` of a detected mutant, unless it is listed as an exception", () => {
+  const named = new Set<string>(DETECTED_MUTANTS.flatMap(({ caughtBy = [] }) => caughtBy));
+  const unnamed = Object.keys(INVARIANTS).filter((name) => !named.has(name));
+  assert.equal(unnamed, UNNAMED_INVARIANTS);
 });
 
 test("every mutant changes the files that it names", () => {

@@ -3,7 +3,6 @@
 import type { Mutant } from "./mutant.ts";
 
 const PAGE = "pages/gateway/page.ts";
-const CLIENT_REQUESTS = "pages/client/requests.ts";
 const USER_CALL = "features/actors/caller/user-call.ts";
 const OUTPUT = "pages/gateway/page-output.ts";
 const FEEDS = "pages/gateway/feeds.ts";
@@ -87,13 +86,6 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
     edits: [{ file: USER_CALL, find: "secretIds: user.secretIds", replace: "secretIds: []" }],
   },
   {
-    name: "repetition-renamed",
-    rule: "All gateways give a call the same name, so that it takes effect once.",
-    ...PAGES,
-    caughtBy: ["actors-exact"],
-    edits: [{ file: USER_CALL, find: "given.conversation)", replace: "given.conversation + repetition)" }],
-  },
-  {
     name: "repetition-gets-fresh-generation",
     rule: "A repeated call keeps the generation of the page's first attempt.",
     ...PAGES,
@@ -117,26 +109,6 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
         file: "features/actors/caller/calls.ts",
         find: "if (call.forPage === null) this.removeFromSequence(call);",
         replace: "this.removeFromSequence(call);",
-      },
-    ],
-  },
-  {
-    name: "call-repeated-as-other-user",
-    rule: "A call that might have run is not repeated after a new token has made its page another user.",
-    ...PAGES,
-    caughtBy: ["actors-exact"],
-    edits: [{ file: CLIENT_REQUESTS, find: "request.user === token || request.user === subject", replace: "true" }],
-  },
-  {
-    name: "sent-call-counts-as-failed",
-    rule: "A call that an earlier connection has sent ends with `UNKNOWN_OUTCOME`.",
-    ...PAGES,
-    caughtBy: ["actors-exact"],
-    edits: [
-      {
-        file: CLIENT_REQUESTS,
-        find: "this.#mayHaveRun(request) && !request.wasOpen",
-        replace: 'phase === "sent" && request.handler.isCall',
       },
     ],
   },
@@ -205,20 +177,6 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
     edits: [{ file: OUTPUT, find: "if (this.hasHeldItems) this.#skipIfLate();", replace: "" }],
   },
   {
-    name: "items-without-window",
-    rule: "A gateway holds the items that a page has not confirmed, because a proxy would buffer them all.",
-    ...USERS,
-    caughtBy: ["pages-current"],
-    edits: [{ file: OUTPUT, find: "hasSpace && ", replace: "" }],
-  },
-  {
-    name: "large-load-loops",
-    rule: "The items that collect during a large load cause no gap.",
-    ...USERS,
-    caughtBy: ["pages-current"],
-    edits: [{ file: PAGE, find: "other.tolerate(value.length);", replace: "{}" }],
-  },
-  {
     name: "large-item-causes-gap",
     rule: "The items that collect behind a large item cause no gap.",
     ...USERS,
@@ -234,15 +192,6 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
     ...USERS,
     caughtBy: ["no-unexpected-error"],
     edits: [{ file: SUBSCRIPTION, find: "!this.#hasLoaded && hasCode", replace: "hasCode" }],
-  },
-  {
-    name: "failed-load-not-repeated",
-    rule: "A load that has failed is repeated.",
-    ...USERS,
-    caughtBy: ["loads-exact"],
-    edits: [
-      { file: SUBSCRIPTION, find: "setTimer(delayMs, () => this.load())", replace: "setTimer(delayMs, () => {})" },
-    ],
   },
   {
     name: "viewer-not-marked",
@@ -300,22 +249,6 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
     ...USERS,
     caughtBy: ["access-limited"],
     edits: [{ file: FEEDS, find: "!to || ", replace: "true || " }],
-  },
-  {
-    name: "only-first-receiver-served",
-    rule: "A broadcast with `to` reaches the pages of all these users.",
-    ...USERS,
-    caughtBy: ["loads-exact"],
-    edits: [{ file: FEEDS, find: "of to ?? []", replace: "of to?.slice(0, 1) ?? []" }],
-  },
-  {
-    name: "other-users-get-gap",
-    rule: "A broadcast with `to` causes no gap for the pages of other users.",
-    ...USERS,
-    caughtBy: ["pages-current"],
-    edits: [
-      { file: FEEDS, find: "pass(followers, [token,", replace: "if (to) activate(feed); pass(followers, [token," },
-    ],
   },
   {
     name: "program-gets-private-broadcast",

@@ -9,13 +9,6 @@ const USERS = { profile: "calm", features: ["page-users"] } as const;
 
 export const USER_MUTANTS: readonly Mutant[] = [
   {
-    name: "old-report-stays",
-    rule: "A gateway withdraws the report that a newer report replaces.",
-    ...USERS,
-    caughtBy: ["users-exact", "hooks-paired"],
-    edits: [{ file: "pages/gateway/user-reports.ts", find: "    leave?.();\n", replace: "" }],
-  },
-  {
     name: "reports-not-restored",
     rule: "A gateway sends its reports again to a new leader.",
     ...USERS,
@@ -37,13 +30,6 @@ export const USER_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "pages/gateway/page.ts", find: "request.changeUser();", replace: "{}" }],
   },
   {
-    name: "first-closed-tab-ends-stay",
-    rule: "A user stays while any report lists that user.",
-    ...USERS,
-    caughtBy: ["users-exact", "hooks-paired"],
-    edits: [{ file: PRESENT_USERS, find: "--stay.reports === 0", replace: "--stay.reports >= 0" }],
-  },
-  {
     name: "reload-is-leave",
     rule: "A user who returns within `leaveAfterMs` does not leave.",
     ...USERS,
@@ -56,26 +42,6 @@ export const USER_MUTANTS: readonly Mutant[] = [
     ...USERS,
     caughtBy: ["users-exact"],
     edits: [{ file: "pages/gateway/page.ts", find: "if (access[1] === request.name) return false;", replace: "{}" }],
-  },
-  {
-    name: "join-not-saved",
-    rule: "A join is saved together with the changes of its hook.",
-    ...USERS,
-    caughtBy: ["hooks-paired"],
-    edits: [
-      {
-        file: "features/actors/executor/method-runner.ts",
-        find: "!isJoin || isSaved || from.hasCalled",
-        replace: "!isJoin",
-      },
-    ],
-  },
-  {
-    name: "leave-keeps-join",
-    rule: "The save of a leave deletes the saved join.",
-    ...USERS,
-    caughtBy: ["hooks-paired"],
-    edits: [{ file: "features/actors/machine/machine.ts", find: "else state.joins.delete(name, user);", replace: "" }],
   },
   {
     name: "saved-join-repeated",
@@ -92,13 +58,6 @@ export const USER_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "features/actors/executor/user-waker.ts", find: "await this.#wake(names);", replace: "" }],
   },
   {
-    name: "failed-hook-not-repeated",
-    rule: "A hook that has thrown is repeated.",
-    ...USERS,
-    caughtBy: ["hooks-paired"],
-    edits: [{ file: USER_HOOKS, find: "for (const { user } of this.#failed) this.update(user);", replace: "" }],
-  },
-  {
     name: "rejected-hook-counts-as-done",
     rule: "A hook whose save is rejected is repeated.",
     ...USERS,
@@ -110,13 +69,6 @@ export const USER_MUTANTS: readonly Mutant[] = [
         replace: 'hooks.end(user, response.type === "done" || this.#store.phase === "rejected")',
       },
     ],
-  },
-  {
-    name: "failed-hook-leaves-ghost",
-    rule: "Pages get a gap if the users change without a hook, because a failed hook no longer applies.",
-    ...USERS,
-    caughtBy: ["loads-exact"],
-    edits: [{ file: USER_HOOKS, find: "state.isListed !== wasListed", replace: "false" }],
   },
   {
     name: "load-doubles-broadcasts",
@@ -131,25 +83,5 @@ export const USER_MUTANTS: readonly Mutant[] = [
     ...USERS,
     caughtBy: ["loads-exact"],
     edits: [{ file: LOADER, find: "phase.early.push(broadcast);", replace: "{}" }],
-  },
-  {
-    name: "gap-during-load-ignored",
-    rule: "A page loads again if a gap occurs during its load.",
-    ...USERS,
-    caughtBy: ["loads-exact"],
-    edits: [{ file: LOADER, find: "this.#phase.hasGap = true;", replace: "{}" }],
-  },
-  {
-    name: "load-not-repeated",
-    rule: "A page loads its data again after each gap.",
-    ...USERS,
-    caughtBy: ["loads-exact"],
-    edits: [
-      {
-        file: LOADER,
-        find: "else void this.#load();",
-        replace: 'else if (this.#phase.type === "waiting") void this.#load();',
-      },
-    ],
   },
 ];

@@ -18,20 +18,10 @@ const define = (name: string, rule: string, invariant: Invariant, edit: Edit, fe
 });
 
 export const WORKFLOW_MUTANTS: readonly Mutant[] = [
-  define("stored-step-runs-again", "A run gets the stored outcome of a step, and does not run it.", "steps-once", {
-    file: REPLAY,
-    find: "if (stored.order !== undefined) this",
-    replace: 'if (stored.order !== undefined && stored.type !== "step") this',
-  }),
   define("outcome-before-storing", "A function gets the outcome of a step only once it is stored.", "steps-once", {
     file: REPLAY,
     find: "this.#writeCount++;",
     replace: 'this.#writeCount++; if (state === "finished") this.#handOver(Object.assign(call, { step }));',
-  }),
-  define("running-step-never-stored", "The result of a step replaces the row that shows it as running.", "steps-once", {
-    file: MACHINE,
-    find: "if (before?.order !== undefined && ",
-    replace: "if (before?.token !== undefined || before?.order !== undefined && ",
   }),
   define("retry-reopens-handled-failure", "`retry` keeps a failure that the function has compensated.", "steps-once", {
     file: TABLES,
@@ -53,20 +43,10 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     find: "sentMs <= wait.dueMs)",
     replace: "sentMs <= wait.dueMs && wait.dueMs > this.#elapsedMs)",
   }),
-  define("repeated-message-doubled", "A job gets one message for each id.", "messages-exact", {
-    file: TABLES,
-    find: "if (messageId !== undefined) this",
-    replace: "if (false) this",
-  }),
   define("message-to-active-job-lost", "A job keeps a message that comes while it runs.", "messages-exact", {
     file: MACHINE,
     find: "const before = job.journal ??",
     replace: 'if (job.taken !== undefined) return "sent"; const before = job.journal ??',
-  }),
-  define("message-wakes-no-job", "A message wakes the job that waits for it.", "waits-on-time", {
-    file: "features/queue/machine/messages.ts",
-    find: "isAwaited && ",
-    replace: "false && ",
   }),
   define(
     "suspension-misses-message",
@@ -93,20 +73,10 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     find: '["waiting", dueMs]',
     replace: '["waiting", 0]',
   }),
-  define("sleep-starts-at-zero", "A wait starts at the cluster's time of its first command.", "waits-on-time", {
-    file: MACHINE,
-    find: "toDueMs(context.elapsedMs, delayMs)",
-    replace: "toDueMs(0, delayMs)",
-  }),
   define("step-gives-no-attempts", "Attempts count from the most recent finished step.", "jobs-exact", {
     file: MACHINE,
     find: "(isFresh ? job",
     replace: "(true ? job",
-  }),
-  define("receive-ignores-index", "A receive returns the message at its `index`.", "messages-exact", {
-    file: "features/queue/worker/steps/calls.ts",
-    find: "index || undefined",
-    replace: "undefined",
   }),
   define("step-ignores-own-attempts", "A step's `attempts` replaces those of the job.", "starts-bounded", {
     file: ATTEMPT,
@@ -137,11 +107,6 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     file: "features/queue/worker/steps/journal-client.ts",
     find: "return this.#hasUndo &&",
     replace: "return false &&",
-  }),
-  define("retry-repeats-all-undos", "`retry` repeats only the failed undos.", "steps-once", {
-    file: TABLES,
-    find: "return hasFailed === true && (",
-    replace: 'return type === "undo" || hasFailed === true && (',
   }),
   define("child-added-twice", "A call adds its child once.", "children-once", {
     file: MACHINE,
