@@ -34,7 +34,13 @@ const MAX_HIGHLIGHTED_LENGTH = 4_000;
 /** Lists every guide. Its sections are the groups of the sidebar. */
 const INDEX = "src/guides/README.md";
 /** Without these rules, a long name or example makes a page of the reference wider than a phone. */
-const FIT_TO_PHONES = ".ddoc * { min-width: 0; overflow-wrap: anywhere; } .ddoc pre { overflow-x: auto; }";
+const FIT_TO_PHONES = `@media (max-width: 640px) {
+  .ddoc * { min-width: 0; overflow-wrap: anywhere; }
+  .ddoc pre { overflow-x: auto; }
+  #topnav { height: auto !important; }
+  #topnav > div { flex-wrap: wrap; }
+  .breadcrumbs ul { display: none !important; }
+}`;
 
 const output = out === undefined ? path.join(PROJECT, "docs") : path.resolve(out);
 if (out === undefined) rmSync(output, { recursive: true, force: true });
