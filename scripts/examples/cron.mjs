@@ -1,6 +1,6 @@
 /**
- * A cron job that runs in one of several processes: start `node scripts/examples/cron.mjs URL...` several times, with the URLs
- * of some nodes. If a process is killed, the others continue.
+ * A cron job that runs in one of several processes: start `npm run example scripts/examples/cron.mjs URL...` several
+ * times, with the URLs of some nodes. If a process is killed, the others continue.
  */
 
 import cron from "node-cron";

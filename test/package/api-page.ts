@@ -14,7 +14,7 @@ it to find a name. [The guides](../README.md) show how to use the names, and [Er
 The clients for browsers and for etcd, and the adapters for cron packages are [experimental](stability.md).
 
 Each name is listed once, under the first entry that has it. A type without \`export\` has no import of its own: the other
-declarations mention it. \`API=write npx node test/package/api.test.ts\` writes this page from the sources.`;
+declarations mention it. \`API=write npm test -- package/api\` writes this page from the sources.`;
 
 /** The declarations that have a page of their own. */
 const ELSEWHERE: Readonly<Record<string, string>> = {

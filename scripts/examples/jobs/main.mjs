@@ -1,5 +1,5 @@
 /**
- * A web application with jobs in the background, on port 3000: `node scripts/examples/jobs/main.mjs`
+ * A web application with jobs in the background, on port 3000: `npm run example scripts/examples/jobs/main.mjs`
  * Its tenants share the workers fairly. A job "book" is a flow, which means that it uses the results of other jobs.
  *
  * With the argument `web` or `worker`, a process has only that role. Start any number of each, with different PORTs.

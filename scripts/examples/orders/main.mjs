@@ -1,5 +1,5 @@
 /**
- * Orders with payment, a timeout and shipping, on port 3000: `node scripts/examples/orders/main.mjs`
+ * Orders with payment, a timeout and shipping, on port 3000: `npm run example scripts/examples/orders/main.mjs`
  * The argument `v2` starts version 2. To deploy it or to roll it back, replace one process after the other.
  *
  * Processes in one folder share a node: give each its own PORT. For several hosts, set HOST to 0.0.0.0, and JOIN to the

@@ -84,7 +84,7 @@ for (const [subject, topics] of Object.entries(SUBJECTS)) {
       for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
         const mismatch = await findMismatch(backends, randomSequence(topics, seed));
         if (mismatch === null) continue;
-        const command = `SEED=${seed} SEEDS=1 npx node test/adapters/bullmq/comparison.test.ts`;
+        const command = `SEED=${seed} SEEDS=1 npm run test:full -- bullmq/comparison`;
         throw new Error(`Repeat with: ${command}\n  ${formatMismatch(await shrink(backends, mismatch))}`);
       }
     },
