@@ -15,7 +15,7 @@ async function whenFinished<T>(queue: Queue<T>, id: string) {
 }
 
 export const queueWorkers: Feature = {
-  title: "[`maxRunMs`, `cancel`, and pausing a worker](run-jobs.md)",
+  title: "[`maxRunMs`, `cancel`, and pausing a worker](handle-jobs-that-fail.md)",
   ifMissing: notSupported((client) => client.queue("work")),
   addTests(test) {
     test("the signal of a job that has ended is not aborted, not even when its client closes", async ([a, b]) => {
