@@ -6,6 +6,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "platform/runtime/client-environment",
     "platform/runtime/real-environment",
     "platform/runtime/clock",
+    "platform/runtime/collections/global-map",
     "platform/runtime/disk/",
     "platform/runtime/network/",
     "platform/runtime/process/",
@@ -13,6 +14,8 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "join/gateway",
     "browser.ts",
     "pages/gateway/create-gateway",
+    "pages/gateway/server-options",
+    "platform/codec/text-file",
   ],
   "threads, locks of the operating system, and Next.js": [
     "platform/runtime/thread/",

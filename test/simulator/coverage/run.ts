@@ -38,6 +38,9 @@ const RARE_RUNS: readonly Run[] = [
   ...Array<Run>(4).fill({ features: ["actors"] }),
   ...Array<Run>(4).fill({ profile: "replicas", faultKinds: ["disk-loss", "shutdown", "membership-change"] }),
   { features: ["key-value"], faultKinds: ["isolated-relay", "kill"], relays: true },
+  // Only some seeds have a slow page, a viewer, or a token that changes.
+  ...Array<Run>(4).fill({ features: ["pages"] }),
+  ...Array<Run>(2).fill({ features: ["page-users"] }),
 ];
 
 type Run = Pick<SimulationOptions, "profile" | "features" | "faultKinds" | "relays">;
