@@ -50,13 +50,15 @@ export const queues: Feature = {
           if (done.length === 30) end.abort();
         }
       });
+      // The workers can end before the last `push` has returned.
+      const ends = Promise.all(workers.map((worker) => codeOf(worker)));
       const queue = first.queue<{ n: number }>("work");
       await whenWaiting(queue, 3);
       for (let n = 0; n < 30; n++) {
         assert.ok(await queue.push({ n }, { id: `${n}` }));
         if (n === 10) await killLeader();
       }
-      assert.equal(await Promise.all(workers.map((worker) => codeOf(worker))), ["ABORTED", "ABORTED", "ABORTED"]);
+      assert.equal(await ends, ["ABORTED", "ABORTED", "ABORTED"]);
       assert.equal(
         done.toSorted((a, b) => a - b),
         Array.from({ length: 30 }, (_, n) => n),
