@@ -84,7 +84,7 @@ export async function callDuringFailover<T>(
 
 interface SharedTests {
   readonly features: readonly Feature[];
-  /** Those of the features that the backend does not have. */
+  /** The features that the backend does not have. */
   readonly lacks?: readonly Feature[];
 }
 
