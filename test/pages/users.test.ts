@@ -243,13 +243,14 @@ test("a hook that throws is repeated, and the list does not wait for it", async 
   const ann = await enter(site, "ann");
   await sleep(5_000);
   assert.equal(await read(), [["ann"], []]);
+  const retryMs = 9_000; // A hook that has failed for 5 s waits for up to 8 s.
   failing.delete("+ann");
-  await sleep(5_000);
+  await sleep(retryMs);
   await ann.page.close();
   await sleep(LEAVE_MS + 5_000);
   assert.equal(await read(), [[], ["+ann"]]);
   failing.clear();
-  await sleep(5_000);
+  await sleep(retryMs);
   assert.equal(await read(), [[], ["+ann", "-ann"]]);
   assert.is(warnings.length, 1);
 });
