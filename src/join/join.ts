@@ -142,7 +142,7 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
     await node.settle();
     // Never resolve if a signal is ending the process: without our listeners, the program would not have continued.
     if (listeners?.isEnding()) await new Promise(() => {});
-    client = await connectTo(node, options, config, environment);
+    client = await connectTo(node, options, config, environment, hooks);
     if (server && security !== null) {
       const findRoute = async () => {
         // A node that has failed, or has left the cluster, knows no leader. The client of this process might know one.
@@ -191,6 +191,7 @@ function connectTo(
   options: JoinOptions,
   config: Config,
   environment: Environment,
+  { limits }: JoinHooks,
 ): Promise<Client> {
   return connect({
     directories: config.directories.map((directory) => directory.url),
@@ -200,5 +201,6 @@ function connectTo(
     environment: { ...environment, network },
     actors: options.actors,
     ...clientOptionsOf(options, config),
+    ...(limits && { maxMessageBytes: limits.maxMessageBytes }),
   });
 }
