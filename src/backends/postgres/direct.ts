@@ -79,6 +79,8 @@ export function preferDirectLinks(tableNetwork: Network, direct: Network, clock:
   const connect: Network["connect"] = (address, options, handlers) => {
     let trial: Socket | null = null;
     let isDecided = false;
+    /** Why the trial has failed. The warning waits for a response of the holder, which might just have ended. */
+    let failure: { readonly url: string; readonly reason: string } | null = null;
     const choose = (chosen: Socket): void => {
       if (isDecided) return;
       isDecided = true;
@@ -92,7 +94,8 @@ export function preferDirectLinks(tableNetwork: Network, direct: Network, clock:
         onOpen: () => choose(trial ?? viaTable),
         onClose: (code, reason) => {
           if (code === CloseCode.wrongSecret) rejected = ticket;
-          if (!isDecided || rejected === ticket) warnOfDetour(url, reason);
+          if (rejected === ticket) warnOfDetour(url, reason);
+          else if (!isDecided) failure = { url, reason };
           if (socket === viaTable) choose(viaTable);
           else handlers.onClose(code, reason);
         },
@@ -100,6 +103,8 @@ export function preferDirectLinks(tableNetwork: Network, direct: Network, clock:
     const viaTable = tableNetwork.connect(address, options, {
       onOpen: () => handlers.onConnect?.(),
       onMessage: (message) => {
+        if (failure !== null) warnOfDetour(failure.url, failure.reason);
+        failure = null;
         if (isDecided) return handlers.onMessage(message);
         const [ticket, url] = new TextDecoder().decode(message).split(" ");
         if (ticket && url && ticket !== rejected && options.security !== undefined) trial ??= tryDirect(ticket, url);

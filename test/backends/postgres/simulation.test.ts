@@ -11,6 +11,7 @@ import { type ClusterNode, connect, createSecret, defineActor, saveBackup } from
 import { PageGateway } from "../../../src/pages/gateway/gateway.ts";
 import type { FromPage } from "../../../src/pages/protocol.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
+import type { Network } from "../../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { CALL, RawPage } from "../../pages/raw-page.ts";
 import { Prng } from "../../simulator/engine/prng.ts";
@@ -18,6 +19,7 @@ import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { Tape } from "../../support/tape.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
+import { collectWarningsStartingWith } from "../../support/warnings.ts";
 import { type Kind, MemoryDatabase } from "./simulation/database.ts";
 import { simulate } from "./simulation/random.ts";
 import { Replica, type ReplicaOptions } from "./simulation/replica.ts";
@@ -133,6 +135,32 @@ test("with a port and a secret, calls leave the database alone, and go through i
   assert.ok((await countRows()) > 0);
   assert.is(database.tables.cluster.epoch, 1);
 });
+
+for (const [fate, warningCount] of [
+  ["is killed", 0],
+  ["closes", 0],
+  ["has no reachable port", 1],
+] as const) {
+  test(`if the holder ${fate} after its offer of a direct link, a replica has ${warningCount} warnings`, async (host) => {
+    const { database, start } = createCluster(host);
+    const port = 7_100 + replicas; // A warning with the same text would be left out.
+    const warnings = collectWarningsStartingWith(
+      `This process has no direct link to the node at ws://127.0.0.1:${port}`,
+    );
+    const [node, holder] = await start({ ...DIRECT, port });
+    const replica = new Replica(host, database, "dialer", { secret: DIRECT.secret }, (environment) => {
+      const connect: Network["connect"] = (...args) => {
+        if (fate === "is killed") holder.kill();
+        else if (fate === "closes") void node.close();
+        else host.network.cut(holder.name, "dialer");
+        return environment.network.connect(...args);
+      };
+      return { ...environment, network: { ...environment.network, connect } };
+    });
+    await add(await replica.joined);
+    assert.is(warnings.length, warningCount, warnings.join("\n"));
+  });
+}
 
 test("no request that a page's token or limits do not allow reaches the database", async (host) => {
   const { database, start } = createCluster(host);
