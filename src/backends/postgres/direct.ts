@@ -125,7 +125,7 @@ export function preferDirectLinks(tableNetwork: Network, direct: Network, clock:
 }
 
 function warnOfDetour(url: string, reason: string): void {
-  const problem = `This process has no direct link to the node at ${url}: ${reason || "it does not respond"}.`;
+  const problem = `This process has no direct link to the node at ${url}: ${reason || "it has closed the connection"}.`;
   warn("no-direct-link", `${problem} Its calls go through the database, which is slower.`);
 }
 
@@ -153,6 +153,7 @@ function showTicket(
   handlers: SocketHandlers,
 ): Socket {
   let isAccepted = false;
+  let isLate = false;
   const socket = direct.connect(url, options, {
     onOpen: () => socket.send(encodeText(ticket)),
     onMessage: (message) => {
@@ -165,10 +166,13 @@ function showTicket(
     onText: () => socket.terminate(),
     onClose: (code, reason) => {
       timer.cancel();
-      handlers.onClose(code, reason);
+      handlers.onClose(code, isLate ? `it has not responded within ${MAX_TRIAL_MS / 1_000} s` : reason);
     },
   });
-  const timer = clock.setTimer(MAX_TRIAL_MS, () => socket.terminate());
+  const timer = clock.setTimer(MAX_TRIAL_MS, () => {
+    isLate = true;
+    socket.terminate();
+  });
   return socket;
 }
 

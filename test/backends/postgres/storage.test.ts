@@ -4,6 +4,7 @@
 
 import { execFileSync } from "node:child_process";
 import * as fs from "node:fs";
+import * as net from "node:net";
 import * as os from "node:os";
 import * as path from "node:path";
 import pg from "pg";
@@ -18,7 +19,8 @@ import { whenAborted } from "../../features/clients.ts";
 import { allowFailure } from "../../support/machines.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
-import { suite } from "../../support/suite.ts";
+import { afterTest, suite } from "../../support/suite.ts";
+import { collectWarningsStartingWith } from "../../support/warnings.ts";
 import { DatabaseProxy } from "./proxy.ts";
 
 const test = suite("PostgreSQL: storage");
@@ -378,6 +380,19 @@ test.slow("replicas have a direct link if they can, and otherwise use the databa
     await other.client.put("long", "x".repeat(10_000));
     assert.is((await sql("SELECT FROM $.seen WHERE size > 10000")).length === 0, isDirect);
   }
+});
+
+test.slow("the warning about a port that stays silent, as behind a firewall, says so", async () => {
+  const [secret, [port = 0, silentPort]] = [createSecret(), await freePorts(2)];
+  const silent = net.createServer((socket) => socket.resume()).listen(silentPort, "127.0.0.1");
+  afterTest(() => void silent.close());
+  const url = `ws://127.0.0.1:${silentPort}`;
+  const warnings = collectWarningsStartingWith(`This process has no direct link to the node at ${url}`);
+  const { start } = await createStore();
+  await using _holder = await start({ secret, port, host: "127.0.0.1", url });
+  await using other = await start({ secret });
+  await other.client.put("kept", "yes", LONG_TIMEOUT);
+  assert.match(warnings.join(), "it has not responded within 2 s");
 });
 
 test.slow("the other replicas get their responses while the program of the holder is blocked", async () => {
