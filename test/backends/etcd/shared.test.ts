@@ -5,8 +5,7 @@
 import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
 import { connect } from "../../../src/backends/etcd/index.ts";
 import { suite } from "../../support/suite.ts";
-import type { Clients, Store } from "../feature.ts";
-import { addSharedTests } from "../feature.ts";
+import { addSharedTests, type Clients, type Store } from "../feature.ts";
 import { ETCD, FEATURES } from "../suite.ts";
 
 const test = suite("backends: etcd");

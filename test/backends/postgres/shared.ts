@@ -7,8 +7,7 @@ import type { Network } from "../../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { skipStalls } from "../../support/steady-clock.ts";
 import { afterTest, type Suite } from "../../support/suite.ts";
-import type { Setup, Store } from "../feature.ts";
-import { addSharedTests } from "../feature.ts";
+import { addSharedTests, type Setup, type Store } from "../feature.ts";
 import { FEATURES, POSTGRES } from "../suite.ts";
 
 let schemas = 0;

@@ -53,7 +53,6 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
   [joinWith({ port: 1 }), 'Unknown option "port" of join. The known names are oneHost, id,'],
   [() => Reflect.apply(createSecret, null, [{ right: "read" }]), "createSecret has no options."],
   [(client) => Reflect.apply(client.counter, client, ["a", { ttlMs: 1 }]), "counter has no options."],
-  [(client) => Reflect.apply(client.counter, client, ["a", { ttlMs: 1 }]), "counter has no options."],
   [({ cluster }) => Reflect.apply(cluster.status, cluster, [{ timeoutMs: 1 }]), "cluster.status has no options."],
   [(client) => client.on(wrong("leaders"), () => {}), 'A client has no event "leaders". Did you mean "leader"?'],
   [(client) => rateLimitStore(client, wrong({ name: "a" })), '"name" of rateLimitStore must have the type string'],
