@@ -9,6 +9,7 @@ import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { EXPORTS } from "../../scripts/release/entries.ts";
 import { join } from "../../src/index.ts";
+import { start } from "../deployments/guide.ts";
 import { findDeadLinks, MARKDOWN } from "../support/links.ts";
 import { PostgresServer } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";
@@ -270,6 +271,15 @@ if (SKIP_REASON !== null) {
   });
 
   const getUrl = async (): Promise<string> => `ws://127.0.0.1:${await freePorts(1)}`;
+
+  slow("`conclave ui` serves the finished live page, although the project has no bundler", async () => {
+    const [{ project, package: folder }, url] = [await installed, await getUrl()];
+    await using _node = await join({ id: "a", peers: { a: url }, dataDir: path.join(project, "ui") });
+    const ui = start(process.execPath, [path.join(folder, "dist/cli/main.js"), "ui", "--url", url], project);
+    await ui.text(/until you press/);
+    const response = await fetch(/http\S+/.exec(ui.output)?.[0] ?? "");
+    assert.match(await response.text(), "<script");
+  });
 
   for (const format of ["mjs", "cjs"] as const) {
     slow(`the traced files of a .${format} program are enough to load every entry`, async () => {
