@@ -4,6 +4,7 @@ import { OWN_REQUEST } from "../../client/call.ts";
 import type { ClientOf, Emission } from "../../client/machine-client.ts";
 import { hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
+import { linkAbort } from "../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { SizeLimit } from "./data.ts";
 import type { queues } from "./machine/machine.ts";
@@ -73,6 +74,15 @@ export async function* followChanges(client: QueueAccess, request: FeedRequest):
  * transition keeps `isLarge` only if its result is gone.
  */
 export async function* followEvents(client: QueueAccess, request: FeedRequest): AsyncGenerator<FeedItem, void> {
+  const ended = new AbortController();
+  try {
+    yield* followWithResults(client, { ...request, signal: linkAbort(ended, request.signal) });
+  } finally {
+    ended.abort(); // Ends the watch and the other reads, if one read has failed.
+  }
+}
+
+async function* followWithResults(client: QueueAccess, request: FeedRequest): AsyncGenerator<FeedItem, void> {
   const changes = followChanges(client, request);
   const waiting: { readonly item: Promise<FeedItem>; readonly events: number }[] = [];
   let next: ReturnType<typeof changes.next> | undefined;
@@ -96,13 +106,17 @@ export async function* followEvents(client: QueueAccess, request: FeedRequest): 
     next = undefined;
     const transitions = item.change.type === "transitions" ? item.change.transitions : [];
     if (first === undefined && !transitions.some(lacksResult)) yield item;
-    else waiting.push({ item: addResults(client, item, request.signal), events: Math.max(1, transitions.length) });
+    else {
+      const withResults = addResults(client, item, request.signal);
+      withResults.catch(() => {}); // The error is thrown after the earlier items.
+      waiting.push({ item: withResults, events: Math.max(1, transitions.length) });
+    }
   }
 }
 
 const lacksResult = (transition: Transition): boolean => transition[7]?.isLarge === true;
 
-/** Never rejects. */
+/** @throws ConclaveError like `followChanges` */
 async function addResults(
   { environment, machine }: QueueAccess,
   item: FeedItem,
@@ -114,7 +128,7 @@ async function addResults(
     const [type, id, serial, name, from, to, attempt] = transition;
     // A retry, and a later job with the same id, have another serial number, so this never reads their results.
     const query = () => machine().job({ queue: change.queue, id, serial, isBrief: true }, { ...OWN_REQUEST, signal });
-    const value = (await readWhenAvailable(environment, query, signal).catch(() => null))?.job?.result;
+    const value = (await readWhenAvailable(environment, query, signal)).job?.result;
     return value === undefined ? transition : [type, id, serial, name, from, to, attempt, { value }];
   };
   const transitions = await Promise.all(change.transitions.map((one) => (lacksResult(one) ? addResult(one) : one)));

@@ -73,6 +73,25 @@ test("a subscriber gets large results and progress in their order, beside small 
   assert.equal([results, progress], [numbers(80).map(({ data }) => lengthOf(data)), [3_000]]);
 });
 
+test("a subscriber whose client closes while it reads large results gets no event without its result", async () => {
+  await using cluster = await testCluster({ nodes: 1, onEvent() {} });
+  const [queue, far] = [cluster.node("n1").client.queue("q"), await cluster.connect()];
+  const hasResults: boolean[] = [];
+  await far.queue("q").subscribe((event) => {
+    if (event.type !== "completed") return;
+    hasResults.push(event.hasResult);
+    void far.close();
+  });
+  cluster.partition(["n1"], ["client"]); // So that the events arrive together.
+  await queue.pushBulk(numbers(80));
+  for (const _ of numbers(80)) await (await queue.take()).ack({ result: "x".repeat(5_000) });
+  cluster.heal();
+  await eventually("the first result", () => hasResults.length > 0);
+  await far.close();
+  await sleep(1_000);
+  assert.equal([...new Set(hasResults)], [true]);
+});
+
 test("a subscriber that was away for too long learns of the gap before its next event, and so do waiting calls", async () => {
   await using cluster = await testCluster({ nodes: 1, config: { quotaBytes: MIN_QUOTA_BYTES }, onEvent() {} });
   const [near, far] = [cluster.node("n1").client, await cluster.connect()];
