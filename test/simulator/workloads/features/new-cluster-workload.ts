@@ -14,7 +14,8 @@ import type { Worker } from "../../workload.ts";
 import { addToSum, Sum } from "./counter-workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 
-const FIRST_PORT = 8_000;
+/** Above the ports of gateways, which can run in the same processes. */
+const FIRST_PORT = 9_000;
 const FIRST_VALUE_LENGTH = 300_000;
 const CLAIM_TIMEOUT_MS = 500;
 
