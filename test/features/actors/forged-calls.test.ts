@@ -53,7 +53,8 @@ const room = defineActor({
 
 /** A call as a gateway sends it to the executor. */
 const FORWARDED: CallMessage = {
-  ...{ kind: "call", conversation: conversationOf("eve", "a"), number: 1, attempt: 1, sinceMs: 0, timer: null },
+  conversation: conversationOf("eve", "room/eve", "a"),
+  ...{ kind: "call", number: 1, attempt: 1, sinceMs: 0, timer: null },
   ...{ place: null, version: 1, method: "visit", args: encodeValue([0]), token: 0, timeoutMs: 5_000, chain: [] },
   ...{ traceparent: null, onBehalfOf: { subject: "eve", secretIds: [] } },
 };
@@ -189,6 +190,43 @@ test("a user who gives the calls of two methods one id does not change the order
     },
     { actors: [room] },
   )());
+
+const wallet = defineActor({
+  name: "wallet",
+  state: () => ({ paid: 0 }),
+  maxCloseMs: 100,
+  maxRunMs: 10 * GENERATION_MS,
+  interleave: ["wait"],
+  methods: { pay: ({ state }) => ++state.paid, wait: () => sleep(3 * GENERATION_MS) },
+});
+/** Its name has the greatest length. */
+const shop = defineActor({
+  name: "s".repeat(63),
+  state: () => ({ items: 0 }),
+  methods: { buy: async ({ state, actor }) => [await actor(wallet, "1").pay(), ++state.items] },
+});
+
+test(
+  "a user who gives a long call of another type the id of a purchase can't repeat the purchase without its payment",
+  withGateway(
+    async ({ server, open }) => {
+      const token = tokenFor("e".repeat(200), ALL);
+      const call = async (name: string, method: string): Promise<void> => {
+        const page = await open(token);
+        page.call({ name, method, conversation: "c".repeat(64), timeoutMs: 10 * GENERATION_MS });
+        for (; page.outcomeOf(1) === null; await sleep(1_000)) page.send({ type: "heartbeat", needsResponse: false });
+        assert.is(page.outcomeOf(1), "done");
+        page.close();
+      };
+      await call(`${shop.name}/1`, "buy");
+      await call("wallet/1", "wait");
+      await call(`${shop.name}/1`, "buy");
+      assert.equal(await server.actor(shop, "1").buy(), [3, 3]);
+    },
+    { actors: [wallet, shop] },
+  ),
+  { timeoutMs: 10 * GENERATION_MS },
+);
 
 test("a type that a user invents reaches no executor", () =>
   withForger([""], async ({ requests, send }) => {

@@ -175,7 +175,7 @@ test("the last call of a conversation replaces the earlier ones, and they can't 
     "new",
     "other types have other conversations",
   );
-  assert.throws(() => save(machine, [callOf({ conversation: "x".repeat(301) })]), /INVALID_ARGUMENT/);
+  assert.throws(() => save(machine, [callOf({ conversation: "x".repeat(401) })]), /INVALID_ARGUMENT/);
 });
 
 test("a call is kept for two generations, and can't be saved again after that", () => {

@@ -67,10 +67,11 @@ export const withObservedExecutor = (
             ...{ kind: "call", conversation, number: 1, attempt: 1, sinceMs: 0, timer: null, place: null, version: 1 },
             ...{ method, args: encodeValue([]), token, timeoutMs: 30_000, chain: [], traceparent: null, ...fields },
           };
-          const ids = { conversation: conversationOf(user, stated.conversation), number: stated.number };
+          const name = `${definition.name}/${id}`;
+          const ids = { conversation: conversationOf(user, name, stated.conversation), number: stated.number };
           const message = { ...stated, ...ids, root: idOf(ids), onBehalfOf: { subject: user, secretIds: [user] } };
           const sender = { caller: null, secretIds: [], replyTo: conversation };
-          forward({ ...sender, name: `${definition.name}/${id}`, quotaBytes, body: encodeValue(message) });
+          forward({ ...sender, name, quotaBytes, body: encodeValue(message) });
         }),
     };
     const messenger: Messenger = {

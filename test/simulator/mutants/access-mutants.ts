@@ -250,7 +250,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/caller/user-call.ts",
-        find: "conversationOf(user.subject, given.conversation)",
+        find: "conversationOf(user.subject, name, given.conversation)",
         replace: "given.conversation",
       },
     ],

@@ -57,7 +57,7 @@ export class ForwardedCall {
 
   constructor(calls: ActorCalls, given: UserCall, listener: UserCallListener) {
     const { user, page, number, repetition, name, isLoad, method, args, isStreaming, received, consumed } = given;
-    const conversation = conversationOf(user.subject, given.conversation);
+    const conversation = conversationOf(user.subject, name, given.conversation);
     const onBehalfOf = { subject: user.subject, secretIds: user.secretIds };
     // Each call gets a `root`, like a call with a long timeout, because its method might run for longer than the user waits.
     const ids = {

@@ -28,7 +28,8 @@ export const MAX_VIEWER_METHODS = 100;
 /** The maximum number of scheduled calls that one actor can have. */
 export const MAX_TIMERS = 100;
 const MAX_ACTOR_NAME_LENGTH = 1_024;
-const MAX_CONVERSATION_LENGTH = 300;
+/** Fits the longest result of `conversationOf`. */
+const MAX_CONVERSATION_LENGTH = 400;
 const MAX_ROOT_LENGTH = 512;
 
 const TYPE = matching<string>((type) => isName(type) && !type.includes("/"), 'a name without "/"');

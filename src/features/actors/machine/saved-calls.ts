@@ -196,10 +196,17 @@ export function saveCall(
 }
 
 /**
- * Puts the subject in front of a conversation, so that a user can't use the conversations of other callers. The
- * conversations of trusted callers never begin with digits and a colon.
+ * Returns the conversation of a user's call to the actor `name`.
+ *
+ * It begins with the subject, so that a user can't use the conversations of other callers. The conversations of trusted
+ * callers never begin with digits and a colon.
+ *
+ * It contains the actor's type, because each type has its own saved calls, but all types share the roots. With the id of a
+ * finished call, an open call to another type would keep the inner calls of the finished call, and not that call itself.
+ * The user could then repeat the method without its inner calls.
  */
-export const conversationOf = (user: string, conversation: string): string => `${user.length}:${user}${conversation}`;
+export const conversationOf = (user: string, name: string, conversation: string): string =>
+  `${user.length}:${user}${splitName(name)[0]}/${conversation}`;
 
 /** Whether a user with an access token has made this call, directly or through other actors. */
 export const isCausedByUser = ({ root = "" }: CallAttempt): boolean => /^\d+:/.test(root);
