@@ -52,6 +52,11 @@ const room = defineActor({
     read: () => 1,
     download: () => LARGE,
     add: ({ state }, resultBytes = 0) => new Uint8Array(resultBytes).fill(++state.count),
+    addInside: async ({ actor, id }, resultBytes = 0): Promise<void> =>
+      void (await actor(room, `${id} inner`).add(resultBytes)),
+    downloadInside: async ({ actor }): Promise<void> => void (await actor(room, "inner").download()),
+    sendBytes: ({ send, id }, bytes = 0): void => send(room, id).ignore(new Uint8Array(bytes)),
+    ignore: (_, _bytes: Uint8Array) => {},
     async *follow() {
       for (;;) yield new Uint8Array(16_000);
     },
@@ -90,7 +95,25 @@ const CALL: ActorCall = {
 };
 const READ = { type: "done", result: new Uint8Array(), isSaved: false } as const;
 
-type OtherLimit = "actorsOfSubscriptions" | "actorTypes" | "buffers" | "gatewayRate" | "executorRate" | "penalties";
+type OtherLimit =
+  | "actorsOfSubscriptions"
+  | "actorTypes"
+  | "buffers"
+  | "gatewayRate"
+  | "executorRate"
+  | "penalties"
+  | "innerResults"
+  | "innerRate";
+
+/** Calls a method that saves this many bytes, until the account has reached a limit of the current minute. */
+const saveUntilFull = ({ call, run, warnings }: Scene, method: string, bytes: number): Attack => ({
+  async take(account) {
+    const args = encodeValue([bytes]);
+    for (warnings.clear(); warnings.size === 0; await sleep(bytes / 5_000))
+      await call(account, method, { args }, account);
+  },
+  serve: () => run(method),
+});
 
 /** The type requires a row for each entry of `TOKEN_LIMITS`. */
 const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => Attack> = {
@@ -241,16 +264,16 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
       serve: () => visit(HONEST, 0),
     };
   },
-  resultBytes: ({ call, run, warnings }) => ({
-    async take(account) {
-      const args = encodeValue([250_000]);
-      for (warnings.clear(); warnings.size === 0; await sleep(50)) await call(account, "add", { args }, account);
-    },
-    serve: () => run("add"),
-  }),
+  resultBytes: (scene) => saveUntilFull(scene, "add", 250_000),
+  innerResults: (scene) => saveUntilFull(scene, "addInside", 250_000),
+  pendingCallBytes: (scene) => saveUntilFull(scene, "sendBytes", 32_000),
   executorRate: ({ call, run, repeat }) => ({
     take: (account) => repeat(5, () => call(account, "download")),
     serve: () => run("read"),
+  }),
+  innerRate: ({ call, run, repeat }) => ({
+    take: (account) => repeat(5, () => call(account, "downloadInside")),
+    serve: () => run("downloadInside"),
   }),
   penalties: ({ call, run }) => ({
     // The calls have one conversation and falling numbers, so the cluster rejects all saves but the first.

@@ -56,7 +56,7 @@ export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "secr
   readonly name: string;
   /** The time at which the call has arrived from another process. */
   readonly receivedAtMs: number;
-  /** Null if `user` is null. */
+  /** Null if no user has made or caused the call. */
   readonly usage: CallUsage | null;
   /** True if a later call from the same caller has already taken effect. This call must then only read the state. */
   readonly isOvertaken?: boolean;
@@ -66,6 +66,9 @@ export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "secr
 
 /** The fields of a call that no other process has sent. */
 export const FROM_THIS_PROCESS = { user: null, secretIds: [], receivedAtMs: 0, usage: null } as const;
+
+/** Returns the user toward whose limits a call counts, because this user has made or caused the call. */
+export const chargedUserOf = ({ user, causedBy }: ActorCall): string | undefined => user ?? causedBy;
 
 /** Counts the work of an executor toward the limits of one user, see `remote-calls.ts`. */
 export interface CallUsage {
@@ -82,12 +85,24 @@ export interface CallUsage {
   readonly memoryBytes: number;
   /** Adds to `memoryBytes`, which counts toward `TOKEN_LIMITS.methodBytes` until the response is sent. */
   addMemory(bytes: number): void;
-  /** Counts a result that is about to be saved. Returns false if the call has to be saved with `OMITTED_RESULT`. */
-  reserveResult(bytes: number): boolean;
+  /**
+   * Counts the result of this call, or of a call that it has overtaken, before the save. Returns false if the call has to
+   * be saved with `OMITTED_RESULT`.
+   */
+  reserveResult(call: CallAttempt, bytes: number): boolean;
+  /** Counts the memory of the one-way and scheduled calls that the method has added. */
+  addPendingCalls(bytes: number): void;
+  /** Delays the user's next calls, because the method's call to another process has reached a limit there. */
+  applyBackpressure(backpressure: Backpressure): void;
 }
 
-/** Saved in place of a result that exceeds its user's limit. It is unambiguous, because no encoded value is empty. */
-export const OMITTED_RESULT: Uint8Array = new Uint8Array();
+/** Tells the caller of an inner call that the user who caused the call has reached a limit of the executor. */
+export interface Backpressure {
+  /** The time until the user is within the rate again. */
+  readonly waitMs: number;
+  /** Whether the user has reached a limit of the current minute. */
+  readonly isFull: boolean;
+}
 
 /**
  * The place of a call among its caller's open calls to the same actor: its own position, the position of the first open
@@ -121,6 +136,8 @@ export interface CallMessage extends CallAttempt {
   readonly traceparent: string | null;
   /** Set by a gateway, which has verified the token of this user. */
   readonly onBehalfOf?: CallingUser | undefined;
+  /** The subject of the user whose call has led to this call. The call is trusted, but counts toward that user. */
+  readonly causedBy?: string | undefined;
   /** True if a page loads the data for a subscription. The result is then an encoded `Positioned`. */
   readonly isLoad?: boolean | undefined;
   /** True if a user who can only read has made this call, or a call that has led to it. It must change nothing. */
@@ -244,13 +261,14 @@ export interface ResponseMessage {
   readonly call: string;
   readonly attempt: number;
   readonly response: ActorResponse;
+  readonly backpressure?: Backpressure | undefined;
 }
 
 /**
  * Tells an executor that the caller still waits for an attempt. If the executor does not have that attempt, it responds
  * with `MOVED`. That response follows a response that is still in flight, so it matters only after a loss.
  */
-export type KeepAlive = Omit<ResponseMessage, "response">;
+export type KeepAlive = Pick<ResponseMessage, "call" | "attempt">;
 
 /** Reads a value from another process. Returns null if it does not match the schema. */
 export function readBody<T>(schema: v.GenericSchema<unknown, T>, body: Uint8Array): T | null {
@@ -323,6 +341,7 @@ const responseSchema = v.object({
   call: v.string(),
   attempt: COUNT,
   response: RESPONSE,
+  backpressure: v.optional(v.object({ waitMs: COUNT, isFull: v.boolean() })),
 });
 
 const text = v.nullable(v.string());

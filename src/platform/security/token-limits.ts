@@ -8,7 +8,8 @@
  * admitted. So the second half takes dozens of accounts, and many users together can still use the whole limit.
  *
  * A gateway applies the limits of its pages, in `pages/gateway`. The calls of all gateways meet in the process that runs
- * an actor, so that process has limits too, in `features/actors/executor/remote-calls.ts`.
+ * an actor, so that process has limits too, in `features/actors/executor/remote-calls.ts`. These limits also count the
+ * calls that a user's call leads to.
  */
 
 import type { Clock } from "../runtime/environment.ts";
@@ -25,6 +26,9 @@ const ALL_FRACTION = 3 / 4;
 const SUBJECT_FRACTION = 1 / 8;
 /** A subject can use this fraction of a shared limit even while other subjects take all that they get. */
 const SMALL_FRACTION = 1 / 64;
+
+/** The bytes that the calls of one subject can save in a minute. */
+const savedBytesOf = (quotaBytes: number): number => Math.min(Math.max(quotaBytes / 64, MiB / 2), 16 * MiB);
 
 export const TOKEN_LIMITS = {
   connections: (maxConnections: number) => ({
@@ -63,10 +67,12 @@ export const TOKEN_LIMITS = {
   /** The different actors that are called in one minute. A gateway applies it to the actors that get a subscription. */
   actors: { subject: 8_000, all: 64_000 },
   /** The results that are saved in one minute. The cluster keeps them for up to four minutes. */
-  resultBytes: (quotaBytes: number) => {
-    const subject = Math.min(Math.max(quotaBytes / 64, MiB / 2), 16 * MiB);
-    return { subject, all: 4 * subject };
-  },
+  resultBytes: (quotaBytes: number) => ({ subject: savedBytesOf(quotaBytes), all: 4 * savedBytesOf(quotaBytes) }),
+  /**
+   * The one-way and scheduled calls that are saved in one minute. Users share no limit for these calls, because most of
+   * them run immediately, and then take no memory.
+   */
+  pendingCallBytes: (quotaBytes: number) => ({ subject: savedBytesOf(quotaBytes), all: Number.POSITIVE_INFINITY }),
 } as const satisfies Record<string, Maximum | ((limit: number) => Maximum)>;
 
 /** Counts how much of one resource each subject uses. The subject null stands for trusted programs, which are exempt. */
@@ -104,6 +110,8 @@ export class TokenLimit {
 export const HANDLED_BYTES_PER_MS = 32 * 1024;
 /** The estimated time that all processes spend on one attempt of a call, without its arguments. */
 export const ATTEMPT_MS = 0.25;
+/** Returns the estimated time for one attempt of a call with these encoded arguments. */
+export const attemptMsOf = (args: Uint8Array): number => ATTEMPT_MS + args.length / HANDLED_BYTES_PER_MS;
 /** After a pause, a subject can use the work of this much time at once. */
 const BURST_MS = 2_000;
 /** The most that is counted for one piece of work. A longer duration might only mean that the process was paused. */
@@ -130,6 +138,11 @@ export class TokenRate {
     if (this.#sweptMs < earliestMs) this.#forgetIdle(earliestMs);
     const startMs = Math.max(this.#readyMs.get(subject) ?? earliestMs, earliestMs);
     this.#readyMs.set(subject, startMs + Math.min(workMs, MAX_WORK_MS) / this.#fraction);
+  }
+
+  /** Makes a subject wait for at least this time from now. */
+  postpone(subject: string, waitMs: number): void {
+    if (waitMs > Math.max(0, this.waitMs(subject))) this.#readyMs.set(subject, this.#clock.nowMs() + waitMs);
   }
 
   /** Returns the time for which the process must not work for a subject; 0 or less if there is no need to wait. */
@@ -177,6 +190,11 @@ export class SharedRate {
   /** Delays only this subject. */
   addPenalty(subject: string, workMs: number): void {
     this.#own.add(subject, workMs);
+  }
+
+  /** See `TokenRate.postpone`. Delays only this subject. */
+  postpone(subject: string, waitMs: number): void {
+    this.#own.postpone(subject, waitMs);
   }
 
   /** See `TokenRate.waitMs`. */

@@ -7,7 +7,8 @@ import { suite } from "../../support/suite.ts";
 
 const test = suite("security: limits of tokens");
 
-const { connections, requests, resultBytes, ...fixed } = TOKEN_LIMITS;
+// Users share no limit for pending calls.
+const { connections, requests, resultBytes, pendingCallBytes: _, ...fixed } = TOKEN_LIMITS;
 const MAXIMA: Record<string, Maximum> = {
   ...fixed,
   connections: connections(20_000),

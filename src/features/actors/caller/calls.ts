@@ -13,12 +13,14 @@ import { ConclaveError, invalidArgument, messageOf } from "../../../platform/err
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
+import { attemptMsOf } from "../../../platform/security/token-limits.ts";
 import { RESPONSES } from "../../topics/protocol.ts";
 import type { MethodRun } from "../executor/method-run.ts";
 import { GENERATION_MS } from "../machine/saved-calls.ts";
 import { splitName } from "../machine/state.ts";
 import {
   type ActorCall,
+  chargedUserOf,
   DEFAULT_TIMEOUT_MS,
   errorOfResponse,
   FROM_THIS_PROCESS,
@@ -104,14 +106,20 @@ export class ActorCalls implements CallOwner {
     // An executor would drop such a call without a response.
     if (!method.isWellFormed()) throw invalidArgument("The name of a method must not contain a lone surrogate.");
     const args = convertValue(`arguments of ${name}.${method}`, () => encodeValue(given));
+    from?.call.usage?.addTime(attemptMsOf(args));
     return this.open({ timeoutMs, signal }, isOrdered, (start) => {
       const { conversation, number } = from?.placeOf(name, method, args) ?? this.#conversations.take();
       const timer = from?.timer ?? null;
       const root = isOwnConversation({ number }) && timeoutMs > LONG_MS ? idOf({ conversation, number }) : from?.root;
       const chain = from?.chain ?? [];
-      const viewer = from?.call.isViewer && { isViewer: true };
-      const fields = { kind, conversation, number, timer, name, version, method, args, chain, traceparent, ...viewer };
-      return new Call(start, this, root === undefined ? fields : { ...fields, root }, from, signal);
+      const causedBy = from === null ? undefined : chargedUserOf(from.call);
+      const fields = { kind, conversation, number, timer, name, version, method, args, chain, traceparent };
+      const optional = {
+        ...(root !== undefined && { root }),
+        ...(causedBy !== undefined && { causedBy }),
+        ...(from?.call.isViewer && { isViewer: true }),
+      };
+      return new Call(start, this, { ...fields, ...optional }, from, signal);
     });
   }
 
@@ -284,9 +292,10 @@ export class ActorCalls implements CallOwner {
     if (!pending.signal.aborted) this.#isSubscribed = true;
   }
 
-  #receive({ call: id, attempt, response }: ResponseMessage): void {
+  #receive({ call: id, attempt, response, backpressure }: ResponseMessage): void {
     const call = this.#open.get(id);
     if (call === undefined) return;
+    if (backpressure !== undefined) call.from?.call.usage?.applyBackpressure(backpressure);
     if (response.type === "moved" && response.isLost !== true) call.receivedBy = null;
     // Ignores the response to an earlier attempt, because the latest attempt might still take effect. A saved result is
     // final, because every attempt gets the same result.
@@ -313,7 +322,7 @@ export class ActorCalls implements CallOwner {
       if (response.type === "done" && response.isStream === true) this.#read(call);
       // See `OMITTED_RESULT`.
       else if (isSaved && response.result.byteLength === 0)
-        call.rejectAsUnknown("its response was lost, and its user had no capacity left to save the result");
+        call.rejectAsUnknown("its response was lost, and the cluster has not kept its result");
       else if (call.forPage !== null) call.resolve(response);
       else if (response.type === "failed") call.reject(errorOfResponse(response.error));
       else call.resolve(decodeValue(response.result));

@@ -7,7 +7,7 @@ import { toConclaveError } from "../../../client/errors.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { Backoff, isRetryable, outcomeOf } from "../../../platform/retry.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
-import { ATTEMPT_MS, HANDLED_BYTES_PER_MS, TokenRate } from "../../../platform/security/token-limits.ts";
+import { attemptMsOf, TokenRate } from "../../../platform/security/token-limits.ts";
 import type { ActorExecutor, ExecutorRegistration } from "../executor/executor.ts";
 import {
   type ActorAccess,
@@ -65,7 +65,7 @@ export class Transmissions {
     const waitMs = this.#repetitions.waitMs(onBehalfOf.subject);
     call.keepAlive = null;
     if (waitMs > 0) this.#setDue(call, this.#options.environment.clock.nowMs() + waitMs);
-    else this.#repetitions.add(onBehalfOf.subject, ATTEMPT_MS + args.length / HANDLED_BYTES_PER_MS);
+    else this.#repetitions.add(onBehalfOf.subject, attemptMsOf(args));
     return waitMs <= 0;
   }
 

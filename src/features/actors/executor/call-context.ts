@@ -23,7 +23,7 @@ import {
 } from "../definition.ts";
 import { MAX_TIMERS, SENT_CALL } from "../machine/arguments.ts";
 import { type ActorTimer, type SentCall, splitName } from "../machine/state.ts";
-import { type ActorCall, type Broadcast, InvalidCall } from "../messages.ts";
+import { type ActorCall, type Broadcast, chargedUserOf, InvalidCall } from "../messages.ts";
 import type { Rows } from "../rows.ts";
 import { CallRows, type RowChanges } from "./call-rows.ts";
 import { encode } from "./encode.ts";
@@ -192,7 +192,9 @@ export class CallContext implements ActorContext<object> {
     }
     const id = this.#options.createId();
     const encoded = encode("arguments of a scheduled call", args, MAX_ARGS_BYTES);
-    this.#timers = [...this.#timers, { id, atMs, method, args: encoded, failures: 0 }];
+    const causedBy = this.#causedBy;
+    const timer = { id, atMs, method, args: encoded, failures: 0, ...(causedBy !== undefined && { causedBy }) };
+    this.#timers = [...this.#timers, timer];
     this.#hasTimers = true;
     return id;
   };
@@ -229,14 +231,26 @@ export class CallContext implements ActorContext<object> {
   #send(receiver: Receiver, name: string, method: string, args: readonly unknown[]): void {
     if (!this.#checkRunning()) return;
     if (this.#options.timers === null) throw readOnlyError(this.#options.run.call, "send calls");
-    const call = [name, method, encode("arguments of a one-way call", args, MAX_ARGS_BYTES)] as const;
+    const encoded = encode("arguments of a one-way call", args, MAX_ARGS_BYTES);
+    const causedBy = this.#causedBy;
+    const call: SentCall = causedBy === undefined ? [name, method, encoded] : [name, method, encoded, causedBy];
     if (!v.is(SENT_CALL, call)) throw invalidArgument(`"${name}" can't have a method "${method}".`);
     // Checked here, because the receiver can't report invalid arguments back to this method.
     validateArgs(receiver, method, args);
-    const bytes = this.#sentBytes + SENT_OVERHEAD_BYTES + textBytes(name + method) + call[2].byteLength;
+    const bytes =
+      this.#sentBytes + SENT_OVERHEAD_BYTES + textBytes(name + method + (causedBy ?? "")) + encoded.byteLength;
     checkSize("list of one-way calls of one method", bytes, MAX_SENT_BYTES);
     this.#sentBytes = bytes;
     this.#sent.push(call);
+  }
+
+  /**
+   * The user toward whom the method's scheduled and one-way calls count. The calls that those make in turn belong to the
+   * actor, because they might continue forever, as the ticks of a game do.
+   */
+  get #causedBy(): string | undefined {
+    const { call } = this.#options.run;
+    return call.timer === null ? chargedUserOf(call) : undefined;
   }
 
   /** From now on, the context has no effects. */

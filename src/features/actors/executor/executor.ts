@@ -271,7 +271,7 @@ export class ExecutorRegistration {
 
   /** Runs a method of an actor. Never rejects. */
   handle(call: ActorCall): Promise<ActorResponse> {
-    return withoutContext(() => this.#slots.keepUntil(call.name, this.#attempts.handle(call).then(this.#markLost)));
+    return withoutContext(() => this.#slots.keepUntil(call.name, this.#remoteCalls.handleTrusted(call)));
   }
 
   readonly #markLost = (response: ActorResponse): ActorResponse =>
@@ -327,7 +327,10 @@ export class ExecutorRegistration {
     const call = { ...message, name, caller: user ?? forwarded.caller, user, secretIds, receivedAtMs, usage: null };
     // Starts the query for revoked secrets now, so that it overlaps the query for the call's status.
     void this.#revocations.refresh(call);
-    const reply = (response: ActorResponse) => send({ call: idOf(call), attempt: call.attempt, response });
+    const reply = (response: ActorResponse): Promise<number> => {
+      const backpressure = this.#remoteCalls.findBackpressure(call);
+      return send({ call: idOf(call), attempt: call.attempt, response, ...(backpressure && { backpressure }) });
+    };
     await this.#slots.keepUntil(name, this.#respond(call, forwarded, reply));
   }
 
@@ -390,6 +393,7 @@ export class ExecutorRegistration {
       streams: this.streams,
       turns: this.#turns,
       revocations: this.#revocations,
+      usageOf: (call) => this.#remoteCalls.usageOfCaused(call),
       getActor,
       sendProbe,
       onStopped: (isUncertain) => {

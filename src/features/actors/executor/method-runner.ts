@@ -9,7 +9,15 @@ import type { Turns } from "../../shared/turns.ts";
 import { NO_VALUE } from "../../topics/protocol.ts";
 import type { ActorClient, AnyActor } from "../definition.ts";
 import { type ActorTimer, isSentCall } from "../machine/state.ts";
-import { type ActorCall, type ActorResponse, FROM_THIS_PROCESS, failed, isCrashError, MOVED } from "../messages.ts";
+import {
+  type ActorCall,
+  type ActorResponse,
+  type CallUsage,
+  FROM_THIS_PROCESS,
+  failed,
+  isCrashError,
+  MOVED,
+} from "../messages.ts";
 import type { ActorStore, ActorStoreOptions, PendingResponse } from "./actor-store.ts";
 import { CallContext, type CallContextOptions, readOnlyError } from "./call-context.ts";
 import { callMethod, warnOfFailure } from "./call-method.ts";
@@ -24,6 +32,8 @@ export interface MethodRunnerOptions extends ActorStoreOptions {
   readonly streams: Streams;
   readonly turns: Turns;
   readonly revocations: Revocations;
+  /** Returns the usage of a call that has `causedBy`; otherwise null. */
+  usageOf(call: ActorCall): CallUsage | null;
   /** Returns the client through which a method of this actor calls another actor. */
   getActor<A extends AnyActor>(definition: A, id: string, options: CallOptions, from: MethodRun): ActorClient<A>;
 }
@@ -123,12 +133,20 @@ export class MethodRunner {
       ...ownCall(this.#options, hook),
       conversation: this.#options.environment.random.id(),
       hookUser: user,
+      causedBy: user,
     };
-    return this.run(call, Number.POSITIVE_INFINITY, null, resolve);
+    return this.#runOwn(call, null, resolve);
   }
 
   runTimer(timer: ActorTimer, resolve: PendingResponse["resolve"]): Promise<void> {
-    return this.run(callOfTimer(this.#options, timer), Number.POSITIVE_INFINITY, timer, resolve);
+    return this.#runOwn(callOfTimer(this.#options, timer), timer, resolve);
+  }
+
+  /** Runs a method that has no caller. */
+  #runOwn(call: ActorCall, timer: ActorTimer | null, resolve: PendingResponse["resolve"]): Promise<void> {
+    const usage = this.#options.usageOf(call);
+    usage?.addBytes(this.#store.byteLength);
+    return this.run({ ...call, usage }, Number.POSITIVE_INFINITY, timer, resolve);
   }
 
   /** Runs an ordinary method. Only one may run at a time. */
@@ -258,9 +276,13 @@ export class MethodRunner {
 }
 
 /** Returns the call that runs the method of a scheduled or one-way call. */
-const callOfTimer = (options: MethodRunnerOptions, { id, method, args, failures }: ActorTimer): ActorCall => ({
+const callOfTimer = (
+  options: MethodRunnerOptions,
+  { id, method, args, failures, causedBy }: ActorTimer,
+): ActorCall => ({
   ...ownCall(options, method),
   args,
+  causedBy,
   conversation: id,
   // Counts as a second attempt, because the call might have run before in a process that has crashed.
   attempt: 2,

@@ -66,12 +66,15 @@ export const CALL_FIELDS = {
   root: v.optional(text(MAX_ROOT_LENGTH)),
 };
 const CALL = fields(CALL_FIELDS);
-const TIMER = fields({ id: NAME, atMs: TIME, method: NAME, args: BYTES, failures: COUNT });
-const RESULT = v.strictTuple([CALL, BYTES], "must be a call and its result");
-/** The process that runs an actor also checks this schema in `send`, for the same reason as `CALL_FIELDS`. */
-export const SENT_CALL = v.strictTuple([ACTOR, NAME, BYTES], "must be an actor, a method and its arguments");
 /** The subject of a user. */
 export const USER = text(256);
+const TIMER = fields({ id: NAME, atMs: TIME, method: NAME, args: BYTES, failures: COUNT, causedBy: v.optional(USER) });
+const RESULT = v.strictTuple([CALL, BYTES], "must be a call and its result");
+/** The process that runs an actor also checks this schema in `send`, for the same reason as `CALL_FIELDS`. */
+export const SENT_CALL = v.strictTuple(
+  [ACTOR, NAME, BYTES, v.optional(USER)],
+  "must be an actor, a method and its arguments",
+);
 const JOIN_CHANGE = v.strictTuple([USER, BOOLEAN], "must be a user, and whether the user has joined");
 const RECEIPT = fields({ id: NAME, failures: COUNT, repeatMs: v.nullable(TIME) });
 

@@ -11,6 +11,7 @@
 
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { NO_NAME } from "../../../machine/typed/tables.ts";
+import { textBytes } from "../../../platform/codec/bytes.ts";
 import {
   type DueCall,
   type DueNotice,
@@ -91,7 +92,9 @@ export function takeDueCalls(state: State, executor: string, maxActors: number):
     removeWaiting(state, name);
     state.taken.put(executor, { id: name, callIds: calls.map(({ id }) => id) });
     const batch = calls.map((call) => toTakenCall(state, call));
-    for (const { sent } of batch) bytes += TAKEN_CALL_BYTES + name.length + (sent?.args.byteLength ?? 0);
+    for (const { sent } of batch) {
+      bytes += TAKEN_CALL_BYTES + name.length + (sent?.args.byteLength ?? 0) + textBytes(sent?.causedBy ?? "");
+    }
     actors.push(batch);
   };
   const suspect = [...state.suspects.valuesOf(NO_NAME)].find(({ id }) => mayTake(state, executor, id))?.id;
@@ -122,7 +125,7 @@ function toTakenCall(state: State, { name, id, failures, isDiscarded }: DueCall)
     id,
     failures,
     isDiscarded,
-    sent: sent === undefined ? null : { method: sent.method, args: sent.args },
+    sent: sent === undefined ? null : { method: sent.method, args: sent.args, causedBy: sent.causedBy },
   };
 }
 

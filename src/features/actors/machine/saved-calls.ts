@@ -66,6 +66,12 @@ export type CallStatus =
   /** The call is too old to tell whether it has taken effect. */
   | { readonly type: "forgotten" };
 
+/**
+ * Saved in place of a result that exceeds its user's limit, or that no caller needs any longer. It is unambiguous,
+ * because no encoded value is empty.
+ */
+export const OMITTED_RESULT: Uint8Array = new Uint8Array();
+
 /** The time after which a new generation begins. */
 export const GENERATION_MS = 120_000;
 
@@ -126,6 +132,10 @@ export function keepCall(state: State, name: string, call: CallAttempt): void {
 }
 
 const isRoot = ({ conversation, number, root }: CallAttempt): boolean => root === `${conversation}.${number}`;
+
+/** Whether the method of a long call has made this call, directly or through other actors. */
+export const isInner = (call: CallAttempt): call is CallAttempt & { readonly root: string } =>
+  call.root !== undefined && !isRoot(call);
 
 function isKept({ longCalls }: State, call: CallAttempt): boolean {
   if (call.root === undefined) return false;
@@ -191,7 +201,7 @@ export function saveCall(
   if (timer !== null && isScheduled(state, timer)) state.timerCalls.put(timer.id, { id: key, call: saved });
   else {
     state.calls.put(type, conversation, saved);
-    if (call.root !== undefined && !isRoot(call)) state.conversationsByRoot.put(call.root, key, key);
+    if (isInner(call)) state.conversationsByRoot.put(call.root, key, key);
   }
 }
 
@@ -211,10 +221,13 @@ export const conversationOf = (user: string, name: string, conversation: string)
 /** Whether a user with an access token has made this call, directly or through other actors. */
 export const isCausedByUser = ({ root = "" }: CallAttempt): boolean => /^\d+:/.test(root);
 
-/** Moves the calls of a deleted timer to the young generation. */
+/**
+ * Moves the calls of a deleted timer to the young generation, so that their late attempts are still rejected. Drops their
+ * results, because the method that needed them can't run again.
+ */
 export function releaseTimerCalls(state: State, timer: string): void {
   for (const { id, call } of state.timerCalls.valuesOf(timer)) {
-    state.calls.put(...splitName(id), call);
+    state.calls.put(...splitName(id), { ...call, result: call.result && OMITTED_RESULT });
     state.timerCalls.delete(timer, id);
   }
 }

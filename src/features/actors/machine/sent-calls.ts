@@ -33,9 +33,9 @@ export function addSentCalls(
   context: CommandContext<DueNotice>,
 ): void {
   const [type] = splitName(sender);
-  for (const [name, method, args] of calls) {
+  for (const [name, method, args, causedBy] of calls) {
     const id = `${type}/${context.fencingToken()}`;
-    state.sentCalls.put(type, { id, name, method, args, failures: 0 });
+    state.sentCalls.put(type, { id, name, method, args, failures: 0, ...(causedBy !== undefined && { causedBy }) });
     addDueCall(state, { name, id, failures: 0 }, context);
   }
 }

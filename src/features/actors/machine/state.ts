@@ -50,6 +50,8 @@ export interface ActorTimer {
   readonly args: Uint8Array;
   /** How many times the method has failed. */
   readonly failures: number;
+  /** See `CallMessage.causedBy`. */
+  readonly causedBy?: string | undefined;
 }
 
 /** A scheduled call whose time has come, or a one-way call. */
@@ -70,7 +72,7 @@ export interface TakenCall extends Pick<DueCall, "name" | "id" | "failures" | "i
    * The method and arguments of a one-way call. Null for a scheduled call, which the executor finds among the actor's
    * timers.
    */
-  readonly sent: Pick<ActorTimer, "method" | "args"> | null;
+  readonly sent: Pick<ActorTimer, "method" | "args" | "causedBy"> | null;
 }
 
 /** Tells an executor that it can take due calls. */
@@ -79,10 +81,10 @@ export interface DueNotice {
 }
 
 /** A one-way call as its sender saves it: the type and the id of the receiver, and the encoded arguments. */
-export type SentCall = readonly [name: string, method: string, args: Uint8Array];
+export type SentCall = readonly [name: string, method: string, args: Uint8Array, causedBy?: string | undefined];
 
 /** A one-way call that has not taken effect yet. */
-export interface PendingCall extends Pick<ActorTimer, "id" | "method" | "args" | "failures"> {
+export interface PendingCall extends Omit<ActorTimer, "atMs"> {
   /** The type and the id of the receiver. */
   readonly name: string;
 }
