@@ -10,13 +10,15 @@ import { setImmediate } from "node:timers/promises";
 import { Server, type ServerOptions } from "socket.io";
 import { io as connectTo, type Socket } from "socket.io-client";
 import * as assert from "uvu/assert";
+import { WebSocket } from "ws";
 import { type AdapterOptions, createAdapter } from "../../src/adapters/socket.io.ts";
 import type { Client } from "../../src/client.ts";
 import { standardClock } from "../../src/platform/runtime/clock.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { command, Running } from "../end-to-end/cluster.ts";
 import { withNodes } from "../support/nodes.ts";
-import { suite } from "../support/suite.ts";
+import { afterTest, suite } from "../support/suite.ts";
+import { collectWarningsStartingWith } from "../support/warnings.ts";
 
 const test = suite("adapters: socket.io");
 
@@ -306,6 +308,68 @@ test("details of sockets that are too large for one message are sent in several"
   }));
 
 const RECOVERY = { server: { connectionStateRecovery: {} } };
+
+/** JSON that a client can send, and that no server can pass on. Each number has 21 digits in a message. */
+const HOSTILE_VALUES = {
+  deep: `${"[".repeat(50_000)}${"]".repeat(50_000)}`,
+  large: `[${Array(100_000).fill("1e20")}]`,
+};
+
+/** Connects a client that writes its own packets, and responds to each event with the same value. */
+async function connectHostile({ url }: Site, auth: string, value: string): Promise<WebSocket> {
+  const socket = new WebSocket(`${url.replace("http", "ws")}/socket.io/?EIO=4&transport=websocket`);
+  afterTest(() => socket.terminate());
+  await once(socket, "message");
+  socket.send(`40${auth}`);
+  await once(socket, "message");
+  return socket.on("message", (data) => socket.send(`43${/^42(\d+)/.exec(String(data))?.[1] ?? 0}[${value}]`));
+}
+
+for (const [kind, value] of Object.entries(HOSTILE_VALUES)) {
+  test(`a client with a ${kind} \`auth\` is listed without it, and other sockets are listed in full`, () =>
+    withServers(2, async (a, b) => {
+      const warnings = collectWarningsStartingWith("`fetchSockets`");
+      b.io.on("connection", (socket) => Object.assign(socket.data, { user: socket.handshake.auth["user"] }));
+      await connectHostile(b, '{"user":"ann"}', "0");
+      await connectHostile(b, `{"user":"eve","padding":${value}}`, "0");
+      await connectHostile(b, `{"user":${value}}`, "0");
+      assert.equal(
+        (await a.io.fetchSockets()).map(({ handshake, data }) => [handshake.auth, data]),
+        [
+          [{ user: "ann" }, { user: "ann" }],
+          [{}, { user: "eve" }],
+          [{}, {}],
+        ],
+      );
+      if (kind === "deep") assert.is(warnings.length, 1); // The same warning is not repeated.
+    }));
+
+  test(`a client's ${kind} acknowledgement and session neither crash its server nor end the recovery of others`, () =>
+    withServers(
+      2,
+      async (a, b) => {
+        collectWarningsStartingWith("Other Socket.IO servers");
+        const client = await b.connect();
+        const first = eventOf(client, "first");
+        a.io.emit("first");
+        await first;
+        const reconnect = await loseConnection(client, b);
+        const hostile = await connectHostile(b, `{"user":${value}}`, value);
+        const [socket] = b.io.sockets.sockets.values();
+        assert.ok(socket);
+        socket.data = socket.handshake.auth;
+        a.io.timeout(100).emit("question", () => {});
+        await once(hostile, "message");
+        hostile.close();
+        await once(socket, "disconnect");
+        await connectHostile(b, JSON.stringify({ pid: "x".repeat(900_000), offset: "" }), "0");
+        await a.io.fetchSockets();
+        await reconnect(b);
+        assert.ok(client.recovered);
+      },
+      RECOVERY,
+    ));
+}
 
 /** Lets a client lose its connection, and returns a function that connects it to another server. */
 async function loseConnection(client: Socket, from: Site): Promise<(to: Site) => Promise<void>> {

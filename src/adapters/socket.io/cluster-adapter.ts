@@ -3,7 +3,7 @@
 import { bindCallbacks } from "../../platform/runtime/async/async-context.ts";
 import { unsupportedVersion } from "../../platform/runtime/process/package-versions.ts";
 import type { RestoredSession } from "./history.ts";
-import type { Request, Room, Session, Target } from "./messages.ts";
+import { isSmall, type Request, type Room, type Session, type Target } from "./messages.ts";
 import type { Replies, ResponseHandlers, ServerGroup } from "./server-group.ts";
 
 type OnCount = (clients: number) => void;
@@ -18,7 +18,7 @@ interface Packet {
 
 interface SocketDetails {
   readonly id: string;
-  readonly handshake: object;
+  readonly handshake: { readonly auth?: unknown; readonly sessionStore?: unknown };
   readonly rooms: Iterable<Room>;
   readonly data: unknown;
 }
@@ -200,7 +200,7 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
           super.disconnectSockets(target, request.close);
           break;
         case "fetch":
-          void super.fetchSockets(target).then((sockets) => respond(sockets.map(describeSocket)));
+          void super.fetchSockets(target).then((sockets) => respond(sockets.map(describeSocket), shrinkSocket));
       }
     }
   };
@@ -215,4 +215,15 @@ const describeSocket = ({ id, handshake, rooms, data }: SocketDetails): SocketDe
   handshake: { ...handshake, sessionStore: undefined },
   rooms: [...rooms],
   data,
+});
+
+/**
+ * Empties the fields of a description that a client can make too large or too deep for a message. The socket stays in the
+ * list, so that a client can't hide from other servers.
+ */
+const shrinkSocket = ({ id, handshake, rooms, data }: SocketDetails): SocketDetails => ({
+  id,
+  handshake: { ...handshake, auth: isSmall(handshake.auth) ? handshake.auth : {} },
+  rooms: isSmall(rooms) ? rooms : [id],
+  data: isSmall(data) ? data : {},
 });

@@ -104,8 +104,9 @@ export class History {
     for (const [pid] of expired(this.#sessions, timeMs - this.#options.sessionMs)) this.#sessions.delete(pid);
   }
 
-  removeSession(pid: string): void {
-    this.#sessions.delete(pid);
+  /** Returns false if there is no such session. */
+  removeSession(pid: string): boolean {
+    return this.#sessions.delete(pid);
   }
 
   /**

@@ -41,7 +41,7 @@ export type Request =
 /**
  * Sent to all other servers when a client has lost its connection, and without a session when it has connected again.
  */
-export interface SessionChange {
+interface SessionChange {
   readonly type: "session";
   readonly pid: string;
   readonly session?: Session;
@@ -62,6 +62,7 @@ export type Message = (Request | SessionChange | Reply) & {
 /** The JSON, and the binary values. In place of each binary value, the JSON has a random mark and the value's index. */
 export type Encoded = readonly [json: string, mark?: string, ...values: Uint8Array[]];
 
+/** @throws RangeError if a value is nested too deeply, or is circular */
 export function encode(message: Message): Encoded {
   if (isPlainJson(message)) return [JSON.stringify(message)];
   const binary: Uint8Array[] = [];
@@ -72,6 +73,18 @@ export function encode(message: Message): Encoded {
   };
   const json = JSON.stringify(withoutBinary(message, replace));
   return mark === undefined ? [json] : [json, mark, ...binary];
+}
+
+const MAX_SMALL_LENGTH = 64 * 1024;
+
+/** Whether a value can be encoded, and leaves enough space in a message for a few more such values. */
+export function isSmall(value: unknown): boolean {
+  try {
+    const parts = encode({ type: "ack", value, namespace: "", id: "" });
+    return parts.reduce((length, part) => length + (part?.length ?? 0), 0) <= MAX_SMALL_LENGTH;
+  } catch {
+    return false;
+  }
 }
 
 /** Returns true if a value certainly has no binary data. That is a fast path for most messages. */

@@ -1,7 +1,7 @@
 /** Connects one Socket.IO server to the servers of other processes. */
 
 import type { Client, Presence } from "../../client.ts";
-import { hasCode, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
@@ -15,7 +15,6 @@ import {
   type Request,
   type Room,
   type Session,
-  type SessionChange,
   type Target,
 } from "./messages.ts";
 
@@ -27,7 +26,8 @@ interface Envelope {
 
 /** Sends the responses to one request. */
 export interface Replies {
-  respond(values: readonly unknown[]): void;
+  /** @param shrink returns the replacement for a value that fits into no message */
+  respond<Value>(values: readonly Value[], shrink?: (value: Value) => Value): void;
   ack(value: unknown): void;
 }
 
@@ -107,7 +107,7 @@ export class ServerGroup {
   }
 
   /** Sends a request that expects no response. */
-  send(namespace: string, request: Request | SessionChange): void {
+  send(namespace: string, request: Request): void {
     if (!isLocal(request)) this.#publish(this.#topic, encode({ ...request, namespace, id: "" }));
   }
 
@@ -126,13 +126,13 @@ export class ServerGroup {
 
   saveSession(session: Session): void {
     this.#history?.addSession(session);
-    this.send("", { type: "session", pid: session.pid, session });
+    void this.#trySend(this.#topic, { type: "session", pid: session.pid, session, namespace: "", id: "" });
   }
 
   restoreSession(namespace: string, pid: string, offset: string): RestoredSession | null {
     const session = this.#history?.restore(namespace, pid, offset) ?? null;
-    this.#history?.removeSession(pid);
-    this.send("", { type: "session", pid });
+    if (this.#history?.removeSession(pid))
+      void this.#trySend(this.#topic, { type: "session", pid, namespace: "", id: "" });
     return session;
   }
 
@@ -227,8 +227,9 @@ export class ServerGroup {
       default: {
         const handle = this.#handlers.get(namespace);
         const topic = `${this.#topic}#${from}`;
-        const respond = (values: readonly unknown[]): void => void this.#respond(topic, message, values);
-        const ack = (value: unknown): void => this.#publish(topic, encode({ type: "ack", value, namespace, id }));
+        const respond: Replies["respond"] = (values, shrink) =>
+          void this.#respond({ topic, namespace, id }, values, shrink);
+        const ack = (value: unknown): void => void this.#trySend(topic, { type: "ack", value, namespace, id });
         if (handle !== undefined) handle(message, { respond, ack });
         else if (id !== "") respond([]);
       }
@@ -236,15 +237,25 @@ export class ServerGroup {
   }
 
   /** Sends a response, in several parts if it is too large for one message. */
-  async #respond(topic: string, request: Message, values: readonly unknown[], isLast = true): Promise<void> {
-    const { namespace, id } = request;
+  async #respond<Value>(
+    request: Pick<Message, "namespace" | "id"> & { readonly topic: string },
+    values: readonly Value[],
+    shrink: ((value: Value) => Value) | undefined,
+    isLast = true,
+  ): Promise<void> {
+    const { topic, namespace, id } = request;
     try {
       await this.#send(topic, encode({ type: "response", values, isLast, namespace, id }));
     } catch (error) {
-      if (!hasCode(error, "TOO_LARGE") || values.length < 2) return this.#warn(error);
-      const half = values.length >> 1;
-      await this.#respond(topic, request, values.slice(0, half), false);
-      await this.#respond(topic, request, values.slice(half), isLast);
+      if (error instanceof ConclaveError && !hasCode(error, "TOO_LARGE")) return this.#warn(error);
+      if (values.length > 1) {
+        const half = values.length >> 1;
+        await this.#respond(request, values.slice(0, half), shrink, false);
+        return this.#respond(request, values.slice(half), shrink, isLast);
+      }
+      if (shrink === undefined) return this.#warn(error);
+      warn("socket-too-large", SOCKET_TOO_LARGE, messageOf(error));
+      await this.#respond(request, values.map(shrink), undefined, isLast);
     }
   }
 
@@ -274,6 +285,18 @@ export class ServerGroup {
     });
   }
 
+  /**
+   * Sends a message whose content a client might have chosen. Its failure neither throws nor clears the history, because
+   * it is not an event.
+   */
+  async #trySend(topic: string, message: Message): Promise<void> {
+    try {
+      if (!this.isClosed) await this.#send(topic, encode(message));
+    } catch (error) {
+      this.#warn(error);
+    }
+  }
+
   #send(topic: string, content: Encoded): Promise<number> {
     const envelope: Envelope = { from: this.#id, content };
     return this.#client.publish(topic, envelope);
@@ -285,5 +308,8 @@ export class ServerGroup {
   }
 }
 
-const isLocal = (request: Request | SessionChange): boolean =>
-  "target" in request && request.target.flags?.local === true;
+const SOCKET_TOO_LARGE =
+  "`fetchSockets` on other servers lists a socket without its `auth`, `data` or rooms, because they are too large or too " +
+  "deeply nested for a message. Check the values of clients in a middleware.";
+
+const isLocal = (request: Request): boolean => "target" in request && request.target.flags?.local === true;
