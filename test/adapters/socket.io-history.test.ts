@@ -158,7 +158,8 @@ test("a client does not recover its session if events may be missing, after its 
   server.history.addSession(SESSION);
   assert.is.not(restore(), null);
   assert.is(restore("/admin"), null);
-  for (const offset of ["", "abc", "b:1 b 1", "a:3 a 3"]) assert.is(restore("/", offset), null, offset);
+  for (const offset of ["", "abc", "b:1 b 1", "a:3 a 3", "b:0 b 0", "a: a 0", "a:-1 a 0", `a:1 ${"x".repeat(999)} 1`])
+    assert.is(restore("/", offset), null, offset);
   clock.advance(SESSION_MS + 1);
   assert.is(restore(), null);
   server.history.addSession(SESSION);

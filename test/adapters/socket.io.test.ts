@@ -419,4 +419,60 @@ test("a client that loses its connection recovers its rooms and missed events at
     RECOVERY,
   ));
 
+/** Lets a client recover its session at another server, with this offset. Returns its events; null if it can't recover. */
+async function replay(client: Socket, from: Site, to: Site, offset: unknown): Promise<unknown[] | null> {
+  const reconnect = await loseConnection(client, from);
+  await to.io.fetchSockets();
+  const received = eventsOf(Object.assign(client, { _lastOffset: offset }));
+  await reconnect(to);
+  to.io.local.emit("end"); // Not stored for a recovery.
+  const events = await received;
+  return client.recovered ? events.map(([name]) => name) : null;
+}
+
+test("a client that sends an earlier offset gets no event from before it connected or joined a room", () =>
+  withServers(
+    2,
+    async (a, b) => {
+      const emit = async (name: string, room: string[] = []): Promise<void> => {
+        for (const { io } of [a, b]) {
+          io.to(room).emit(name);
+          await io.fetchSockets();
+        }
+      };
+      const other = await b.connect();
+      const first = eventOf(other, "first");
+      await emit("first");
+      const [offset] = await first;
+      await emit("before the connection");
+      const client = await a.connect();
+      await emit("before the join", ["red"]);
+      a.io.local.socketsJoin("red");
+      await emit("after the join", ["red"]);
+      await a.io.fetchSockets();
+      other.disconnect();
+      const afterJoin = ["after the join", "after the join"];
+      assert.equal(await replay(client, a, b, offset), afterJoin);
+      assert.equal(await replay(client, b, a, offset), afterJoin, "the session keeps its joins");
+      assert.is(await replay(client, a, b, "nobody:0 nobody 0"), null);
+    },
+    RECOVERY,
+  ));
+
+test("a client that has left a room does not recover the events that have excluded this room", () =>
+  withServers(
+    2,
+    async (a, b) => {
+      const client = await a.connect();
+      const first = eventOf(client, "first");
+      b.io.emit("first");
+      const [offset] = await first;
+      a.io.local.socketsJoin("spies");
+      a.io.except("spies").emit("secret");
+      a.io.local.socketsLeave("spies");
+      assert.is(await replay(client, a, b, offset), null);
+    },
+    RECOVERY,
+  ));
+
 test.run();

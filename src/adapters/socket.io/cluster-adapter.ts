@@ -3,7 +3,7 @@
 import { bindCallbacks } from "../../platform/runtime/async/async-context.ts";
 import { unsupportedVersion } from "../../platform/runtime/process/package-versions.ts";
 import type { RestoredSession } from "./history.ts";
-import { isSmall, type Request, type Room, type Session, type Target } from "./messages.ts";
+import { isSmall, type Request, type Room, type RoomChanges, type Session, type Target } from "./messages.ts";
 import type { Replies, ResponseHandlers, ServerGroup } from "./server-group.ts";
 
 type OnCount = (clients: number) => void;
@@ -42,6 +42,9 @@ export interface Namespace {
 
 interface LocalAdapter {
   readonly nsp: Namespace;
+  addAll(id: string, rooms: Set<Room>): void;
+  del(id: string, room: Room): void;
+  delAll(id: string): void;
   broadcast(packet: Packet, target: Target): void;
   broadcastWithAck(packet: Packet, target: Target, onCount: OnCount, onAck: OnAck): void;
   fetchSockets(target: Target): Promise<SocketDetails[]>;
@@ -52,7 +55,17 @@ interface LocalAdapter {
 
 type LocalAdapterClass = new (namespace: Namespace) => LocalAdapter;
 
-const INHERITED = ["broadcast", "broadcastWithAck", "fetchSockets", "addSockets", "delSockets", "disconnectSockets"];
+const INHERITED = [
+  "addAll",
+  "del",
+  "delAll",
+  "broadcast",
+  "broadcastWithAck",
+  "fetchSockets",
+  "addSockets",
+  "delSockets",
+  "disconnectSockets",
+];
 
 /**
  * Returns the class of Socket.IO's own adapter, which the package does not export. This creates a parent of dynamic
@@ -85,6 +98,8 @@ const decodeTarget = ({ rooms, except, flags = {} }: Target<Room[]>): Target => 
 export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Namespace, group: ServerGroup) => object {
   return class ClusterAdapter extends Adapter {
     readonly #group: ServerGroup;
+    /** By the id of the socket. Empty if clients can't recover their sessions. */
+    readonly #changes = new Map<string, RoomChanges>();
 
     constructor(namespace: Namespace, group: ServerGroup) {
       super(namespace);
@@ -98,6 +113,27 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
 
     serverCount(): Promise<number> {
       return this.#group.count();
+    }
+
+    override addAll(id: string, rooms: Set<Room>): void {
+      const { offset } = this.#group;
+      if (offset !== null) {
+        const changes = this.#changes.get(id) ?? { connectedAt: offset, joinedAt: new Map(), leftAt: offset };
+        this.#changes.set(id, changes);
+        for (const room of rooms) if (!changes.joinedAt.has(room)) changes.joinedAt.set(room, offset);
+      }
+      super.addAll(id, rooms);
+    }
+
+    override del(id: string, room: Room): void {
+      const changes = this.#changes.get(id);
+      if (changes?.joinedAt.delete(room)) changes.leftAt = this.#group.offset ?? "";
+      super.del(id, room);
+    }
+
+    override delAll(id: string): void {
+      this.#changes.delete(id);
+      super.delAll(id);
     }
 
     override broadcast(packet: Packet, target: Target): void {
@@ -160,11 +196,18 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
 
     /** Called if the server has the option `connectionStateRecovery`, and so is `restoreSession`. */
     persistSession(session: Omit<Session, "namespace">): void {
-      this.#group.saveSession({ ...session, namespace: this.nsp.name });
+      const kept = this.#changes.get(session.sid);
+      const changes = kept && { ...kept, joinedAt: [...kept.joinedAt] };
+      this.#group.saveSession({ ...session, namespace: this.nsp.name, changes });
     }
 
     async restoreSession(pid: string, offset: string): Promise<RestoredSession | null> {
-      return this.#group.restoreSession(this.nsp.name, pid, offset);
+      const session = this.#group.restoreSession(this.nsp.name, pid, offset);
+      // Keeps the earlier offsets, because the client might lose this connection before it has the missed events.
+      if (session?.changes !== undefined) {
+        this.#changes.set(session.sid, { ...session.changes, joinedAt: new Map(session.changes.joinedAt) });
+      }
+      return session;
     }
 
     #send(request: Request): void {

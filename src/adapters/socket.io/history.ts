@@ -5,6 +5,9 @@
  * All servers receive all events in the same order, except that each server sends its own events to its clients at
  * once. A client has therefore received all events up to some position in that order, and its own server's events up to
  * some number. The client's offset contains both the position and the number.
+ *
+ * A client can send an earlier offset, or make one up. So a session also has the offsets at which its socket joined its
+ * rooms, and a client gets no event that it could not have received live.
  */
 
 import type { Clock } from "../../platform/runtime/environment.ts";
@@ -41,10 +44,13 @@ export interface HistoryOptions {
 /** If more events than this are stored, all are deleted, so that no session can be recovered. */
 const MAX_EVENTS = 100_000;
 
+/** A position, the id of a server, and a number. The length is limited, because each missed event repeats the last two. */
+const OFFSET = /^(\S{1,64}) (\S{1,64}) (\d{1,16})$/;
+
 export class History {
   readonly #options: HistoryOptions;
   /** All events in the order in which servers receive them, by position. */
-  readonly #events = new Map<string, StoredEvent & { readonly timeMs: number }>();
+  readonly #events = new Map<string, StoredEvent & { readonly timeMs: number; readonly index: number }>();
   /** Events of this server that it has sent, but not received yet. */
   readonly #sent = new Map<number, StoredEvent>();
   /** For each server the number of its latest event that was deleted. */
@@ -54,6 +60,7 @@ export class History {
   readonly #sessions = new Map<string, Session & { readonly timeMs: number }>();
   #position = "";
   #lastNumber = 0;
+  #lastIndex = 0;
 
   constructor(options: HistoryOptions) {
     this.#options = options;
@@ -84,7 +91,7 @@ export class History {
     this.#received.set(event.from, event.number);
     if (event.from === this.#options.server) this.#sent.delete(event.number);
     this.#position = `${event.from}:${event.number}`;
-    this.#events.set(this.#position, { ...event, timeMs });
+    this.#events.set(this.#position, { ...event, timeMs, index: ++this.#lastIndex });
     for (const [position, { from, number }] of expired(this.#events, timeMs - this.#options.eventMs)) {
       this.#events.delete(position);
       this.#deleted.set(from, number);
@@ -118,21 +125,40 @@ export class History {
     // Middleware has admitted the client only to the namespace of its session.
     if (session === undefined || session.namespace !== namespace) return null;
     if (session.timeMs < this.#options.clock.nowMs() - this.#options.sessionMs) return null;
-    const [position = "", server = "", number = ""] = offset.split(" ");
+    const [, position = "", server = "", number = ""] = OFFSET.exec(offset) ?? [];
+    if (!this.#events.has(position) && !this.#wasDeleted(position)) return null;
+    const { rooms, changes } = session;
+    const followsClient = this.#follows(offset);
+    const followsConnect = this.#follows(changes?.connectedAt);
+    const followsLeave = this.#follows(changes?.leftAt);
+    const joinedAt = new Map(changes?.joinedAt);
+    const followsJoin = new Map(rooms.map((room) => [room, this.#follows(joinedAt.get(room))]));
+    const stored = [...this.#events].map(([next, event]) => [event, `${next} ${server} ${number}`] as const);
+    const sent = [...this.#sent.values()].map(
+      (event) => [event, `${this.#position} ${event.from} ${event.number}`] as const,
+    );
     const missedPackets: unknown[][] = [];
-    const add = (event: StoredEvent, newOffset: string): void => {
-      const isKnown = event.from === server && event.number <= Number(number);
-      if (isKnown || event.namespace !== namespace || !isFor(event.target, session.rooms)) return;
+    for (const [event, newOffset] of [...stored, ...sent]) {
+      if (event.namespace !== namespace || !followsClient(event) || !followsConnect(event)) continue;
+      const { rooms: targets, except = [] } = event.target;
+      if (targets.length > 0 && !targets.some((room) => followsJoin.get(room)?.(event))) continue;
+      if (except.some((room) => followsJoin.get(room)?.(event))) continue;
+      // The room that the socket has left since might be one that the event excludes.
+      if (except.length > 0 && !followsLeave(event)) return null;
       missedPackets.push([...event.data, newOffset]);
-    };
-    let isMissed = this.#wasDeleted(position);
-    for (const [next, event] of this.#events) {
-      if (isMissed) add(event, `${next} ${server} ${number}`);
-      if (next === position) isMissed = true;
     }
-    if (!isMissed) return null;
-    for (const event of this.#sent.values()) add(event, `${this.#position} ${event.from} ${event.number}`);
     return { ...session, missedPackets };
+  }
+
+  /**
+   * Returns a test of whether an event came after an offset. A position that is not stored precedes all stored events, and
+   * an event that this server has sent but not received follows all positions.
+   */
+  #follows(offset = ""): (event: StoredEvent & { readonly index?: number }) => boolean {
+    const [position = "", server, number] = offset.split(" ");
+    const lastIndex = this.#events.get(position)?.index ?? 0;
+    return ({ index = Number.POSITIVE_INFINITY, from, number: own }) =>
+      index > lastIndex && !(from === server && own <= Number(number));
   }
 
   /**
@@ -141,12 +167,9 @@ export class History {
    */
   #wasDeleted(position: string): boolean {
     const [server = "", number] = position.split(":");
-    return Number(number) <= (this.#deleted.get(server) ?? 0);
+    return Number(number) <= (this.#deleted.get(server) ?? Number.NEGATIVE_INFINITY);
   }
 }
-
-const isFor = ({ rooms, except = [] }: Target<Room[]>, joined: readonly Room[]): boolean =>
-  (rooms.length === 0 || rooms.some((room) => joined.includes(room))) && !except.some((room) => joined.includes(room));
 
 /** Returns the oldest entries, up to a time. */
 function* expired<Value extends { readonly timeMs: number }>(

@@ -22,6 +22,17 @@ export interface Session {
   readonly pid: string;
   readonly rooms: readonly Room[];
   readonly data: unknown;
+  /** Missing if the socket was never in a room. */
+  readonly changes?: RoomChanges<readonly (readonly [Room, string])[]> | undefined;
+}
+
+/** The offsets that the server of a socket had when the socket's rooms changed. See `History`. */
+export interface RoomChanges<Joins = Map<Room, string>> {
+  readonly connectedAt: string;
+  /** For each room that the socket is in. */
+  readonly joinedAt: Joins;
+  /** The most recent time at which the socket left a room. */
+  leftAt: string;
 }
 
 /** Sent to all other servers. */

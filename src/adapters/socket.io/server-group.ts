@@ -82,6 +82,11 @@ export class ServerGroup {
     return this.#closing.signal.aborted;
   }
 
+  /** See `History.offset`. Null if clients can't recover their sessions. */
+  get offset(): string | null {
+    return this.#history?.offset ?? null;
+  }
+
   addNamespace(name: string, handle: (request: Request, replies: Replies) => void): void {
     this.#handlers.set(name, handle);
   }
