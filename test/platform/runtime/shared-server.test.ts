@@ -27,6 +27,7 @@ import {
   uncaught,
 } from "../../support/network.ts";
 import { afterTest, suite } from "../../support/suite.ts";
+import { collectWarningsStartingWith } from "../../support/warnings.ts";
 
 const test = suite("runtime: shared server");
 const servers: Server[] = [];
@@ -129,6 +130,22 @@ for (const isFirst of [true, false]) {
     assert.equal(gateway.accepted.all, []);
   });
 }
+
+test("a connection that is reset right after its request causes no warning", async () => {
+  const server = createServer();
+  const port = await listening(server);
+  const warnings = collectWarningsStartingWith("");
+  const gateway = await attach(server, "/reset");
+  const upgraded = once(server, "upgrade");
+  server.on("upgrade", () => {});
+  const socket = net.connect(port, "127.0.0.1").on("error", () => {});
+  await once(socket, "connect");
+  socket.write(["GET /reset HTTP/1.1", ...UPGRADE, "", ""].join("\r\n"), () => socket.resetAndDestroy());
+  await upgraded;
+  await open(`ws://127.0.0.1:${port}/reset`);
+  await gateway.listener.close();
+  assert.equal(warnings, []);
+});
 
 test.slow("Socket.IO does not close the connection of a gateway as an unanswered upgrade", async () => {
   const { Server: SocketIo } = await import("socket.io");

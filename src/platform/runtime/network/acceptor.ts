@@ -12,7 +12,7 @@ import type { AcceptedSocket, ListenOptions } from "../environment.ts";
 import { warn } from "../process/warning.ts";
 import { getTlsGroups } from "./client-hello.ts";
 import { ONLY_PAGES } from "./connect-failure.ts";
-import { channelOf } from "./exposure.ts";
+import { channelOf, isReset } from "./exposure.ts";
 import { limitInput } from "./input-limits.ts";
 import { findHostDenial, isAllowedOrigin, warnOfOrigin } from "./origins.ts";
 import { REJECTION_STATUS } from "./pages.ts";
@@ -143,7 +143,7 @@ export class Acceptor {
       return [403, "origin not allowed"];
     }
     if (!needsTls(this.#options.security, channel)) return null;
-    warn("page-without-tls", describePlainText(channel));
+    if (!isReset(request.socket)) warn("page-without-tls", describePlainText(channel));
     return [REJECTION_STATUS["plain-text"], "TLS required"];
   }
 

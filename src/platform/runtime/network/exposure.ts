@@ -53,6 +53,10 @@ function addressOf(socket: Socket): string | null {
   return isTcp && socket.remoteAddress ? normalAddress(socket.remoteAddress) : null;
 }
 
+/** Whether the other side has reset a connection. Its address is then lost, so it looks like that of a Unix socket. */
+export const isReset = ({ destroyed, localAddress, remoteAddress }: Socket): boolean =>
+  destroyed || (localAddress !== undefined && !remoteAddress);
+
 /**
  * Tests `encrypted` instead of the class, because Bun has another class for HTTPS sockets. Also checks for a
  * certificate, because on Deno a socket without one can be `authorized`.

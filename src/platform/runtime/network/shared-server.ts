@@ -99,8 +99,9 @@ function listenForUpgrades(server: Server, path: string, accept: UpgradeListener
       // Wait for the program's listeners, so that a connection never gets two responses.
       runSoon(() => {
         if (stream.writable && request.socket.bytesWritten === bytesWritten) return accept(request, stream, head);
+        // After an error, such as a reset by the client, no listener is to blame.
+        if (!stream.errored) onTaken();
         stream.destroy();
-        onTaken();
       });
     } else if (stream.writable && listUpgradePaths(server).every((one) => one !== undefined && one !== requested)) {
       // The server has given the connection up, and no other listener would close it.
