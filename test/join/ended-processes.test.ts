@@ -124,4 +124,20 @@ test.skipIf(NO_SHELL)("a copy of a socket does not prove that its process has en
   assert.equal([...watch.ended], []);
 });
 
+test.skipIf(process.platform === "linux" ? null : "only Linux has containers")(
+  "a missing socket does not prove the end of a process in a container with a boot id of its own",
+  async () => {
+    const folder = createFolder();
+    afterTest(await registerProcess(folder, "runs"));
+    const file = path.join(folder, "live.runs");
+    const container = { bootId: "other", scope: "other", pidScope: "other", isLocal: true };
+    fs.writeFileSync(file, JSON.stringify({ ...JSON.parse(fs.readFileSync(file, "utf8")), ...container }));
+    fs.rmSync(`${file}.socket`);
+    const watch = new FolderProcesses(folder);
+    await watch.look();
+    watch.close();
+    assert.equal([...watch.ended], []);
+  },
+);
+
 test.run();

@@ -412,7 +412,7 @@ test.skipIf(process.platform === "linux" ? null : "only Linux has containers")(
     await changeOwner(folder, { pid: 2 ** 30, pidScope: "another PID namespace" });
     assert.match(await lockFolder(folder).then(String, String), "can't determine whether that still runs");
     await changeOwner(folder, { bootId: "an earlier boot", scope: "an earlier boot", isLocal: true });
-    assert.is(await codeOf(lockFolder(folder)), "resolved");
+    assert.is((await lockFolder(folder)).hasSeenOwnerEnd, false, "a container can have a boot id of its own");
   },
 );
 

@@ -50,7 +50,11 @@ export interface Owner {
   readonly isLocal: boolean;
 }
 
-type State = "running" | "dead" | "unknown";
+/**
+ * `presumed-dead`: the owner's socket is gone, and the owner had another boot id. Usually the host has rebooted, but a
+ * container that still runs can also have a boot id of its own.
+ */
+type State = "running" | "dead" | "presumed-dead" | "unknown";
 
 /** The types of local file systems on Linux (statfs(2)). Any other type might be a network file system. */
 const LOCAL_TYPES: ReadonlySet<number> = new Set([
@@ -164,6 +168,7 @@ export async function ownerState(folder: string, owner: Owner, isCopy = false): 
     if (pidScope !== "" && pidScope === (await scopeOf(folder, false))) return processState(owner);
     const ownBootId = await readBootId();
     if (bootId === "" || ownBootId === "" || bootId === ownBootId) return "unknown";
+    return owner.isLocal && (await isLocal(folder)) ? "presumed-dead" : "unknown";
   }
   return isInScope || (owner.isLocal && (await isLocal(folder))) ? "dead" : "unknown";
 }

@@ -192,7 +192,10 @@ async function listGenerations(folder: string): Promise<number[]> {
 }
 
 interface StaleLock {
-  /** A lock file is "invalid" if it is damaged or a copy. The process that wrote it might still run. */
+  /**
+   * A lock file is "invalid" if it is damaged or a copy, or if its owner is only presumed dead. The process that wrote it
+   * might still run, and then stops because its lock file is gone.
+   */
   readonly state: "dead" | "invalid";
   /** The lock file, and the socket of its owner. */
   readonly files: readonly string[];
@@ -228,9 +231,9 @@ async function inspectContent(folder: string, file: string, content: string): Pr
   if (owner === null) return { state: "invalid", files: [file] };
   const isCopy = JSON.parse(content).inode !== (await readInode(file));
   const state = await ownerState(folder, owner, isCopy);
-  if (state !== "dead") return { state, owner };
+  if (state === "running" || state === "unknown") return { state, owner };
   const files = owner.socket === null ? [file] : [file, path.join(folder, owner.socket)];
-  return { state: isCopy ? "invalid" : "dead", files };
+  return { state: state === "dead" && !isCopy ? "dead" : "invalid", files };
 }
 
 async function readIfPresent(file: string): Promise<string | null> {
