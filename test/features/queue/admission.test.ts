@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
+import type { AssignedJob } from "../../../src/features/queue/protocol.ts";
 import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { suite } from "../../support/suite.ts";
 import { LIMITS, TestQueues } from "./test-queues.ts";
@@ -101,6 +102,26 @@ test("a queue is held back while its next job would begin a flow of a held-back 
   leaveFree(machine, 5_000);
   assert.is(machine.take("t", "other"), null);
   assert.equal(machine.query("status", { queue: "other" }).heldBackBy, { queue: "q", quota: "disk" });
+});
+
+/** Lets one job in each `from` wait for a new child in `to`. Returns the queues that can then start a job without capacity. */
+function findStartable(...waits: (readonly [from: string, to: string])[]): string[] {
+  const machine = new TestQueues();
+  for (const [from, to] of waits) machine.pushWith(`parent ${from}${to}`, {}, from);
+  const parents = waits.map(([from], i) => machine.take(`parent ${i}`, from) as AssignedJob);
+  for (const [i, [from, to]] of waits.entries()) {
+    const parent = machine.taken(parents[i] as AssignedJob);
+    machine.command("waitForChildren", { ...parent, queue: from, descendants: [toChild(`${from}${to}`, to)] });
+  }
+  leaveFree(machine, 5_000);
+  return [...new Set(waits.flat())].filter((queue) => machine.countJobs(queue) > 0).sort();
+}
+
+test("held-back queues run the children of other queues only if they wait for each other", () => {
+  assert.equal(findStartable(["a", "b"], ["b", "a"]), ["a", "b"]);
+  assert.equal(findStartable(["a", "b"], ["b", "c"], ["c", "a"]), ["a", "b", "c"]);
+  assert.equal(findStartable(["x", "a"], ["x", "b"], ["a", "b"], ["b", "a"]), ["a", "b"], "behind older children");
+  assert.equal(findStartable(["a", "b"], ["b", "c"], ["c", "d"]), ["d"], "a chain drains from its end");
 });
 
 test("within one flow, grandchildren and their parent go before the children that might add more", () => {

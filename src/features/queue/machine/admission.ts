@@ -38,8 +38,9 @@ export function findRestriction(queue: QueueState, quota: QuotaReader, taken = 0
     });
     if (shortage === null) continue;
     const hold = { queue: owner, quota: shortage.isDisk ? "disk" : "memory" } as const;
-    if (owner === name) return { hold, lists: [ownWork] };
     const lists = [ownWork, foreignWork];
+    // The children of other queues are new work for this queue, unless its own work can't finish without them.
+    if (owner === name) return { hold, lists: state.begun.isInCycle(name) ? lists : [ownWork] };
     return { hold: lists.some(({ all }) => all.has(next as OpenJob)) ? null : hold, lists };
   }
   return null;

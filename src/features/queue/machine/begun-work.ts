@@ -58,9 +58,21 @@ export class BegunWork {
   /** By queue and group: the number of ordered jobs with begun work that wait for an earlier job, and that job's flow. */
   readonly #waitingCounts = new Map<string, number>();
   readonly #awaitedFlows = new Map<string, number>();
+  /**
+   * For each queue: the other queues that wait for it, each with a number of children. A child counts while it is in
+   * `foreignWork`, or has children itself.
+   */
+  readonly #waitingQueues = new Map<string, Map<string, number>>();
 
   sizeOf(queue: string): Growth {
     return this.#sizes.get(queue) ?? NO_WORK;
+  }
+
+  /** Whether a queue waits for children in a queue that, directly or through further queues, waits for children in it. */
+  isInCycle(queue: string): boolean {
+    const waiting = new Set(this.#waitingQueues.get(queue)?.keys());
+    for (const other of waiting) for (const next of this.#waitingQueues.get(other)?.keys() ?? []) waiting.add(next);
+    return waiting.has(queue);
   }
 
   /** Call this after the other indexes of the queue are updated. */
@@ -84,13 +96,14 @@ export class BegunWork {
       if (children) this.#countSize(queue.name, children.outcomeBytes, children.payloadBytes, sign);
     }
     if (journal?.packed) this.#countSize(queue.name, nextRunBytesOf(journal), 0, sign);
+    if (children !== undefined) this.#countWaitingQueue(queue, job, sign);
     if (job.isBehind && options.ordered && (owner !== null || hasSteps(job) || children?.outcomeBytes))
       addToCount(this.#waitingCounts, joinNames(queue.name, groupOf(job)), sign);
     if (job.isBehind || stateOf(job) !== "waiting") return;
     const isPushed = !hasOwnWork && owner === null;
     if (isPushed && sign === 1) this.#pushed.set(job, queue);
     else if (isPushed) this.#pushed.delete(job);
-    if (!isPushed || this.#begunFlows.has(flowOf(job))) listJob(queue, job, sign);
+    if (!isPushed || this.#begunFlows.has(flowOf(job))) this.#listJob(queue, job, sign);
   }
 
   /** The first job of an ordered group counts as begun while begun work waits for it, so that it is not held back. */
@@ -117,12 +130,21 @@ export class BegunWork {
     const beforeFlow = { options: {}, serial: flow - 0.5 };
     for (const [job, queue] of this.#pushed.entries(beforeFlow)) {
       if (flowOf(job) !== flow) break;
-      listJob(queue, job as OpenJob, sign);
+      this.#listJob(queue, job as OpenJob, sign);
     }
   }
-}
 
-function listJob(queue: Queue, job: OpenJob, sign: 1 | -1): void {
-  const isOwn = hasSteps(job) || job.children !== undefined || (job.parent?.hasAncestorInQueue ?? true);
-  (isOwn ? queue.ownWork : queue.foreignWork).update(job, sign);
+  #listJob(queue: Queue, job: OpenJob, sign: 1 | -1): void {
+    const isOwn = hasSteps(job) || job.children !== undefined || (job.parent?.hasAncestorInQueue ?? true);
+    (isOwn ? queue.ownWork : queue.foreignWork).update(job, sign);
+    if (!isOwn) this.#countWaitingQueue(queue, job, sign);
+  }
+
+  #countWaitingQueue({ name }: Queue, { parent }: OpenJob, sign: 1 | -1): void {
+    if (parent === undefined || parent.hasAncestorInQueue) return;
+    const counts = this.#waitingQueues.get(name) ?? new Map<string, number>();
+    addToCount(counts, parent.queue, sign);
+    if (counts.size > 0) this.#waitingQueues.set(name, counts);
+    else this.#waitingQueues.delete(name);
+  }
 }

@@ -59,8 +59,9 @@ const PADDING = ".".repeat(1_024);
 type JobAction = "retry" | "remove" | "cancel" | "changeDelay" | "updateData" | "changePriority";
 
 interface Mix {
-  /** The roots of flows are added to the first queue. */
   readonly queues: readonly [string, ...string[]];
+  /** If true, the roots of flows are added to all queues, which then wait for each other. Otherwise only to the first. */
+  readonly hasCrossedFlows?: boolean;
   /**
    * The share of jobs that have children, the probability that `setLimits` sets each limit, and the share of attempts
    * that fail.
@@ -78,7 +79,13 @@ export const createQueueGroupWorkload: CreateFeatureWorkload = (context) =>
   new GroupWorkload(context, { queues: ["tenants"], flowShare: 0.05, limitShare: 0.6, failureShare: 0.25 });
 
 export const createQueueFlowWorkload: CreateFeatureWorkload = (context) =>
-  new GroupWorkload(context, { queues: ["flows", "flows 2"], flowShare: 0.7, limitShare: 0.1, failureShare: 0.4 });
+  new GroupWorkload(context, {
+    queues: ["flows", "flows 2"],
+    hasCrossedFlows: context.prng.chance(0.5),
+    flowShare: 0.7,
+    limitShare: 0.1,
+    failureShare: 0.4,
+  });
 
 export const createQueueBurstWorkload: CreateFeatureWorkload = (context) =>
   new GroupWorkload(context, {
@@ -327,7 +334,8 @@ class GroupWorkload implements FeatureWorkload {
   async #push(worker: Worker): Promise<void> {
     const { prng } = worker;
     if (this.#model.openJobs >= MAX_OPEN_JOBS) return;
-    const queue = getQueue(worker, this.#mix.queues[0]);
+    const { queues: names, hasCrossedFlows } = this.#mix;
+    const queue = getQueue(worker, hasCrossedFlows ? prng.pick(names) : names[0]);
     if (prng.chance(0.1)) {
       // Adds a flow that has the same child twice. The cluster notices this only after it has added other jobs of the
       // flow, so it has to undo them.

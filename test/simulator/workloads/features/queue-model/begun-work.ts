@@ -21,6 +21,8 @@ export class BegunWork {
   readonly full: ReadonlySet<string>;
   /** The roots of the first jobs of the ordered groups in which begun work waits. */
   readonly #awaited = new Set<ModelJob>();
+  /** The children for which a parent in another queue waits, and which are ready to start or have children themselves. */
+  readonly #foreignChildren: readonly ModelJob[];
 
   /** @param jobs the unfinished jobs */
   constructor(jobs: readonly ModelJob[], isBehind: (job: ModelJob) => boolean) {
@@ -28,6 +30,22 @@ export class BegunWork {
     const ordered = jobs.filter(({ options }) => options.ordered).sort((a, b) => a.order - b.order);
     for (const job of ordered.filter((one) => ownersOf(one).length > 0 && isBehind(one)))
       this.#awaited.add(rootOf(ordered.find((one) => one.queue === job.queue && groupOf(one) === groupOf(job)) ?? job));
+    const isReady = (job: ModelJob): boolean => job.state === "waiting" && !isBehind(job) && this.isBegun(job);
+    this.#foreignChildren = jobs.filter(
+      (job) => job.parent !== null && !job.above.includes(job.queue) && (job.children.length > 0 || isReady(job)),
+    );
+  }
+
+  /** Returns true if a queue waits for children in another queue, and that queue in turn, at last, waits for it. */
+  isInCycle(queue: string): boolean {
+    const awaited = new Set<string>();
+    const visit = (from: string): void => {
+      for (const child of this.#foreignChildren) {
+        if (child.parent?.queue === from && awaited.size < awaited.add(child.queue).size) visit(child.queue);
+      }
+    };
+    visit(queue);
+    return awaited.has(queue);
   }
 
   /** Returns true if a job continues the work of any queue. */

@@ -142,7 +142,8 @@ export class StartChecker {
    */
   #findRestriction(work: BegunWork | null): ((job: ModelJob) => boolean) | null {
     if (work === null) return null;
-    if (work.full.has(this.name)) return (job) => work.isOwnWork(job);
+    if (work.full.has(this.name))
+      return work.isInCycle(this.name) ? (job) => work.isBegun(job) : (job) => work.isOwnWork(job);
     const isHolding = (job: ModelJob) => hasAncestorIn(job, work.full) && job === this.#nextJobOf(groupOf(job));
     return this.#readyJobs().some(isHolding) ? (job) => work.isBegun(job) : null;
   }
