@@ -89,6 +89,28 @@ test.virtual.slow("the kept log stays within maxLogBytes, and shrinks when the d
   }),
 );
 
+test.virtual(
+  "a leader keeps more log for a slow follower if the backlog is large, but not more than its disk allows",
+  () =>
+    withNodes({}, async (hosts) => {
+      const { client, diskOf, bytesOf } = await start(hosts, THREE);
+      const [leader, follower] = await hosts.byRole();
+      const flow = async (count: number): Promise<void> => {
+        for (let i = 0; i < count; i++) await client.put("key", DATA.repeat(5));
+      };
+      await fill(client.queue("backlog"), 400);
+      diskOf(follower).freeBytes = 0;
+      await flow(60);
+      assert.ok(bytesOf(leader, "wal-") > 2 * MAX_LOG_BYTES, `${bytesOf(leader, "wal-")}`);
+      diskOf(leader).freeBytes = 4 * MAX_LOG_BYTES;
+      for (let i = 0; i < 18; i++) {
+        await flow(5);
+        const [logBytes, { freeBytes }] = [bytesOf(leader, "wal-"), diskOf(leader)];
+        assert.ok(logBytes < freeBytes + MAX_LOG_BYTES, `${logBytes} bytes leave ${freeBytes}`);
+      }
+    }),
+);
+
 test.virtual.slow(
   "a lone node keeps no log that a snapshot covers, and writes a snapshot before its log fills a small disk",
   () =>

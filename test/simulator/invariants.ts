@@ -45,6 +45,7 @@ export const INVARIANTS = {
   // Snapshots
   "snapshot-exact":
     "A snapshot holds the state and the configuration that every node has at the same index (section 7).",
+  "copies-finish": "A new node needs one copy of a snapshot, as long as its link is faster than the flow of jobs.",
   "compaction-safety": "Entries leave the log only once a durable snapshot covers them (section 7).",
 
   // Payloads

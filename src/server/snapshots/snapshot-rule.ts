@@ -10,7 +10,7 @@
 import { type SnapshotSizes, totalBytesOf } from "../../storage/index.ts";
 import { getFreeBytes, isAlone, type NodeContext } from "../context.ts";
 
-/** A snapshot is due when the applied log after the newest snapshot has reached this share of `logCapacityBytes`. */
+/** A snapshot is due when the applied log after the newest snapshot has reached this share of `#logCapacityBytes`. */
 const LOG_SHARE = 0.75;
 /** The bytes of a snapshot that a node stores per millisecond, on its own disk and in a database. */
 const DISK_BYTES_PER_MS = 300_000;
@@ -70,26 +70,35 @@ export class SnapshotRule {
   #encodingMs = 0;
   /** The pause until the next attempt; null unless the most recent attempt has failed. */
   #retryMs: number | null = null;
-  #logCapacityBytes: number;
+  /** The size at which the log would be as large as the free space that it leaves, by the most recent measurement. */
+  #logSpaceBytes = Number.POSITIVE_INFINITY;
 
   constructor(context: RuleContext) {
     this.#context = context;
     this.#last = this.mark();
     this.#counted = this.#withStoredSizes(this.#last);
-    this.#logCapacityBytes = context.limits.maxLogBytes;
   }
 
-  /** Like `getFreeBytes`, but also updates `logCapacityBytes`. */
+  /** Like `getFreeBytes`, but also updates the space that the log may take. */
   async measureFreeBytes(): Promise<number> {
-    const { limits, wal } = this.#context;
     const freeBytes = await getFreeBytes(this.#context);
-    this.#logCapacityBytes = Math.min(limits.maxLogBytes, (freeBytes + wal.bytes) / 2);
+    this.#logSpaceBytes = (freeBytes + this.#context.wal.bytes) / 2;
     return freeBytes;
   }
 
   /** The size that the log may have: `maxLogBytes`, but no more than it leaves free on the disk. */
-  get logCapacityBytes(): number {
-    return this.#logCapacityBytes;
+  get #logCapacityBytes(): number {
+    return Math.min(this.#context.limits.maxLogBytes, this.#logSpaceBytes);
+  }
+
+  /**
+   * The size of the log that a leader keeps for a follower that is behind, or that copies a snapshot. Beyond twice the
+   * snapshot with its payload files, a new snapshot is faster. With less, the copy of a busy backlog would never finish.
+   */
+  get followerLogBytes(): number {
+    const { limits, store } = this.#context;
+    const snapshotBytes = store.latest === null ? 0 : totalBytesOf(store.latest);
+    return Math.min(Math.max(limits.maxLogBytes, 2 * snapshotBytes), this.#logSpaceBytes);
   }
 
   /**

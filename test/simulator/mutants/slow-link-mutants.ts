@@ -4,6 +4,19 @@ import type { Mutant } from "./mutant.ts";
 
 export const SLOW_LINK_MUTANTS: readonly Mutant[] = [
   {
+    name: "kept-log-ignores-payloads",
+    rule: "The log that a leader keeps during the copy of a snapshot grows with the payload files.",
+    profile: "slow-links",
+    caughtBy: ["copies-finish"],
+    edits: [
+      {
+        file: "server/snapshots/snapshot-rule.ts",
+        find: "? 0 : totalBytesOf(store.latest)",
+        replace: "? 0 : store.latest.bytes",
+      },
+    ],
+  },
+  {
     name: "entries-not-paced",
     rule: "Entries are split and paced, so that heartbeats do not wait behind them.",
     profile: "slow-links",

@@ -52,6 +52,11 @@ export function slowDown(
   return `${layout}: ${mbit} Mbit/s, bursts of ${burstBytes} bytes, round trips of ${Math.round(2 * delayMs)} ms`;
 }
 
+/** Gives each link between two of these hosts this bandwidth, which it shares with no other link. */
+export function limitEachLink(network: SimulatedNetwork, hosts: readonly string[], bytesPerMs: number): void {
+  for (const from of hosts) for (const to of hosts) network.route(from, to).bottleneck = new Bottleneck(bytesPerMs, 0);
+}
+
 export const toValue = (number: number, bytes: number): string => `<value ${number}>`.padEnd(bytes, ".");
 
 /** Creates large values, and checks that none of them crosses a connection twice in one direction. */

@@ -1,6 +1,8 @@
 /**
  * The profile `slow-links`: a cluster with the default settings, whose links are slow for the whole run. Clients send
  * large values, and one of them holds a lock. A slow link may only make their calls slower.
+ *
+ * In some runs, a node with an empty disk instead copies a backlog, while jobs flow through it.
  */
 
 import { Client } from "../../../src/features/client.ts";
@@ -19,7 +21,7 @@ import { getVirtualClock, Process } from "../engine/process.ts";
 import { Scheduler } from "../engine/scheduler.ts";
 import { RunLog } from "../run-log.ts";
 import type { SimulationOptions, SimulationResult } from "../types.ts";
-import { LargeValues, type Layout, SUDDEN_MBIT, slowDown } from "./network.ts";
+import { LargeValues, type Layout, limitEachLink, SUDDEN_MBIT, slowDown } from "./network.ts";
 import { mirror, OPERATIONS } from "./operations.ts";
 
 const CLIENTS = ["holder", "contender", "executor"];
@@ -28,6 +30,10 @@ const CLOCK_RATES = { min: 0.995, max: 1.005 };
 const SMALL_LOG = { ...DEFAULT_LIMITS, maxLogBytes: 512 * 1024, maxSegmentBytes: 64 * 1024 };
 const OPERATIONS_PER_CLIENT = 2;
 const LAST_BYTES = 900_000;
+const BACKLOG_CHANCE = 0.1;
+const JOB_BYTES = 50_000;
+/** The links of a run with a backlog have 5 Mbit/s. */
+const BACKLOG_BYTES_PER_MS = 625;
 const MAX_RUN_MS = 3_600_000;
 const POLL_MS = 100;
 /** The numbers of the faults, see `SimulationOptions.faults`. */
@@ -51,6 +57,8 @@ class SlowLinksSimulation {
   readonly #values: LargeValues;
   readonly #ids: readonly string[];
   readonly #losesFollower: boolean;
+  readonly #copiesBacklog: boolean;
+  #fetchedSnapshots = 0;
   readonly #nodes = new Map<string, Node>();
   /** The leader that must not be replaced; null before all nodes know it, and after it was killed. */
   #stableLeader: string | null = null;
@@ -65,6 +73,7 @@ class SlowLinksSimulation {
     this.#network = new SimulatedNetwork(this.#scheduler, this.#prng.fork());
     this.#values = new LargeValues(this.#log.report);
     this.#losesFollower = this.#prng.chance(0.2);
+    this.#copiesBacklog = new Prng(options.seed + 2 ** 30).chance(BACKLOG_CHANCE);
     const size = this.#prng.pick([3, 3, 5]);
     this.#ids = Array.from({ length: options.nodes ?? size }, (_, i) => `n${i + 1}`);
   }
@@ -75,7 +84,7 @@ class SlowLinksSimulation {
     const tick = (): void => void this.#scheduler.schedule(POLL_MS, "workload", null, tick);
     tick();
     let isDone = false;
-    this.#takeSteps().then(
+    (this.#copiesBacklog ? this.#copyBacklog() : this.#takeSteps()).then(
       () => {
         isDone = true;
       },
@@ -127,6 +136,32 @@ class SlowLinksSimulation {
     await this.#untilReplicating(leader, executor.put("last", this.#values.create(LAST_BYTES)));
     await this.#replaceLeader(leader);
     await handedOver;
+  }
+
+  /** Lets a follower lose its disk, and copy a backlog that is several times as large as the log. */
+  async #copyBacklog(): Promise<void> {
+    const prng = this.#prng;
+    const leader = await this.#startCluster();
+    const queue = this.#connect("producer").queue("backlog", { defaultJobOptions: { removeOnComplete: true } });
+    this.#values.isChecked = false;
+    for (let left = 60 + prng.below(40); left > 0; left--) await queue.push(this.#values.create(JOB_BYTES));
+    const follower = prng.pick(this.#ids.filter((id) => id !== leader));
+    if (!this.#isAllowed(Fault.follower) || !this.#isAllowed(Fault.slowLinks)) return;
+    this.#kill(Fault.follower, follower);
+    const load = prng.between(0.3, 0.6);
+    limitEachLink(this.#network, this.#ids, BACKLOG_BYTES_PER_MS);
+    this.#log.addFault(Fault.slowLinks, "slow-link", `5 Mbit/s, of which jobs take ${Math.round(100 * load)} %`);
+    this.#fetchedSnapshots = 0;
+    let isCopying = true;
+    const flow = async (): Promise<void> => {
+      while (isCopying) {
+        const paced = this.#sleep(JOB_BYTES / (load * BACKLOG_BYTES_PER_MS));
+        await queue.push(this.#values.create(JOB_BYTES));
+        await (await queue.take()).ack();
+        await paced;
+      }
+    };
+    await Promise.all([flow(), this.#catchUp(follower, new MemoryDisk()).then(() => (isCopying = false))]);
   }
 
   /** Waits until the followers have all entries before the last write, or that write has ended. */
@@ -211,7 +246,7 @@ class SlowLinksSimulation {
     const onEvent = (event: NodeEvent): void => void (process.isAlive && this.#handleEvent(id, event));
     const options = { id, peers, cluster: CLUSTER, secret: "none", insecure: true, dataDir: "/", environment, onEvent };
     await joinWithHooks(options, {
-      limits: this.#losesFollower ? SMALL_LOG : DEFAULT_LIMITS,
+      limits: this.#losesFollower || this.#copiesBacklog ? SMALL_LOG : DEFAULT_LIMITS,
       recorder,
       onStart,
       onProcessStop: () => () => {},
@@ -222,6 +257,8 @@ class SlowLinksSimulation {
     const { coverage, report } = this.#log;
     countEvent(coverage, event, id === this.#stableLeader);
     this.#log.trace({ atMs: this.#scheduler.nowMs, process: id, type: "log", event });
+    if (event.type === "fetching-snapshot" && this.#copiesBacklog && ++this.#fetchedSnapshots > 1)
+      report("copies-finish", `${id} begins a second copy`);
     if (event.type === "handler-failed") report("no-unexpected-error", `an actor of ${id}: ${event.error}`);
     const isElection = event.type === "leader-elected" || event.type === "stepped-down";
     if (isElection && this.#stableLeader !== null) report("stable-leader", `${id} reports ${event.type}`);
