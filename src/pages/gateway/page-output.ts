@@ -6,11 +6,14 @@
  * flight. The rest is *held* here, where it can still be skipped. Responses overtake held items.
  */
 
+import { addToCount } from "../../platform/runtime/collections/counts.ts";
 import type { Clock, Socket } from "../../platform/runtime/environment.ts";
 import { MARK_BYTES, MIN_WINDOW_BYTES, Outbox, TO_PAGE_CODEC, type ToPage, wireBytesOf } from "../protocol.ts";
 
 /** With this much in the outbox, a page starts no requests. With this much held, items are skipped at once. */
 const CONGESTED_BYTES = 4 * 1024 * 1024;
+/** The held items are then reduced to this much, so that many items can arrive before the next search of them all. */
+const RELIEVED_BYTES = 0.75 * CONGESTED_BYTES;
 /** Items that are held for this long can be skipped. */
 const LATE_MS = 3_000;
 /** The window has grown by what the page has confirmed within about this time. */
@@ -52,6 +55,8 @@ interface HeldItem {
   readonly source: ItemSource;
   readonly sinceMs: number;
 }
+
+const heldBytesOf = ({ value }: Item): number => HELD_BYTES + value.length;
 
 /** Returns the bytes of a value that count toward the other users who get it. */
 const sharedBytesOf = ({ value }: Item, userCount: number): number => Math.floor(value.length * (1 - 1 / userCount));
@@ -117,7 +122,7 @@ export class PageOutput {
       const held = { item, userCount, source, sinceMs: this.#clock.nowMs() };
       this.#held.items.push(held);
       this.#count(held, 1);
-      if (this.#held.bytes > CONGESTED_BYTES) this.#skip(({ heldBytes }) => heldBytes);
+      if (this.#held.bytes > CONGESTED_BYTES) this.#skipCongested();
     }
   }
 
@@ -194,24 +199,51 @@ export class PageOutput {
    */
   #skipIfLate(): void {
     const { items, sources } = this.#held;
-    if (this.#clock.nowMs() - (items[0] as HeldItem).sinceMs <= LATE_MS) return;
+    const lateMs = this.#clock.nowMs() - LATE_MS;
+    if ((items[0] as HeldItem).sinceMs >= lateMs) return;
     const excessOf = ({ heldBytes, toleratedBytes }: ItemSource): number => Math.max(0, heldBytes - toleratedBytes);
-    const excess = [...sources].reduce((sum, source) => sum + excessOf(source), 0);
-    if (excess > this.#unconfirmedBytes) this.#skip(excessOf);
+    let excess = [...sources].reduce((sum, source) => sum + excessOf(source), 0);
+    if (excess <= this.#unconfirmedBytes) return;
+    const late = new Set(items.filter(({ sinceMs }) => sinceMs < lateMs).map(({ source }) => source));
+    const skipped = new Set<ItemSource>();
+    for (const source of this.#sortSources(excessOf)) {
+      if (late.size === 0 || excess <= this.#unconfirmedBytes) break;
+      skipped.add(source);
+      late.delete(source);
+      excess -= excessOf(source);
+    }
+    this.#skip(skipped);
   }
 
-  /** Skips the held items of only the largest source, so that a busy room causes no gap in a quiet one. */
-  #skip(sizeOf: (source: ItemSource) => number): void {
-    const largest = [...this.#held.sources].reduce((one, other) => (sizeOf(other) > sizeOf(one) ? other : one));
-    if (!largest.hasEnded()) largest.skip();
+  #skipCongested(): void {
+    const sizes = new Map<ItemSource, number>();
+    for (const { source, item } of this.#held.items) addToCount(sizes, source, heldBytesOf(item));
+    const skipped = new Set<ItemSource>();
+    let { bytes } = this.#held;
+    for (const source of this.#sortSources(({ heldBytes }) => heldBytes)) {
+      if (bytes <= RELIEVED_BYTES) break;
+      skipped.add(source);
+      bytes -= sizes.get(source) ?? 0;
+    }
+    this.#skip(skipped);
+  }
+
+  /** The largest sources are skipped first, so that a busy room causes no gap in a quiet one. */
+  #sortSources(sizeOf: (source: ItemSource) => number): ItemSource[] {
+    return [...this.#held.sources].sort((one, other) => sizeOf(other) - sizeOf(one));
+  }
+
+  /** Drops the held items of all these sources in one pass, because a page can have a thousand sources. */
+  #skip(sources: ReadonlySet<ItemSource>): void {
+    for (const source of sources) if (!source.hasEnded()) source.skip();
     this.#uncountedMs += SEARCH_MS * this.#held.items.length;
-    for (const held of this.#held.items) if (held.source === largest) this.#count(held, -1);
-    this.#held.items = this.#held.items.filter(({ source }) => source !== largest);
+    for (const held of this.#held.items) if (sources.has(held.source)) this.#count(held, -1);
+    this.#held.items = this.#held.items.filter(({ source }) => !sources.has(source));
   }
 
   #count({ item, userCount, source }: HeldItem, sign: 1 | -1): void {
     source.heldBytes += sign * wireBytesOf(item.value);
-    this.#held.bytes += sign * (HELD_BYTES + item.value.length);
+    this.#held.bytes += sign * heldBytesOf(item);
     this.#held.sharedBytes += sign * sharedBytesOf(item, userCount);
     if (source.heldBytes > 0) this.#held.sources.add(source);
     else this.#held.sources.delete(source);

@@ -182,7 +182,8 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
     ...USERS,
     caughtBy: ["pages-current"],
     edits: [
-      { file: OUTPUT, find: "excess > this.#unconfirmedBytes", replace: "excess > 0" },
+      { file: OUTPUT, find: "if (excess <= this.#unconfirmedBytes)", replace: "if (excess <= 0)" },
+      { file: OUTPUT, find: "|| excess <= this.#unconfirmedBytes", replace: "|| excess <= 0" },
       { file: OUTPUT, find: "Math.max(source.toleratedBytes, item.value.length)", replace: "source.toleratedBytes" },
     ],
   },
