@@ -1,6 +1,7 @@
 /** Dependencies, which `push` links to their parents, where they meet the other commands of the queue. */
 
 import * as assert from "uvu/assert";
+import { toEntries } from "../../../src/features/queue/caller/batches.ts";
 import type { Entry } from "../../../src/features/queue/machine/producers.ts";
 import type { DependencyRule } from "../../../src/features/queue/records.ts";
 import { suite } from "../../support/suite.ts";
@@ -137,6 +138,23 @@ test("obliterate deletes a job that has waited behind another job", () => {
   machine.command("pause", { queue: "q" });
   assert.is(machine.command("obliterate", { queue: "q", force: false }), "done");
   assert.equal(machine.ids("waiting"), []);
+});
+
+test("jobs in the short form are stored as if each had its own entry", () => {
+  const job = { ...ENTRY, createdAt: 7, at: 9, isFirst: true, name: "mail" };
+  const jobs = [job, { ...job, id: "named", delayMs: 5 }, { ...job, data: "1" }, job];
+  const [long, short] = [jobs, toEntries(jobs)].map((entries) => {
+    const machine = new TestQueues();
+    const pushed = machine.command("push", { queue: "q", ...LIMITS, isFromBullmq: true, jobs: entries });
+    return { jobs: pushed.map(({ id }) => machine.job(id)), taken: machine.takeAll() };
+  });
+  assert.equal([toEntries(jobs).length, short], [1, long]);
+});
+
+test("the short form fits more equal jobs than one batch has, as BullMQ's `FlowProducer` can add them", () => {
+  const jobs = toEntries(Array(1_200).fill(ENTRY));
+  const bounds = { ...LIMITS, maxItems: 10_000 };
+  assert.is(new TestQueues().command("push", { queue: "q", ...bounds, isFromBullmq: true, jobs }).length, 1_200);
 });
 
 test.run();
