@@ -17,7 +17,14 @@ import { rounded } from "./samples.ts";
 import { type Ask, createAsk } from "./socket.io/ask.ts";
 import { type Cost, readCost, subtract, subtractIdle, sum } from "./socket.io/costs.ts";
 import type { PagesFunctions, PagesOptions } from "./socket.io/pages-process.ts";
-import { type CrowdColumn, crowdText, type Figures, SYSTEMS, type System } from "./socket.io/results.ts";
+import {
+  type CrowdColumn,
+  crowdText,
+  type Figures,
+  SMALL_ROOM_SIZE,
+  SYSTEMS,
+  type System,
+} from "./socket.io/results.ts";
 import type { ServerFunctions, ServerOptions } from "./socket.io/server-process.ts";
 import { buildPackage, nextFolder, runProgram, withSystems } from "./systems.ts";
 
@@ -33,6 +40,12 @@ const options = createCommand("npm run bench -- socket.io")
   .option("--pages <n>", "the number of pages", integer(10, 100_000), 1_000)
   .option("--restart-pages <n>", "the number of pages whose server restarts", integer(10, 100_000), 2_000)
   .option("--rounds <n>", "the broadcasts in each room", integer(1, 1_000), 20)
+  .option(
+    "--warm-up <n>",
+    "the number of broadcasts in small rooms that each system sends first",
+    integer(0, 1_000_000),
+    10_000,
+  )
   .option("--idle-seconds <n>", "the duration of the idle crowd; 25 s cover one heartbeat", integer(1, 3_600), 25)
   .option("--only <text>", 'only the setups whose names contain a text, such as "Conclave:3" or ":1"', "")
   .option("--save <file>", "also write the results to a file, as JSON")
@@ -106,7 +119,7 @@ class Crowd {
 }
 
 async function measureCosts(crowd: Crowd): Promise<Pick<CrowdColumn, "all" | "leader">> {
-  const { pages, rounds, idleSeconds } = options;
+  const { pages, rounds, warmUp, idleSeconds } = options;
   const leaderIndex = await crowd.findLeader();
   const [all, leader]: [Figures, Figures] = [{}, {}];
   const add = (name: keyof Figures, costs: readonly Cost[], key: keyof Cost, divisor: number): void => {
@@ -129,6 +142,7 @@ async function measureCosts(crowd: Crowd): Promise<Pick<CrowdColumn, "all" | "le
   add("idle_cpu_us", subtractIdle(idle, withoutPages), "cpuUs", pages * idleSeconds);
 
   await crowd.pages("enterSmallRooms");
+  await crowd.pages("broadcast", "small", Math.ceil((warmUp * SMALL_ROOM_SIZE) / pages));
   all.missing = 0;
   for (const rooms of ["large", "small"] as const) {
     await crowd.pages("broadcast", rooms, 3);
