@@ -81,7 +81,7 @@ export const ACTOR_SCRIPTS: Scripts = {
 
     // A call is returned, and fails, until it is set aside.
     join("p", { pages: { forViewers: ["read"], volatile: true } });
-    save("a", { sent: [["room/b", "method", BYTES]] });
+    save("a", { sent: [["room/b", "method", BYTES, "ann"]] });
     for (let i = -9; i < MAX_FAILURES; i++) {
       for (const { name, id, failures } of take("p")) {
         if (i < 0) call("returnCalls", { executor: "p", name, ids: [id] });

@@ -103,6 +103,7 @@ export const QUEUE_SCRIPTS: Scripts = {
     await undoSteps(log);
     for (const ms of [1_100, DAY_MS, 30 * DAY_MS]) log.tick(ms);
     holdBack(log);
+    waitForEachOther(log);
   },
 
   /** Work that needs more than one command. */
@@ -348,6 +349,19 @@ function holdBack(log: ScriptedLog): void {
     }
     if (round > 14) log.tick(200);
   }
+}
+
+/** Two queues are held back by their children in each other, and run these children. */
+function waitForEachOther(log: ScriptedLog): void {
+  const [left, right] = [openQueue(log, "left"), openQueue(log, "right")];
+  log.setQuota(1_000_000);
+  for (const { push } of [left, right]) push({ id: "parent" });
+  for (const job of [...left.take(), ...right.take()]) {
+    const { queue, call } = job.queue === left.queue ? right : left;
+    call("waitForChildren", { ...job, descendants: times(300, (i) => ({ ...CHILD, queue, id: `${i}` })) });
+  }
+  for (let i = 0; i < 2; i++) log.setQuota(log.state.stateBytes + 25_000);
+  for (const { take, ack } of [left, right]) take().forEach(ack);
 }
 
 /** A filter matches a part of a reason, or of its pattern, in which ids and numbers are `*`. */
