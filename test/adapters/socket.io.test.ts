@@ -454,7 +454,7 @@ test("a client that sends an earlier offset gets no event from before it connect
       const afterJoin = ["after the join", "after the join"];
       assert.equal(await replay(client, a, b, offset), afterJoin);
       assert.equal(await replay(client, b, a, offset), afterJoin, "the session keeps its joins");
-      assert.is(await replay(client, a, b, "nobody:0 nobody 0"), null);
+      assert.is(await replay(client, a, b, "unknown:0 unknown 0"), null);
     },
     RECOVERY,
   ));

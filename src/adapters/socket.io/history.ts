@@ -47,6 +47,8 @@ const MAX_EVENTS = 100_000;
 /** A position, the id of a server, and a number. The length is limited, because each missed event repeats the last two. */
 const OFFSET = /^(\S{1,64}) (\S{1,64}) (\d{1,16})$/;
 
+const positionOf = ({ from, number }: StoredEvent): string => `${from}:${number}`;
+
 export class History {
   readonly #options: HistoryOptions;
   /** All events in the order in which servers receive them, by position. */
@@ -90,7 +92,7 @@ export class History {
     if (event.number > (this.#received.get(event.from) ?? event.number) + 1) this.clear();
     this.#received.set(event.from, event.number);
     if (event.from === this.#options.server) this.#sent.delete(event.number);
-    this.#position = `${event.from}:${event.number}`;
+    this.#position = positionOf(event);
     this.#events.set(this.#position, { ...event, timeMs, index: ++this.#lastIndex });
     for (const [position, { from, number }] of expired(this.#events, timeMs - this.#options.eventMs)) {
       this.#events.delete(position);
@@ -133,18 +135,18 @@ export class History {
     const followsLeave = this.#follows(changes?.leftAt);
     const joinedAt = new Map(changes?.joinedAt);
     const followsJoin = new Map(rooms.map((room) => [room, this.#follows(joinedAt.get(room))]));
-    const stored = [...this.#events].map(([next, event]) => [event, `${next} ${server} ${number}`] as const);
-    const sent = [...this.#sent.values()].map(
-      (event) => [event, `${this.#position} ${event.from} ${event.number}`] as const,
-    );
     const missedPackets: unknown[][] = [];
-    for (const [event, newOffset] of [...stored, ...sent]) {
+    for (const event of [...this.#events.values(), ...this.#sent.values()]) {
       if (event.namespace !== namespace || !followsClient(event) || !followsConnect(event)) continue;
       const { rooms: targets, except = [] } = event.target;
       if (targets.length > 0 && !targets.some((room) => followsJoin.get(room)?.(event))) continue;
       if (except.some((room) => followsJoin.get(room)?.(event))) continue;
       // The room that the socket has left since might be one that the event excludes.
       if (except.length > 0 && !followsLeave(event)) return null;
+      const newOffset =
+        "index" in event
+          ? `${positionOf(event)} ${server} ${number}`
+          : `${this.#position} ${event.from} ${event.number}`;
       missedPackets.push([...event.data, newOffset]);
     }
     return { ...session, missedPackets };
