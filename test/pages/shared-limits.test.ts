@@ -55,8 +55,6 @@ const room = defineActor({
     addInside: async ({ actor, id }, resultBytes = 0): Promise<void> =>
       void (await actor(room, `${id} inner`).add(resultBytes)),
     downloadInside: async ({ actor }): Promise<void> => void (await actor(room, "inner").download()),
-    sendBytes: ({ send, id }, bytes = 0): void => send(room, id).ignore(new Uint8Array(bytes)),
-    ignore: (_, _bytes: Uint8Array) => {},
     async *follow() {
       for (;;) yield new Uint8Array(16_000);
     },
@@ -102,10 +100,9 @@ type OtherLimit =
   | "gatewayRate"
   | "executorRate"
   | "penalties"
-  | "innerResults"
   | "innerRate";
 
-/** Calls a method that saves this many bytes, until the account has reached a limit of the current minute. */
+/** Calls a method that saves this many bytes, until the account has reached a limit. */
 const saveUntilFull = ({ call, run, warnings }: Scene, method: string, bytes: number): Attack => ({
   async take(account) {
     const args = encodeValue([bytes]);
@@ -265,8 +262,7 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
     };
   },
   resultBytes: (scene) => saveUntilFull(scene, "add", 250_000),
-  innerResults: (scene) => saveUntilFull(scene, "addInside", 250_000),
-  pendingCallBytes: (scene) => saveUntilFull(scene, "sendBytes", 32_000),
+  causedBytes: (scene) => saveUntilFull(scene, "addInside", 250_000),
   executorRate: ({ call, run, repeat }) => ({
     take: (account) => repeat(5, () => call(account, "download")),
     serve: () => run("read"),

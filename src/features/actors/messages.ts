@@ -85,23 +85,10 @@ export interface CallUsage {
   readonly memoryBytes: number;
   /** Adds to `memoryBytes`, which counts toward `TOKEN_LIMITS.methodBytes` until the response is sent. */
   addMemory(bytes: number): void;
-  /**
-   * Counts the result of this call, or of a call that it has overtaken, before the save. Returns false if the call has to
-   * be saved with `OMITTED_RESULT`.
-   */
-  reserveResult(call: CallAttempt, bytes: number): boolean;
-  /** Counts the memory of the one-way and scheduled calls that the method has added. */
-  addPendingCalls(bytes: number): void;
-  /** Delays the user's next calls, because the method's call to another process has reached a limit there. */
-  applyBackpressure(backpressure: Backpressure): void;
-}
-
-/** Tells the caller of an inner call that the user who caused the call has reached a limit of the executor. */
-export interface Backpressure {
-  /** The time until the user is within the rate again. */
-  readonly waitMs: number;
-  /** Whether the user has reached a limit of the current minute. */
-  readonly isFull: boolean;
+  /** Counts a result that is about to be saved. Returns false if the call has to be saved with `OMITTED_RESULT`. */
+  reserveResult(bytes: number): boolean;
+  /** Makes the user wait for at least this long. See `ResponseMessage.backpressureMs`. */
+  postpone(waitMs: number): void;
 }
 
 /**
@@ -136,8 +123,6 @@ export interface CallMessage extends CallAttempt {
   readonly traceparent: string | null;
   /** Set by a gateway, which has verified the token of this user. */
   readonly onBehalfOf?: CallingUser | undefined;
-  /** The subject of the user whose call has led to this call. The call is trusted, but counts toward that user. */
-  readonly causedBy?: string | undefined;
   /** True if a page loads the data for a subscription. The result is then an encoded `Positioned`. */
   readonly isLoad?: boolean | undefined;
   /** True if a user who can only read has made this call, or a call that has led to it. It must change nothing. */
@@ -169,13 +154,22 @@ export const methodOf = ({ name, method }: Pick<ActorCall, "name" | "method">): 
   `${splitName(name)[0]}/${method}`;
 
 /** Returns the part of a call that the state machine needs. */
-export const attemptOf = ({ conversation, number, attempt, sinceMs, timer, root }: CallAttempt): CallAttempt => ({
+export const attemptOf = ({
+  conversation,
+  number,
+  attempt,
+  sinceMs,
+  timer,
+  root,
+  causedBy,
+}: CallAttempt): CallAttempt => ({
   conversation,
   number,
   attempt,
   sinceMs,
   timer: timer && { name: timer.name, id: timer.id, failures: timer.failures },
   ...(root !== undefined && { root }),
+  ...(causedBy !== undefined && { causedBy }),
 });
 
 export type ActorResponse =
@@ -261,7 +255,8 @@ export interface ResponseMessage {
   readonly call: string;
   readonly attempt: number;
   readonly response: ActorResponse;
-  readonly backpressure?: Backpressure | undefined;
+  /** Set if the user who caused the call is above the executor's rate: the time until the user is within it again. */
+  readonly backpressureMs?: number | undefined;
 }
 
 /**
@@ -341,7 +336,7 @@ const responseSchema = v.object({
   call: v.string(),
   attempt: COUNT,
   response: RESPONSE,
-  backpressure: v.optional(v.object({ waitMs: COUNT, isFull: v.boolean() })),
+  backpressureMs: v.optional(COUNT),
 });
 
 const text = v.nullable(v.string());

@@ -18,6 +18,10 @@ export class MachineQuota implements QuotaReader {
     this.#quota = quota;
   }
 
+  get quotaBytes(): number {
+    return this.#quota.bytes;
+  }
+
   get historyBytes(): number {
     return this.#getCapacity().historyBytes;
   }

@@ -8,8 +8,8 @@
  * admitted. So the second half takes dozens of accounts, and many users together can still use the whole limit.
  *
  * A gateway applies the limits of its pages, in `pages/gateway`. The calls of all gateways meet in the process that runs
- * an actor, so that process has limits too, in `features/actors/executor/remote-calls.ts`. These limits also count the
- * calls that a user's call leads to.
+ * an actor, so that process has limits too, in `features/actors/executor/remote-calls.ts`. Only `causedBytes` is counted
+ * by the cluster, in `features/actors/machine/state.ts`.
  */
 
 import type { Clock } from "../runtime/environment.ts";
@@ -26,9 +26,6 @@ const ALL_FRACTION = 3 / 4;
 const SUBJECT_FRACTION = 1 / 8;
 /** A subject can use this fraction of a shared limit even while other subjects take all that they get. */
 const SMALL_FRACTION = 1 / 64;
-
-/** The bytes that the calls of one subject can save in a minute. */
-const savedBytesOf = (quotaBytes: number): number => Math.min(Math.max(quotaBytes / 64, MiB / 2), 16 * MiB);
 
 export const TOKEN_LIMITS = {
   connections: (maxConnections: number) => ({
@@ -67,12 +64,18 @@ export const TOKEN_LIMITS = {
   /** The different actors that are called in one minute. A gateway applies it to the actors that get a subscription. */
   actors: { subject: 8_000, all: 64_000 },
   /** The results that are saved in one minute. The cluster keeps them for up to four minutes. */
-  resultBytes: (quotaBytes: number) => ({ subject: savedBytesOf(quotaBytes), all: 4 * savedBytesOf(quotaBytes) }),
+  resultBytes: (quotaBytes: number) => {
+    const subject = Math.min(Math.max(quotaBytes / 64, MiB / 2), 16 * MiB);
+    return { subject, all: 4 * subject };
+  },
   /**
-   * The one-way and scheduled calls that are saved in one minute. Users share no limit for these calls, because most of
-   * them run immediately, and then take no memory.
+   * The memory of the calls that users have caused: the saved results of inner calls, and the one-way calls that have not
+   * run. The cluster counts it for all processes. All users together get about as much as one type of actors can hold.
    */
-  pendingCallBytes: (quotaBytes: number) => ({ subject: savedBytesOf(quotaBytes), all: Number.POSITIVE_INFINITY }),
+  causedBytes: (quotaBytes: number) => {
+    const subject = Math.max(quotaBytes / 16, 2 * MiB);
+    return { subject, all: 10 * subject };
+  },
 } as const satisfies Record<string, Maximum | ((limit: number) => Maximum)>;
 
 /** Counts how much of one resource each subject uses. The subject null stands for trusted programs, which are exempt. */
@@ -89,9 +92,9 @@ export class TokenLimit {
    * Whether the subject is admitted with one more request. The size of that request does not count, because a request
    * that is larger than the small fraction would otherwise never be admitted to the second half.
    */
-  hasCapacity(subject: string | null): boolean {
+  hasCapacity(subject: string | null, max = this.#max): boolean {
     if (subject === null) return true;
-    const { subject: maxUsed, all } = this.#max;
+    const { subject: maxUsed, all } = max;
     const used = this.#used.get(subject) ?? 0;
     return used < maxUsed && this.#total < (used < all * SMALL_FRACTION ? all : all / 2);
   }

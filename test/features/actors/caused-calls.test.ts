@@ -4,12 +4,13 @@
 
 import * as assert from "uvu/assert";
 import type { PageClient } from "../../../src/browser.ts";
+import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
 import { type Client, defineActor } from "../../../src/index.ts";
 import { HANDLED_BYTES_PER_MS, TOKEN_LIMITS } from "../../../src/platform/security/token-limits.ts";
 import { ALL } from "../../pages/raw-page.ts";
 import { eventually } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";
-import { SECRET, tokenFor } from "../../support/secrets.ts";
+import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../../support/warnings.ts";
@@ -17,7 +18,7 @@ import { collectWarningsStartingWith } from "../../support/warnings.ts";
 const test = virtualSuite("actors: calls that a user causes");
 
 const QUOTA_BYTES = 32 * 1024 * 1024;
-const LIMIT_BYTES = TOKEN_LIMITS.resultBytes(QUOTA_BYTES).subject;
+const LIMIT_BYTES = TOKEN_LIMITS.causedBytes(QUOTA_BYTES).subject;
 const LARGE_BYTES = 30_000;
 /** A call of an inbox with a state of this size counts as 10 ms of work. */
 const HEAVY_BYTES = 10 * HANDLED_BYTES_PER_MS;
@@ -47,19 +48,20 @@ const inbox = defineActor({
 const relay = defineActor({
   name: "relay",
   state: () => ({}),
+  maxCloseMs: 100,
   methods: {
     async pass({ actor }, to: string, resultBytes: number) {
       await actor(inbox, to).add(resultBytes);
       if (counts.failures-- > 0) throw new Error("on purpose");
     },
-    passLater: ({ send, id }, to: string, resultBytes: number): void => send(relay, id).pass(to, resultBytes),
-    keep: (_, _bytes: Uint8Array) => {},
+    passLater: ({ send }, to: string, resultBytes: number): void => send(relay, "next").pass(to, resultBytes),
+    keep: (_, _bytes: Uint8Array, delayMs: number) => sleep(delayMs),
   },
 });
 
 const room = defineActor({
   name: "room",
-  state: () => ({ timer: "" }),
+  state: () => ({}),
   maxCloseMs: 100,
   interleave: ["streamed"],
   methods: {
@@ -72,12 +74,7 @@ const room = defineActor({
       for (;;) yield await actor(inbox, to).add(0);
     },
     read: ({ actor }, to: string, count: number) => Promise.all(numbers(count).map(() => actor(inbox, to).read())),
-    sendBytes: ({ send }, bytes: Uint8Array) => send(relay, "1").keep(bytes),
-    scheduleBytes: ({ schedule }, bytes: Uint8Array) => void schedule({ delayMs: 60_000 }, "sendBytes", bytes),
-    postpone({ state, schedule, cancel }, bytes: Uint8Array) {
-      cancel(state.timer);
-      state.timer = schedule({ delayMs: 60_000 }, "sendBytes", bytes);
-    },
+    sendBytes: ({ send }, bytes: number, delayMs: number) => send(relay, "1").keep(new Uint8Array(bytes), delayMs),
     async tick({ actor, schedule }) {
       await actor(inbox, "eve").add(LARGE_BYTES);
       schedule({ delayMs: 50 }, "tick");
@@ -99,16 +96,19 @@ interface Scene {
   readonly program: Client;
   /** The page of the user who attacks. */
   readonly eve: PageClient;
+  readonly warnings: readonly string[];
+  restart(): Promise<unknown>;
   /** Returns by how much the state of the cluster has grown. */
   getGrowth(): number;
-  /** Repeats a call of the user `eve` for this long. Meanwhile, checks that `ann` can use the same room without a delay. */
+  /** Repeats a call of the user `eve` for this long. Also checks that `ann` can use the same room without a delay. */
   flood(durationMs: number, call: (lobby: Room) => Promise<unknown>): Promise<number>;
 }
 
 /** @param isSpread whether each type of actors runs in a process of its own */
 const withScene = (isSpread: boolean, body: (scene: Scene) => Promise<void>): Promise<void> =>
-  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect, connectPage }) => {
-    collectWarningsStartingWith("");
+  withNodes({ nodes: 1, secret: SECRET }, async (hosts) => {
+    const { start, connect, connectPage } = hosts;
+    const warnings = collectWarningsStartingWith("");
     const node = await start("n1", {
       quotaBytes: QUOTA_BYTES,
       actors: isSpread ? [room, hall] : [room, hall, relay, inbox],
@@ -131,7 +131,14 @@ const withScene = (isSpread: boolean, body: (scene: Scene) => Promise<void>): Pr
       }
       return calls;
     };
-    await body({ program: node.client, eve, flood, getGrowth: () => node.status().stateBytes - before });
+    await body({
+      program: node.client,
+      eve,
+      warnings,
+      restart: () => hosts.stop("n1").then(() => hosts.restart("n1")),
+      flood,
+      getGrowth: () => node.status().stateBytes - before,
+    });
   });
 
 for (const isSpread of [false, true]) {
@@ -140,8 +147,8 @@ for (const isSpread of [false, true]) {
   for (const method of ["inner", "nested", "oneWay", "oneWayTwice", "scheduled"] as const) {
     test(`the saved results of "${method}" calls ${where} stay near the user's limit, and delay no other user`, () =>
       withScene(isSpread, async ({ flood, getGrowth }) => {
-        await flood(30_000, (lobby) => lobby[method]("eve", LARGE_BYTES));
-        assert.ok(getGrowth() < 4 * LIMIT_BYTES, `${getGrowth()} bytes`);
+        await flood(40_000, (lobby) => lobby[method]("eve", LARGE_BYTES));
+        assert.ok(getGrowth() < 1.5 * LIMIT_BYTES, `${getGrowth()} bytes`);
       }));
   }
 
@@ -200,30 +207,39 @@ test("the inner calls of a user's hooks save no results beyond the user's limit"
 
 test("a one-way method that fails gets the results of its inner calls again, even if its user is above the limit", () =>
   withScene(false, async ({ program, eve }) => {
-    counts.failures = 10;
-    await Promise.all(numbers(10).map((i) => roomOf(eve).oneWay(`${i}`, 200_000)));
-    await eventually("the repetitions", () => counts.failures === -10);
-    assert.equal([counts.adds, await program.actor(inbox, "9").read()], [10, 1]);
+    counts.failures = 20;
+    await Promise.all(numbers(20).map((i) => roomOf(eve).oneWay(`${i}`, 200_000)));
+    await eventually("the repetitions", () => counts.failures === -20);
+    assert.equal([counts.adds, await program.actor(inbox, "19").read()], [20, 1]);
   }));
 
-for (const method of ["sendBytes", "scheduleBytes"] as const) {
-  test(`the arguments that "${method}" saves count toward the user`, () =>
-    withScene(true, async ({ flood }) => {
-      const calls = await flood(5_000, (lobby) => lobby[method](new Uint8Array(LARGE_BYTES)));
-      assert.is(calls, Math.ceil(LIMIT_BYTES / LARGE_BYTES));
-    }));
-}
-
-test("a scheduled call that replaces another does not count toward the user's limit", () =>
-  withScene(false, async ({ flood }) => {
-    const calls = await flood(2_000, (lobby) => lobby.postpone(new Uint8Array(LARGE_BYTES)));
-    assert.ok(calls > (2 * LIMIT_BYTES) / LARGE_BYTES, `${calls} calls`);
+test("one-way calls count toward their user until they have run", () =>
+  withScene(true, async ({ eve, flood }) => {
+    assert.ok((await flood(3_000, (lobby) => lobby.sendBytes(LARGE_BYTES, 0))) > (3 * LIMIT_BYTES) / LARGE_BYTES);
+    const calls = await flood(3_000, (lobby) => lobby.sendBytes(LARGE_BYTES, 1_000));
+    assert.ok(calls < (1.1 * LIMIT_BYTES) / LARGE_BYTES, `${calls} calls`);
+    await roomOf(eve).sendBytes(0, 0);
   }));
+
+test(
+  "a user above the limit is warned about, stays above it through a restart, and can call again when the results expire",
+  () =>
+    withScene(false, async ({ eve, flood, restart, warnings }) => {
+      await flood(2_000, (lobby) => lobby.inner("eve", LARGE_BYTES));
+      await restart();
+      assert.is.not(await outcomeOf(roomOf(eve, "other").inner("eve", 0)), "done");
+      assert.match(warnings.join(), /The calls of user "eve" wait, .* raise `quotaBytes`/);
+      await sleep(GENERATION_MS);
+      await roomOf(eve, "other").inner("eve", 0);
+    }),
+  { timeoutMs: 600_000 },
+);
 
 test("a method that keeps scheduling itself belongs to its actor, and does not slow the user who has started it", () =>
-  withScene(false, async ({ eve, flood, getGrowth }) => {
+  withScene(false, async ({ program, eve, flood, getGrowth }) => {
+    await program.actor(inbox, "eve").grow();
     await roomOf(eve, "game").tick();
-    assert.ok((await flood(5_000, (lobby) => lobby.postpone(new Uint8Array()))) > 400);
+    assert.ok((await flood(5_000, (lobby) => lobby.sendBytes(0, 0))) > 400);
     assert.ok(getGrowth() < LIMIT_BYTES, `${getGrowth()} bytes`);
   }));
 

@@ -225,7 +225,7 @@ test("a call that can't be repeated has an unknown outcome, because its first at
 test("an executor that has forgotten a repeated call still does not run its first attempt", async () => {
   const result = new Uint8Array();
   const attempts = new Attempts({
-    clock: standardClock,
+    environment: { clock: standardClock },
     machine: () => ({ status: async () => ({ type: "saved", result }) }) as never,
     cancel: () => {},
     run: async () => ({ type: "done", result, isSaved: false }),

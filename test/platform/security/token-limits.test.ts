@@ -7,13 +7,13 @@ import { suite } from "../../support/suite.ts";
 
 const test = suite("security: limits of tokens");
 
-// Users share no limit for pending calls.
-const { connections, requests, resultBytes, pendingCallBytes: _, ...fixed } = TOKEN_LIMITS;
+const { connections, requests, resultBytes, causedBytes, ...fixed } = TOKEN_LIMITS;
 const MAXIMA: Record<string, Maximum> = {
   ...fixed,
   connections: connections(20_000),
   requests: requests(20_000),
   resultBytes: resultBytes(2 ** 30),
+  causedBytes: causedBytes(2 ** 30),
 };
 
 /** Lets one user after the other take up to `wanted`, until a user gets nothing. */

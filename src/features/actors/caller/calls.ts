@@ -292,10 +292,10 @@ export class ActorCalls implements CallOwner {
     if (!pending.signal.aborted) this.#isSubscribed = true;
   }
 
-  #receive({ call: id, attempt, response, backpressure }: ResponseMessage): void {
+  #receive({ call: id, attempt, response, backpressureMs }: ResponseMessage): void {
     const call = this.#open.get(id);
     if (call === undefined) return;
-    if (backpressure !== undefined) call.from?.call.usage?.applyBackpressure(backpressure);
+    if (backpressureMs !== undefined) call.from?.call.usage?.postpone(backpressureMs);
     if (response.type === "moved" && response.isLost !== true) call.receivedBy = null;
     // Ignores the response to an earlier attempt, because the latest attempt might still take effect. A saved result is
     // final, because every attempt gets the same result.

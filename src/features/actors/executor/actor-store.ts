@@ -88,13 +88,6 @@ const MAX_UNSAVED_BYTES = 256 * 1024;
 /** Returns the approximate size of a call in a save, without its result. */
 const sizeOfAttempt = ({ conversation, root = "" }: CallAttempt): number =>
   100 + textBytes(conversation) + textBytes(root);
-/** The bytes that a one-way or scheduled call counts, besides its arguments. It takes more, but usually not for long. */
-const PENDING_CALL_BYTES = 300;
-const sizeOfTimers = (timers: readonly ActorTimer[]): number =>
-  timers.reduce((sum, { args }) => sum + PENDING_CALL_BYTES + args.byteLength, 0);
-/** Returns the memory of the calls that a method adds. A scheduled call that only replaces another one adds nothing. */
-const pendingBytesOf = ({ sent, sentBytes, timers }: CallEffects, before: readonly ActorTimer[]): number =>
-  sent.length * PENDING_CALL_BYTES + sentBytes + Math.max(0, sizeOfTimers(timers) - sizeOfTimers(before));
 /**
  * The penalty for a user whose call has made a save fail with `REPEATED`. A user can cause that at will, by
  * forging the numbers of its calls, and the other calls of the actor then have to be sent again.
@@ -227,7 +220,6 @@ export class ActorStore {
     const hasChanged = mustSave || hasEffects || !isSameBytes(bytes, this.#bytes);
     if (hasChanged && call.isOvertaken) throw new InvalidCall("RESPONSE_TOO_LARGE", OVERTAKEN_MESSAGE);
     if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, MAX_RESULT_BYTES);
-    if (hasEffects) call.usage?.addPendingCalls(pendingBytesOf(effects, this.timers));
     this.#bytes = bytes;
     this.timers = effects.timers;
     this.#commitRows(effects);
@@ -237,6 +229,7 @@ export class ActorStore {
     if (hasChanged) this.#unsavedBytes += sizeOfAttempt(call) + result.byteLength + effects.sentBytes;
     if (hasChanged) this.#addSecretIds(call);
     for (const sent of effects.sent) this.#sent.push(sent);
+    if (effects.sentBytes > 0) call.usage?.addBytes(effects.sentBytes);
     // The leave hook often deletes what the user's calls have stored, so a crash must not lose it either.
     if (hasChanged && call.user !== null && this.#owner.hasJoined(call.user)) this.addJoin(call.user, true);
     return hasChanged;
@@ -319,7 +312,6 @@ export class ActorStore {
     const response = this.addPosition(call, given, sequence);
     for (const overtaken of accepted?.end(call, response) ?? []) {
       this.#overtaken.push(overtaken);
-      call?.usage?.reserveResult(overtaken[0], overtaken[1].byteLength);
       this.#unsavedBytes += sizeOfAttempt(overtaken[0]) + overtaken[1].byteLength;
     }
     this.#pendingResponses.push({ call, response, broadcasts, resolve, sequence });
@@ -401,7 +393,7 @@ export class ActorStore {
     const { rows } = this;
     const results = ended.flatMap(({ call, response }) => {
       if (call === null || response.type !== "done" || !response.isSaved) return [];
-      const hasCapacity = call.usage?.reserveResult(call, response.result.byteLength) ?? true;
+      const hasCapacity = call.usage?.reserveResult(response.result.byteLength) ?? true;
       return [[attemptOf(call), hasCapacity ? response.result : OMITTED_RESULT] as const];
     });
     const saved = this.#isDestroyed ? null : writeState(definition, name, state, environment.warn);

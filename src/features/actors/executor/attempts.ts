@@ -9,14 +9,15 @@ import type { ClientOf } from "../../../client/machine-client.ts";
 import { decodeValue, encodeValue } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
-import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
+import type { ClientEnvironment, Clock, Timer } from "../../../platform/runtime/environment.ts";
+import { warn } from "../../../platform/runtime/process/warning.ts";
 import type { actors } from "../machine/machine.ts";
 import { type CallStatus, GENERATION_MS, isCausedByUser } from "../machine/saved-calls.ts";
 import { type ActorCall, type ActorResponse, attemptOf, failed, idOf, MAX_KEEP_ALIVE_MS, MOVED } from "../messages.ts";
 import { givenUpError } from "./method-run.ts";
 
 export interface AttemptsOptions {
-  readonly clock: Clock;
+  readonly environment: Pick<ClientEnvironment, "clock" | "warn">;
   machine(): ClientOf<typeof actors>;
   /** Runs the method. Never rejects. */
   run(call: ActorCall): Promise<ActorResponse>;
@@ -68,7 +69,7 @@ export class Attempts {
 
   constructor(options: AttemptsOptions) {
     this.#options = options;
-    this.#recentResponses = new RecentResponses(options.clock);
+    this.#recentResponses = new RecentResponses(options.environment.clock);
   }
 
   /** Never rejects. */
@@ -138,9 +139,11 @@ export class Attempts {
     earlier: Promise<void> | null,
     end: (response: ActorResponse) => void,
   ): Promise<void> {
-    const { machine, run } = this.#options;
+    const { environment, machine, run } = this.#options;
     const { call } = open;
-    const status = mayHaveRun ? await orNull(machine().status({ name: call.name, call: attemptOf(call) })) : NEW;
+    const request = { name: call.name, call: attemptOf(call), ...(call.user !== null && { user: call.user }) };
+    const status = mayHaveRun ? await orNull(machine().status(request)) : NEW;
+    if (status?.type === "over-limit") (environment.warn ?? warn)("token-limits", describeOverLimit(call));
     await earlier;
     open.starting = null;
     const known = responseOf(call, status) ?? (open.call.kind === "cancel" ? failed(givenUpError(call)) : null);
@@ -149,7 +152,7 @@ export class Attempts {
   }
 
   #sweepLater(): void {
-    if (!this.#hasStopped) this.#sweepTimer ??= this.#options.clock.setTimer(SWEEP_MS, () => this.#sweep());
+    if (!this.#hasStopped) this.#sweepTimer ??= this.#options.environment.clock.setTimer(SWEEP_MS, () => this.#sweep());
   }
 
   #sweep(): void {
@@ -186,6 +189,11 @@ export class Attempts {
 
 const NEW: CallStatus = { type: "new" };
 
+const describeOverLimit = ({ user }: ActorCall): string =>
+  `The calls of user "${user}" wait, because the calls that the methods of this user, or of all users together, have made ` +
+  "take too much memory. These are calls through `actor` that changed an actor in the last four minutes, and one-way " +
+  "calls that have not succeeded. Return less from such calls, correct one-way calls that fail, or raise `quotaBytes`.";
+
 const orNull = <T>(request: Promise<T>): Promise<T | null> => request.catch(() => null);
 
 export const isUnsaved = (response: ActorResponse): boolean =>
@@ -193,7 +201,7 @@ export const isUnsaved = (response: ActorResponse): boolean =>
 
 /** Derives the response from the status of a call. Returns null if the method has to run. */
 function responseOf({ name, method }: ActorCall, status: CallStatus | null): ActorResponse | null {
-  if (status === null || status.type === "closed") return MOVED;
+  if (status === null || status.type === "closed" || status.type === "over-limit") return MOVED;
   if (status.type === "new") return null;
   if (status.type === "overtaken") return decodeValue(status.response) as ActorResponse | null;
   if (status.type === "saved") return { type: "done", result: status.result, isSaved: true };

@@ -192,7 +192,7 @@ export class CallContext implements ActorContext<object> {
     }
     const id = this.#options.createId();
     const encoded = encode("arguments of a scheduled call", args, MAX_ARGS_BYTES);
-    const causedBy = this.#causedBy;
+    const causedBy = this.#findChargedUser(this.#options.run.call.name);
     const timer = { id, atMs, method, args: encoded, failures: 0, ...(causedBy !== undefined && { causedBy }) };
     this.#timers = [...this.#timers, timer];
     this.#hasTimers = true;
@@ -232,7 +232,7 @@ export class CallContext implements ActorContext<object> {
     if (!this.#checkRunning()) return;
     if (this.#options.timers === null) throw readOnlyError(this.#options.run.call, "send calls");
     const encoded = encode("arguments of a one-way call", args, MAX_ARGS_BYTES);
-    const causedBy = this.#causedBy;
+    const causedBy = this.#findChargedUser(name);
     const call: SentCall = causedBy === undefined ? [name, method, encoded] : [name, method, encoded, causedBy];
     if (!v.is(SENT_CALL, call)) throw invalidArgument(`"${name}" can't have a method "${method}".`);
     // Checked here, because the receiver can't report invalid arguments back to this method.
@@ -245,12 +245,13 @@ export class CallContext implements ActorContext<object> {
   }
 
   /**
-   * The user toward whom the method's scheduled and one-way calls count. The calls that those make in turn belong to the
-   * actor, because they might continue forever, as the ticks of a game do.
+   * Returns the user toward whom a scheduled or one-way call to the actor `receiver` counts. If such a call has led to this
+   * method, a further call of this actor to itself counts toward no user, because it might be one of endlessly many, as the
+   * ticks of a game are.
    */
-  get #causedBy(): string | undefined {
+  #findChargedUser(receiver: string): string | undefined {
     const { call } = this.#options.run;
-    return call.timer === null ? chargedUserOf(call) : undefined;
+    return call.timer !== null && receiver === call.name ? undefined : chargedUserOf(call);
   }
 
   /** From now on, the context has no effects. */

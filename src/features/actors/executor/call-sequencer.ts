@@ -13,7 +13,7 @@ import { shorten } from "../../../platform/errors.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
 import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
-import type { CallAttempt, OvertakenCall } from "../machine/saved-calls.ts";
+import { type CallAttempt, type OvertakenCall, SMALL_RESULT_BYTES } from "../machine/saved-calls.ts";
 import { type ActorCall, type ActorResponse, attemptOf, idOf, SEQUENCE_WINDOW } from "../messages.ts";
 
 interface UnsavedResponse {
@@ -27,7 +27,7 @@ interface UnsavedResponse {
  * The largest result that is saved for an `OvertakenCall`. If the result is larger, a repetition runs the method again,
  * but can't change anything.
  */
-export const MAX_OVERTAKEN_BYTES = 1_024;
+export const MAX_OVERTAKEN_BYTES = SMALL_RESULT_BYTES;
 const MAX_MESSAGE_LENGTH = 200;
 const SWEEP_MS = 1_000;
 /** An idle sequence is kept for this many sweeps. Beyond `MAX_KEPT_SEQUENCES`, the oldest are kept for only one. */

@@ -175,7 +175,7 @@ export class ExecutorRegistration {
     this.streams = new Streams({ clock: environment.clock, turns: this.#turns, revocations: this.#revocations });
     this.#sequencer = new CallSequencer(environment.clock);
     const cancel = (call: ActorCall): void => this.#findAwake(call.name)?.cancel(call);
-    this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call), cancel });
+    this.#attempts = new Attempts({ environment, machine, run: (call) => this.#run(call), cancel });
     this.#remoteCalls = new RemoteCalls(options.environment, (call) =>
       this.#attempts.handle(call).then(this.#markLost),
     );
@@ -328,8 +328,8 @@ export class ExecutorRegistration {
     // Starts the query for revoked secrets now, so that it overlaps the query for the call's status.
     void this.#revocations.refresh(call);
     const reply = (response: ActorResponse): Promise<number> => {
-      const backpressure = this.#remoteCalls.findBackpressure(call);
-      return send({ call: idOf(call), attempt: call.attempt, response, ...(backpressure && { backpressure }) });
+      const backpressureMs = this.#remoteCalls.getBackpressureMs(call);
+      return send({ call: idOf(call), attempt: call.attempt, response, ...(backpressureMs > 0 && { backpressureMs }) });
     };
     await this.#slots.keepUntil(name, this.#respond(call, forwarded, reply));
   }

@@ -51,6 +51,8 @@ const TIME = number(0, MAX_TIME_MS);
 const PAGE_ACCESS = fields({ forViewers: list(NAME, MAX_VIEWER_METHODS), volatile: BOOLEAN });
 const NO_ARGUMENTS = declare(v.undefined("there must be no arguments"));
 
+/** The subject of a user. */
+export const USER = text(256);
 const CALLING_TIMER = v.nullable(fields({ name: ACTOR, id: NAME, failures: COUNT }));
 
 /**
@@ -64,10 +66,9 @@ export const CALL_FIELDS = {
   sinceMs: COUNT,
   timer: CALLING_TIMER,
   root: v.optional(text(MAX_ROOT_LENGTH)),
+  causedBy: v.optional(USER),
 };
 const CALL = fields(CALL_FIELDS);
-/** The subject of a user. */
-export const USER = text(256);
 const TIMER = fields({ id: NAME, atMs: TIME, method: NAME, args: BYTES, failures: COUNT, causedBy: v.optional(USER) });
 const RESULT = v.strictTuple([CALL, BYTES], "must be a call and its result");
 /** The process that runs an actor also checks this schema in `send`, for the same reason as `CALL_FIELDS`. */
@@ -130,7 +131,7 @@ export const ACTOR_ARGS = {
   joins: args({ name: ACTOR, skip: COUNT }),
   actorsWithJoins: args({ name: ACTOR }),
   generation: NO_ARGUMENTS,
-  status: args({ name: ACTOR, call: CALL }),
+  status: args({ name: ACTOR, call: CALL, user: v.optional(USER) }),
   takeCalls: args({ executor: NAME, maxActors: integer(1, MAX_TAKEN_ACTORS) }),
   returnCalls: args({ executor: NAME, name: ACTOR, ids: list(NAME, MAX_TAKEN_CALLS) }),
   resumeSetAside: args({ id: NAME, isDiscarded: BOOLEAN }),

@@ -31,9 +31,9 @@ export class RecentTable<Value> {
   readonly #state: Owner;
   readonly #table: Table<RecentRecord<Value>>;
 
-  constructor(state: Owner, options: Pick<TableOptions<unknown>, "isExempt"> = {}) {
+  constructor(state: Owner, options: Pick<TableOptions<{ readonly value: Value }>, "isExempt" | "onChange"> = {}) {
     this.#state = state;
-    this.#table = state.addTable(options);
+    this.#table = state.addTable<RecentRecord<Value>>(options);
   }
 
   /** Whether the table has no records, not even expired ones. */

@@ -31,6 +31,7 @@ import {
   forgetCalls,
   isCausedByUser,
   keepCall,
+  limitResult,
   type OvertakenCall,
   prepareGeneration,
   saveCall,
@@ -230,7 +231,7 @@ export const actors = defineMachine({
       for (const [call, result] of results) {
         const { type: status } = statusOf(state, name, call);
         if (status !== "new") throw new Rejection("REPEATED", call.conversation, `A call of "${name}" is ${status}.`);
-        saveCall(state, name, call, result);
+        saveCall(state, name, call, limitResult(state, call, result, context.quotaBytes));
       }
       if (receipts !== undefined) saveReceipts(state, name, receipts, context);
       const { rowsId, addedRows } = saveRows(state, request, context);
@@ -364,8 +365,15 @@ export const actors = defineMachine({
     /** Returns the `sinceMs` for new calls. */
     generation: (state): number => state.generations.youngMs,
 
-    /** Returns the status of an attempt of a call. The executor decides by it whether to run the method. */
-    status: (state, { name, call }: CallRequest): CallStatus => statusOf(state, name, call),
+    /**
+     * Returns the status of an attempt of a call. The executor decides by it whether to run the method. `user` is set for
+     * the call of a page.
+     */
+    status(state, { name, call, user }: CallRequest & { readonly user?: string | undefined }, { quota }): CallStatus {
+      const status = statusOf(state, name, call);
+      const mustWait = status.type === "new" && user !== undefined && !state.hasCapacityFor(user, quota.quotaBytes);
+      return mustWait ? { type: "over-limit" } : status;
+    },
 
     /** Returns a page of the revocations that log entries after `afterIndex` have added or extended, oldest first. */
     revocations(_state, { afterIndex }: { readonly afterIndex: number }, context) {

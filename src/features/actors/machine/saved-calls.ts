@@ -45,6 +45,8 @@ export interface CallAttempt {
    * For a long call, its own id. For a call that a long call has led to, the id of that long call. Otherwise missing.
    */
   readonly root?: string | undefined;
+  /** The subject of the user whose call has led to this call. The call is trusted, but counts toward that user. */
+  readonly causedBy?: string | undefined;
 }
 
 /**
@@ -64,13 +66,18 @@ export type CallStatus =
    */
   | { readonly type: "closed" }
   /** The call is too old to tell whether it has taken effect. */
-  | { readonly type: "forgotten" };
+  | { readonly type: "forgotten" }
+  /** The call is new, but has to wait, because the calls that its user has caused take too much memory. */
+  | { readonly type: "over-limit" };
 
 /**
  * Saved in place of a result that exceeds its user's limit, or that no caller needs any longer. It is unambiguous,
  * because no encoded value is empty.
  */
 export const OMITTED_RESULT: Uint8Array = new Uint8Array();
+
+/** A result of up to this size is saved even if its user is above a limit. */
+export const SMALL_RESULT_BYTES = 1_024;
 
 /** The time after which a new generation begins. */
 export const GENERATION_MS = 120_000;
@@ -133,10 +140,6 @@ export function keepCall(state: State, name: string, call: CallAttempt): void {
 
 const isRoot = ({ conversation, number, root }: CallAttempt): boolean => root === `${conversation}.${number}`;
 
-/** Whether the method of a long call has made this call, directly or through other actors. */
-export const isInner = (call: CallAttempt): call is CallAttempt & { readonly root: string } =>
-  call.root !== undefined && !isRoot(call);
-
 function isKept({ longCalls }: State, call: CallAttempt): boolean {
   if (call.root === undefined) return false;
   // A long call and the calls of its method have separate keys. The method's calls can stay open for longer, and that
@@ -177,6 +180,20 @@ export function statusOf(state: State, name: string, call: CallAttempt): CallSta
 }
 
 /**
+ * Returns the result to save. An inner call never waits for its user's limit, and many of them can run at once, so a large
+ * result is omitted instead. A scheduled or one-way method keeps all results, because it could not succeed without them.
+ */
+export function limitResult(
+  state: State,
+  { causedBy, timer }: CallAttempt,
+  result: Uint8Array,
+  quotaBytes: number,
+): Uint8Array {
+  const isExempt = causedBy === undefined || timer !== null || result.byteLength <= SMALL_RESULT_BYTES;
+  return isExempt || state.hasCapacityFor(causedBy, quotaBytes) ? result : OMITTED_RESULT;
+}
+
+/**
  * Saves a new call in place of the previous call of its conversation.
  *
  * @param result null closes this attempt and the earlier ones, which have changed nothing
@@ -188,7 +205,7 @@ export function saveCall(
   result: Uint8Array | null,
   response?: Uint8Array,
 ): void {
-  const { conversation, number, attempt, timer } = call;
+  const { conversation, number, attempt, timer, causedBy } = call;
   const [type] = splitName(name);
   const saved = {
     number,
@@ -196,12 +213,13 @@ export function saveCall(
     attempt,
     result,
     ...(response !== undefined && { response }),
+    ...(causedBy !== undefined && { causedBy }),
   };
   const key = `${type}/${conversation}`;
   if (timer !== null && isScheduled(state, timer)) state.timerCalls.put(timer.id, { id: key, call: saved });
   else {
     state.calls.put(type, conversation, saved);
-    if (isInner(call)) state.conversationsByRoot.put(call.root, key, key);
+    if (call.root !== undefined && !isRoot(call)) state.conversationsByRoot.put(call.root, key, key);
   }
 }
 
