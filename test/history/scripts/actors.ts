@@ -72,6 +72,19 @@ export const ACTOR_SCRIPTS: Scripts = {
     for (let i = 0; i < 3; i++) log.tick(120_000);
   },
 
+  /** A user's inner calls reach the limit, and their results are then omitted. */
+  async "caused-calls"(log) {
+    const { call, join, save } = openRooms(log);
+    join("p");
+    log.setQuota(32 * 1024 * 1024);
+    for (let i = 0; i < 12; i++) {
+      const attempt = { conversation: `${i}`, number: 0, attempt: 1, sinceMs: 0, timer: null, causedBy: "eve" };
+      save("a", { results: [[attempt, new Uint8Array(200_000)]] });
+      call("closeCall", { name: "room/a", call: { ...attempt, conversation: `closed ${i}` } });
+    }
+    for (let i = 0; i < 3; i++) log.tick(120_000);
+  },
+
   async executors(log) {
     const { call, join, close, end, release, take, save } = openRooms(log);
     const sendToAll = () => save("a", { sent: IDS.map((id) => [`room/${id}`, "method", BYTES]) });
