@@ -228,6 +228,66 @@ test(
   { timeoutMs: 10 * GENERATION_MS },
 );
 
+/** The vouchers that `kiosk` has given out, as an effect outside of its state. */
+let vouchers = 0;
+const kiosk = defineActor({
+  name: "kiosk",
+  state: () => ({ visits: 0 }),
+  maxCloseMs: 100,
+  methods: {
+    list: () => "x".repeat(2_000),
+    visit: ({ state }) => ++state.visits,
+    async buy({ actor }) {
+      await actor(wallet, "1").pay();
+      vouchers++;
+    },
+    async buyStream({ actor }) {
+      await actor(wallet, "1").pay();
+      return (async function* () {
+        yield ++vouchers;
+      })();
+    },
+  },
+});
+
+/** Lets a user send the same call on three connections. Fails if the user gets more vouchers than they pay for. */
+const repeatPurchase = (method: string, prepare?: (page: RawPage) => Promise<void>) =>
+  withGateway(
+    async ({ server, open }) => {
+      vouchers = 0;
+      const token = tokenFor("eve", ALL);
+      await prepare?.(await open(token));
+      for (let repetition = 1; repetition <= 3; repetition++) {
+        const page = await open(token);
+        page.call({ name: "kiosk/1", method, repetition: prepare ? repetition : 0 });
+        await eventually("the response", () => page.outcomeOf(1) !== null);
+        await sleep(100);
+        page.send({ type: "end", id: 1 });
+        await sleep(100);
+        page.close();
+        await sleep(45_000); // The executor forgets its recent responses.
+      }
+      assert.is(vouchers, (await server.actor(wallet, "1").pay()) - 1);
+    },
+    { actors: [wallet, kiosk] },
+  );
+
+test(
+  "a user can't repeat a stream without the payment that its method has made before it",
+  repeatPurchase("buyStream"),
+);
+
+test(
+  "a user can't repeat a method without its payment by giving it the id of an overtaken call",
+  repeatPurchase("buy", async (page) => {
+    page.call({ name: "kiosk/1", method: "list" });
+    page.call({ name: "kiosk/1", method: "visit", id: 2, conversation: "b" });
+    await eventually("the later call", () => page.outcomeOf(2) === "done");
+    page.close();
+    await sleep(45_000);
+  }),
+);
+
 test("a type that a user invents reaches no executor", () =>
   withForger([""], async ({ requests, send }) => {
     requests.length = 0;

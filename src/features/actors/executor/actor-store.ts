@@ -29,12 +29,11 @@ import {
   type Broadcast,
   failed,
   type GAP,
-  InvalidCall,
   MOVED,
   type Positioned,
   type SentBroadcast,
 } from "../messages.ts";
-import type { CallEffects } from "./call-context.ts";
+import { type CallEffects, overtakenError } from "./call-context.ts";
 import type { MethodOutcome } from "./call-method.ts";
 import type { AcceptedCalls } from "./call-sequencer.ts";
 import { RowSet } from "./row-set.ts";
@@ -93,8 +92,6 @@ const sizeOfAttempt = ({ conversation, root = "" }: CallAttempt): number =>
  * forging the numbers of its calls, and the other calls of the actor then have to be sent again.
  */
 const REJECTED_SAVE_MS = 250;
-const OVERTAKEN_MESSAGE =
-  "The call has changed nothing. Its response was lost, and it can't run again after later calls. Make a new call.";
 /** A scheduled call that fails is repeated after 1 s. The delay doubles each time, up to an hour. */
 const repeatDelayMs = (failures: number): number => Math.min(1_000 * 2 ** failures, 3_600_000);
 
@@ -218,7 +215,7 @@ export class ActorStore {
     const hasEffects =
       effects.hasTimers || effects.isDestroyed || effects.rowChanges !== null || effects.sent.length > 0;
     const hasChanged = mustSave || hasEffects || !isSameBytes(bytes, this.#bytes);
-    if (hasChanged && call.isOvertaken) throw new InvalidCall("RESPONSE_TOO_LARGE", OVERTAKEN_MESSAGE);
+    if (hasChanged && call.isOvertaken) throw overtakenError();
     if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, MAX_RESULT_BYTES);
     this.#bytes = bytes;
     this.timers = effects.timers;

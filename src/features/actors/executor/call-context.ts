@@ -216,6 +216,9 @@ export class CallContext implements ActorContext<object> {
 
   readonly actor = <A extends AnyActor>(definition: A, id: string, options: CallOptions = {}): ActorClient<A> => {
     checkOptions("actor", options, CALL_OPTIONS);
+    // A user can reuse the id of an overtaken call for any method, and would get the results of its earlier inner calls.
+    const { isOvertaken, user } = this.#options.run.call;
+    if (isOvertaken && user !== null) throw overtakenError();
     return this.#options.getActor(definition, id, options);
   };
 
@@ -275,6 +278,13 @@ export const readOnlyError = ({ name, method, isViewer }: ActorCall, action: str
   isViewer
     ? new InvalidCall("FORBIDDEN", `${name}.${method} can't ${action}, because the caller's token allows only reading.`)
     : invalidArgument(`${name}.${method} can't ${action}, because it interleaves. Remove it from \`interleave\`.`);
+
+/** Returns the error for a call that tries to have an effect, although it `isOvertaken`. */
+export const overtakenError = (): ConclaveError =>
+  new InvalidCall(
+    "RESPONSE_TOO_LARGE",
+    "The call has changed nothing. Its response was lost, and it can't run again after later calls. Make a new call.",
+  );
 
 const destroyedError = (action: string): ConclaveError =>
   invalidArgument(

@@ -394,13 +394,16 @@ export class ActorStreams {
   produce(items: AsyncIterable<unknown>, method: StreamingMethod, accepted: AcceptedCalls | undefined): Promise<void> {
     const { store } = this.#options;
     const { from, context, resolve } = method;
+    // The first item saves that the call has run. Otherwise its user could repeat it without the inner calls so far.
+    let mustSave = from.call.user !== null && from.hasCalled;
     const stream = this.#open(from, true);
     store.respond({ call: from.call, response: STREAM, broadcasts: [], resolve }, accepted);
     return stream.produce(items, (result) => {
       this.#checkOwner();
       const effects = context.takeEffects();
       from.call.usage?.addBytes(store.byteLength);
-      const isSaved = store.commit({ result: new Uint8Array(), state: context.state, effects }, false, from.call);
+      const isSaved = store.commit({ result: new Uint8Array(), state: context.state, effects }, mustSave, from.call);
+      mustSave = false;
       const response = { type: "done", result, isSaved } as const;
       store.respond({ call: null, response, broadcasts: effects.broadcasts, resolve: stream.add }, accepted);
       return store.isFull ? store.saving : null;
