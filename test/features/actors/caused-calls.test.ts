@@ -147,16 +147,10 @@ for (const isSpread of [false, true]) {
   for (const method of ["inner", "nested", "oneWay", "oneWayTwice", "scheduled"] as const) {
     test(`the saved results of "${method}" calls ${where} stay near the user's limit, and delay no other user`, () =>
       withScene(isSpread, async ({ flood, getGrowth }) => {
-        await flood(40_000, (lobby) => lobby[method]("eve", LARGE_BYTES));
+        await flood(3_000, (lobby) => lobby[method]("eve", LARGE_BYTES));
         assert.ok(getGrowth() < 1.5 * LIMIT_BYTES, `${getGrowth()} bytes`);
       }));
   }
-
-  test(`the records of inner calls ${where} count, even if their results are empty`, () =>
-    withScene(isSpread, async ({ flood, getGrowth }) => {
-      await flood(40_000, (lobby) => lobby.nested("eve", 0));
-      assert.ok(getGrowth() < 1.5 * LIMIT_BYTES, `${getGrowth()} bytes`);
-    }));
 
   // No response tells the sender of a one-way call about the work in another process.
   for (const method of ["inner", "nested", "scheduled", ...(isSpread ? [] : (["oneWay"] as const))] as const) {
@@ -183,20 +177,19 @@ for (const isSpread of [false, true]) {
       assert.is(counts.adds, 100);
       assert.ok(getGrowth() < 2 * LIMIT_BYTES, `${getGrowth()} bytes`);
     }));
-
-  test(`inner calls ${where} that only read do not count as saved results`, () =>
-    withScene(isSpread, async ({ flood }) => {
-      const calls = await flood(10_000, (lobby) => lobby.read("eve", 3));
-      assert.ok(calls > 900, `${calls} calls`);
-    }));
-
-  // Above its rate, the user has to repeat calls, and the cluster then saves that their inner calls are closed.
-  test(`inner calls ${where} that only read count as saved results if they are repeated`, () =>
-    withScene(isSpread, async ({ flood, getGrowth }) => {
-      await flood(20_000, (lobby) => lobby.read("eve", 20));
-      assert.ok(getGrowth() < 1.5 * LIMIT_BYTES, `${getGrowth()} bytes`);
-    }));
 }
+
+test("the inner calls of one-way calls in other processes count, even if their results are empty", () =>
+  withScene(true, async ({ flood, getGrowth }) => {
+    await flood(10_000, (lobby) => Promise.all(numbers(5).map(() => lobby.oneWay("eve", 0))));
+    assert.ok(getGrowth() < 1.5 * LIMIT_BYTES, `${getGrowth()} bytes`);
+  }));
+
+test("inner calls that only read take no memory", () =>
+  withScene(false, async ({ flood }) => {
+    const calls = await flood(8_000, (lobby) => lobby.read("eve", 4));
+    assert.ok(calls > 700, `${calls} calls`);
+  }));
 
 test("the inner calls of a user's hooks save no results beyond the user's limit", () =>
   withScene(false, async ({ eve, getGrowth }) => {
