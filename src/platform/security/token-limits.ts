@@ -9,7 +9,7 @@
  *
  * A gateway applies the limits of its pages, in `pages/gateway`. The calls of all gateways meet in the process that runs
  * an actor, so that process has limits too, in `features/actors/executor/remote-calls.ts`. Only `causedBytes` is counted
- * by the cluster, in `features/actors/machine/state.ts`.
+ * by the cluster, in `features/actors/machine/caused-memory.ts`.
  */
 
 import type { Clock } from "../runtime/environment.ts";
@@ -73,7 +73,7 @@ export const TOKEN_LIMITS = {
    * run. The cluster counts it for all processes. All users together get about as much as one type of actors can hold.
    */
   causedBytes: (quotaBytes: number) => {
-    const subject = Math.max(quotaBytes / 16, 2 * MiB);
+    const subject = Math.max(Math.floor(quotaBytes / 16), 2 * MiB);
     return { subject, all: 10 * subject };
   },
 } as const satisfies Record<string, Maximum | ((limit: number) => Maximum)>;
@@ -92,9 +92,9 @@ export class TokenLimit {
    * Whether the subject is admitted with one more request. The size of that request does not count, because a request
    * that is larger than the small fraction would otherwise never be admitted to the second half.
    */
-  hasCapacity(subject: string | null, max = this.#max): boolean {
+  hasCapacity(subject: string | null): boolean {
     if (subject === null) return true;
-    const { subject: maxUsed, all } = max;
+    const { subject: maxUsed, all } = this.#max;
     const used = this.#used.get(subject) ?? 0;
     return used < maxUsed && this.#total < (used < all * SMALL_FRACTION ? all : all / 2);
   }

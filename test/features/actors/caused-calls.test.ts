@@ -4,6 +4,7 @@
 
 import * as assert from "uvu/assert";
 import type { PageClient } from "../../../src/browser.ts";
+import { CausedMemory } from "../../../src/features/actors/machine/caused-memory.ts";
 import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
 import { type Client, defineActor } from "../../../src/index.ts";
 import { HANDLED_BYTES_PER_MS, TOKEN_LIMITS } from "../../../src/platform/security/token-limits.ts";
@@ -213,6 +214,19 @@ test("one-way calls count toward their user until they have run", () =>
     assert.ok(calls < (1.1 * LIMIT_BYTES) / LARGE_BYTES, `${calls} calls`);
     await roomOf(eve).sendBytes(0, 0);
   }));
+
+test("a user whose started calls go far beyond the limit does not use up the limit of all users", () => {
+  const memory = new CausedMemory();
+  const call = { causedBy: "eve", args: new Uint8Array(LIMIT_BYTES) };
+  const admitted = (quotaBytes: number) => ["eve", "ann"].filter((user) => memory.hasCapacity(user, quotaBytes));
+  for (const _ of numbers(15)) memory.update(undefined, call);
+  assert.equal(
+    [admitted(QUOTA_BYTES), admitted(16 * QUOTA_BYTES), admitted(QUOTA_BYTES)],
+    [["ann"], ["eve", "ann"], ["ann"]],
+  );
+  for (const _ of numbers(15)) memory.update(call, undefined);
+  assert.equal(admitted(QUOTA_BYTES), ["eve", "ann"]);
+});
 
 test(
   "a user above the limit is warned about, stays above it through a restart, and can call again when the results expire",

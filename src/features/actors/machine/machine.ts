@@ -371,7 +371,8 @@ export const actors = defineMachine({
      */
     status(state, { name, call, user }: CallRequest & { readonly user?: string | undefined }, { quota }): CallStatus {
       const status = statusOf(state, name, call);
-      const mustWait = status.type === "new" && user !== undefined && !state.hasCapacityFor(user, quota.quotaBytes);
+      const mustWait =
+        status.type === "new" && user !== undefined && !state.causedMemory.hasCapacity(user, quota.quotaBytes);
       return mustWait ? { type: "over-limit" } : status;
     },
 

@@ -190,7 +190,7 @@ export function limitResult(
   quotaBytes: number,
 ): Uint8Array {
   const isExempt = causedBy === undefined || timer !== null || result.byteLength <= SMALL_RESULT_BYTES;
-  return isExempt || state.hasCapacityFor(causedBy, quotaBytes) ? result : OMITTED_RESULT;
+  return isExempt || state.causedMemory.hasCapacity(causedBy, quotaBytes) ? result : OMITTED_RESULT;
 }
 
 /**

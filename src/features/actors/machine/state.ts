@@ -10,7 +10,7 @@ import { NO_NAME, sizeOfRow, type Table, Tables } from "../../../machine/typed/t
 import { sha256 } from "../../../platform/codec/sha256.ts";
 import { encodeValue } from "../../../platform/codec/value-codec.ts";
 import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree.ts";
-import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
+import { CausedMemory } from "./caused-memory.ts";
 import { type Generations, RecentTable } from "./generations.ts";
 import { StoredRows } from "./stored-rows.ts";
 
@@ -155,8 +155,6 @@ const TREE_ENTRY_BYTES = 16;
  * The memory of a slot. It is the same without an owner, so that a full quota can't keep an executor from taking slots.
  */
 const SLOT_BYTES = 256;
-/** The approximate memory of an inner or one-way call in all its tables, without its result or its arguments. */
-const CAUSED_CALL_BYTES = 1_000;
 const FIRST_GENERATIONS: Generations = { youngMs: 0, oldMs: 0 };
 
 /**
@@ -196,7 +194,7 @@ export class State extends Tables {
    * access to only one type.
    */
   readonly calls: RecentTable<SavedCall> = new RecentTable(this, {
-    onChange: (_, before, after) => this.#countCaused(before?.value, after?.value),
+    onChange: (_, before, after) => this.causedMemory.update(before?.value, after?.value),
   });
   /** The final saves of recently deleted actors, by type and id. */
   readonly deleted: RecentTable<LastSave> = new RecentTable(this);
@@ -216,15 +214,17 @@ export class State extends Tables {
    */
   readonly timerCalls = this.addTable<WithId<{ readonly call: SavedCall }>>({
     isExempt: true,
-    onChange: (_, before, after) => this.#countCaused(before?.call, after?.call),
+    onChange: (_, before, after) => this.causedMemory.update(before?.call, after?.call),
   });
 
   /**
    * The one-way calls that have not taken effect, by the sender's type and id. An id is that type, "/" and a number.
    */
-  readonly sentCalls = this.addTable<PendingCall>({ onChange: (_, before, after) => this.#countCaused(before, after) });
-  /** An index: the memory of the records in `calls`, `timerCalls` and `sentCalls` that each user has caused. */
-  readonly #causedBytes = new TokenLimit(TOKEN_LIMITS.causedBytes(Number.POSITIVE_INFINITY));
+  readonly sentCalls = this.addTable<PendingCall>({
+    onChange: (_, before, after) => this.causedMemory.update(before, after),
+  });
+  /** An index of `calls`, `timerCalls` and `sentCalls`. */
+  readonly causedMemory = new CausedMemory();
 
   /** The due calls, by the name of the actor and id, in the order in which they fell due. */
   readonly due = this.addTable<DueCall>(EXEMPT);
@@ -275,16 +275,6 @@ export class State extends Tables {
     this.#generations.put(NO_NAME, { id: "", youngMs: nowMs, oldMs: this.generations.youngMs });
   }
 
-  /** Whether the calls that a user has caused take less memory than `TOKEN_LIMITS.causedBytes` allows. */
-  hasCapacityFor(user: string, quotaBytes: number): boolean {
-    return this.#causedBytes.hasCapacity(user, TOKEN_LIMITS.causedBytes(quotaBytes));
-  }
-
-  #countCaused(before: SavedCall | PendingCall | undefined, after: SavedCall | PendingCall | undefined): void {
-    if (before?.causedBy !== undefined) this.#causedBytes.add(before.causedBy, -causedBytesOf(before));
-    if (after?.causedBy !== undefined) this.#causedBytes.add(after.causedBy, causedBytesOf(after));
-  }
-
   /** Updates `idsBySlot`, and returns the growth of the memory of its trees. */
   #indexActor(type: string, before: WithId | undefined, after: WithId | undefined): number {
     const actor = before ?? after;
@@ -302,9 +292,6 @@ export class State extends Tables {
     return -TREE_BYTES;
   }
 }
-
-const causedBytesOf = (call: SavedCall | PendingCall): number =>
-  CAUSED_CALL_BYTES + (("args" in call ? call.args : (call.result ?? call.response))?.byteLength ?? 0);
 
 /** A number from `slotOf`, or a string from `keptSlotOf`. */
 export type SlotId = number | string;
