@@ -41,7 +41,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/machine/machine.ts",
-        find: "        saveCall(state, name, call, result);\n",
+        find: "        saveCall(state, name, call, limitResult(state, call, result, context.quotaBytes));\n",
         replace: "",
       },
     ],
