@@ -216,7 +216,7 @@ test("the Raft core imports nothing from other folders or packages", () => {
 
 /** The code outside of `machine` and `features` that replicated machines may import. It only computes. */
 const PURE_IMPORTS = [
-  ...["platform/units.ts", "platform/runtime/collections/counts.ts"],
+  ...["platform/units.ts", "platform/runtime/collections/counts.ts", "platform/security/token-limits.ts"],
   ...["platform/brand.ts", "platform/errors.ts", "platform/limits.ts", "platform/options.ts", "platform/stack.ts"],
   ...["platform/codec/", "platform/runtime/collections/tree.ts", "platform/security/rights.ts"],
   ...["raft/", "transport/protocol/", "transport/link/hello.ts", "valibot"],

@@ -8,13 +8,13 @@ import { splitName } from "../../features/actors/machine/state.ts";
 import { ConclaveError, hasCode, messageOf, shorten } from "../../platform/errors.ts";
 import type { AcceptedSocket } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
+import type { TokenLimit } from "../../platform/security/token-limits.ts";
 import {
   ATTEMPT_MS,
   HANDLED_BYTES_PER_MS,
   type SharedRate,
-  type TokenLimit,
   type TokenRate,
-} from "../../platform/security/token-limits.ts";
+} from "../../platform/security/token-rates.ts";
 import { findDenial, type TokenVerifier, type User } from "../../platform/security/tokens.ts";
 import type { ActorEvent } from "../../transport/mailbox/index.ts";
 import {

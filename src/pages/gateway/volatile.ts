@@ -8,13 +8,8 @@ import { readVolatile } from "../../features/actors/messages.ts";
 import { sha256 } from "../../platform/codec/sha256.ts";
 import { decodeAndMeasure, encodeValue } from "../../platform/codec/value-codec.ts";
 import { messageOf, shorten } from "../../platform/errors.ts";
-import {
-  HANDLED_BYTES_PER_MS,
-  SharedRate,
-  TOKEN_LIMITS,
-  TokenLimit,
-  TokenRate,
-} from "../../platform/security/token-limits.ts";
+import { TOKEN_LIMITS, TokenLimit } from "../../platform/security/token-limits.ts";
+import { HANDLED_BYTES_PER_MS, SharedRate, TokenRate } from "../../platform/security/token-rates.ts";
 import { findDenial, type User } from "../../platform/security/tokens.ts";
 import { compact, type FromPage, MAX_VOLATILE_BYTES, TAB_ID_LENGTH, type Volatile } from "../protocol.ts";
 import { countUsers, type Follower } from "./feeds.ts";

@@ -1,7 +1,8 @@
 /** The rule for limits that users share. `test/pages/shared-limits.test.ts` checks how each limit applies it. */
 
 import * as assert from "uvu/assert";
-import { type Maximum, SharedRate, TOKEN_LIMITS, TokenLimit } from "../../../src/platform/security/token-limits.ts";
+import { type Maximum, TOKEN_LIMITS, TokenLimit } from "../../../src/platform/security/token-limits.ts";
+import { SharedRate } from "../../../src/platform/security/token-rates.ts";
 import { ManualClock } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
 

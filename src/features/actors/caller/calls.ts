@@ -13,7 +13,7 @@ import { ConclaveError, invalidArgument, messageOf } from "../../../platform/err
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
-import { attemptMsOf } from "../../../platform/security/token-limits.ts";
+import { attemptMsOf } from "../../../platform/security/token-rates.ts";
 import { RESPONSES } from "../../topics/protocol.ts";
 import type { MethodRun } from "../executor/method-run.ts";
 import { GENERATION_MS } from "../machine/saved-calls.ts";

@@ -7,7 +7,7 @@ import { toConclaveError } from "../../../client/errors.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { Backoff, isRetryable, outcomeOf } from "../../../platform/retry.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
-import { attemptMsOf, TokenRate } from "../../../platform/security/token-limits.ts";
+import { attemptMsOf, TokenRate } from "../../../platform/security/token-rates.ts";
 import type { ActorExecutor, ExecutorRegistration } from "../executor/executor.ts";
 import {
   type ActorAccess,

@@ -8,7 +8,7 @@ import { withoutContext } from "../../../platform/runtime/async/async-context.ts
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
-import { HANDLED_BYTES_PER_MS } from "../../../platform/security/token-limits.ts";
+import { HANDLED_BYTES_PER_MS } from "../../../platform/security/token-rates.ts";
 import { formatStack } from "../../../platform/stack.ts";
 import type { AnyActor } from "../definition.ts";
 import { isSentCall } from "../machine/state.ts";
