@@ -205,7 +205,8 @@ inBrowser("names and values from a cluster or a recording never become elements,
     await page.getByRole("link", { name: "Overview" }).click();
     await seeText("title", "summary", "advice", "quotas", "overview-queues", "overview-locks");
     await page.getByRole("link", { name: "Queues" }).click();
-    await page.getByRole("button", { name: "Retry" }).click();
+    // The overview has such buttons too, until the page has handled the new address.
+    await page.locator("#tables").getByRole("button", { name: "Retry" }).click();
     await seeText("tables", "question", "consequence");
     assert.is(await page.locator('a:not([href^="#"])').count(), 0);
     await page.getByRole("button", { name: "Cancel" }).click();
