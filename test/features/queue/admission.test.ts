@@ -124,6 +124,23 @@ test("held-back queues run the children of other queues only if they wait for ea
   assert.equal(findStartable(["a", "b"], ["b", "c"], ["c", "d"]), ["d"], "a chain drains from its end");
 });
 
+test("a held-back queue runs no child of another queue while that queue holds none of its children back", () => {
+  const machine = new TestQueues();
+  machine.pushWith("parent ab", {}, "a");
+  machine.pushWith("parent ba", {}, "b");
+  const waitFor = (parent: AssignedJob | null | undefined, from: string, to: string): void => {
+    const descendants = [toChild(`${from}${to}`, to)];
+    machine.command("waitForChildren", { ...machine.taken(parent as AssignedJob), queue: from, descendants });
+  };
+  const parent = machine.take("first", "b");
+  waitFor(parent, "b", "a");
+  const [older, child] = [machine.take("second", "a"), machine.take("third", "a")];
+  waitFor(child, "a", "c");
+  waitFor(older, "a", "b");
+  leaveFree(machine, 5_000);
+  assert.equal([machine.countJobs("b"), machine.countJobs("c")], [0, 1]);
+});
+
 test("within one flow, grandchildren and their parent go before the children that might add more", () => {
   const machine = new TestQueues();
   machine.push("root");

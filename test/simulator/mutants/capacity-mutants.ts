@@ -43,13 +43,13 @@ export const CAPACITY_MUTANTS: readonly Mutant[] = [
     name: "held-queue-begins-foreign-children",
     rule: "A child of another queue is new work for its own queue.",
     ...FLOWS,
-    edits: [{ file: ADMISSION, find: "state.begun.isInCycle(name)", replace: "true" }],
+    edits: [{ file: ADMISSION, find: "state.begun.isInCycle(name, state.queues)", replace: "true" }],
   },
   {
     name: "held-queues-wait-for-each-other",
     rule: "Queues that wait for children in each other run these children.",
     ...FLOWS,
-    edits: [{ file: ADMISSION, find: "state.begun.isInCycle(name)", replace: "false" }],
+    edits: [{ file: ADMISSION, find: "state.begun.isInCycle(name, state.queues)", replace: "false" }],
   },
   {
     name: "pushed-flow-never-begins",

@@ -40,7 +40,7 @@ export function findRestriction(queue: QueueState, quota: QuotaReader, taken = 0
     const hold = { queue: owner, quota: shortage.isDisk ? "disk" : "memory" } as const;
     const lists = [ownWork, foreignWork];
     // The children of other queues are new work for this queue, unless its own work can't finish without them.
-    if (owner === name) return { hold, lists: state.begun.isInCycle(name) ? lists : [ownWork] };
+    if (owner === name) return { hold, lists: state.begun.isInCycle(name, state.queues) ? lists : [ownWork] };
     return { hold: lists.some(({ all }) => all.has(next as OpenJob)) ? null : hold, lists };
   }
   return null;

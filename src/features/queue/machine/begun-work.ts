@@ -68,11 +68,21 @@ export class BegunWork {
     return this.#sizes.get(queue) ?? NO_WORK;
   }
 
-  /** Whether a queue waits for children in a queue that, directly or through further queues, waits for children in it. */
-  isInCycle(queue: string): boolean {
-    const waiting = new Set(this.#waitingQueues.get(queue)?.keys());
-    for (const other of waiting) for (const next of this.#waitingQueues.get(other)?.keys() ?? []) waiting.add(next);
-    return waiting.has(queue);
+  /**
+   * Whether a queue, and another queue that has `foreignWork`, wait for children in each other, directly or through further
+   * queues.
+   */
+  isInCycle(name: string, queues: ReadonlyMap<string, Queue>): boolean {
+    const waiting = [...this.#withWaitingQueues([name])];
+    const others = waiting.filter((other) => other !== name && queues.get(other)?.foreignWork.all.size);
+    return this.#withWaitingQueues(others).has(name);
+  }
+
+  /** Returns these queues, and all queues that wait for them, directly or through further queues. */
+  #withWaitingQueues(names: readonly string[]): Set<string> {
+    const all = new Set(names);
+    for (const name of all) for (const waiting of this.#waitingQueues.get(name)?.keys() ?? []) all.add(waiting);
+    return all;
   }
 
   /** Call this after the other indexes of the queue are updated. */

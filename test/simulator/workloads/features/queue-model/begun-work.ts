@@ -36,8 +36,17 @@ export class BegunWork {
     );
   }
 
-  /** Returns true if a queue waits for children in another queue, and that queue in turn, at last, waits for it. */
+  /** Returns true if a queue waits for another queue that has a child to start, and that queue in turn waits for it. */
   isInCycle(queue: string): boolean {
+    const awaited = this.#findAwaited(queue);
+    const starting = this.#foreignChildren.filter(({ children }) => children.length === 0).map((child) => child.queue);
+    return [...new Set(starting)].some(
+      (other) => other !== queue && awaited.has(other) && this.#findAwaited(other).has(queue),
+    );
+  }
+
+  /** Returns the queues in which a queue waits for children, directly or through further queues. */
+  #findAwaited(queue: string): Set<string> {
     const awaited = new Set<string>();
     const visit = (from: string): void => {
       for (const child of this.#foreignChildren) {
@@ -45,7 +54,7 @@ export class BegunWork {
       }
     };
     visit(queue);
-    return awaited.has(queue);
+    return awaited;
   }
 
   /** Returns true if a job continues the work of any queue. */
