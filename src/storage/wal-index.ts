@@ -101,9 +101,12 @@ export class WalIndex implements RecordHandler {
   indexWithin(maxBytes: number): number {
     let bytes = totalBytes(this.#segments);
     for (const { number, end } of this.#segments) {
-      const found = this.#positions.find(({ segment, offset }) => segment === number && bytes - offset <= maxBytes);
-      if (found !== undefined) return found.index - 1;
+      const minOffset = bytes - maxBytes;
       bytes -= end;
+      // A leader can keep gigabytes for a follower, so a search for each segment would block it for seconds.
+      if (minOffset > end) continue;
+      const found = this.#positions.find(({ segment, offset }) => segment === number && offset >= minOffset);
+      if (found !== undefined) return found.index - 1;
     }
     return Number.POSITIVE_INFINITY;
   }
