@@ -312,6 +312,8 @@ const RECOVERY = { server: { connectionStateRecovery: {} } };
 /** JSON that a client can send, and that no server can pass on. Each number has 21 digits in a message. */
 const HOSTILE_VALUES = {
   deep: `${"[".repeat(50_000)}${"]".repeat(50_000)}`,
+  // The key `toJSON` selects the slower encoder, which overflows the stack at about this depth.
+  "barely encodable": `{"toJSON":1,"a":${"[".repeat(2_000)}${"]".repeat(2_000)}}`,
   large: `[${Array(100_000).fill("1e20")}]`,
 };
 

@@ -73,16 +73,19 @@ export type Message = (Request | SessionChange | Reply) & {
 /** The JSON, and the binary values. In place of each binary value, the JSON has a random mark and the value's index. */
 export type Encoded = readonly [json: string, mark?: string, ...values: Uint8Array[]];
 
+/** Far below the depth at which the stack of a sender or of a receiver overflows, which varies while a process runs. */
+const MAX_DEPTH = 500;
+
 /** @throws RangeError if a value is nested too deeply, or is circular */
-export function encode(message: Message): Encoded {
-  if (isPlainJson(message)) return [JSON.stringify(message)];
+export function encode(message: Message, maxDepth = MAX_DEPTH): Encoded {
+  if (isPlainJson(message, maxDepth)) return [JSON.stringify(message)];
   const binary: Uint8Array[] = [];
   let mark: string | undefined;
   const replace = (bytes: Uint8Array): string => {
     mark ??= standardRandom.id();
     return `${mark}${binary.push(bytes) - 1}`;
   };
-  const json = JSON.stringify(withoutBinary(message, replace));
+  const json = JSON.stringify(withoutBinary(message, replace, maxDepth));
   return mark === undefined ? [json] : [json, mark, ...binary];
 }
 
@@ -91,7 +94,7 @@ const MAX_SMALL_LENGTH = 64 * 1024;
 /** Whether a value can be encoded, and leaves enough space in a message for a few more such values. */
 export function isSmall(value: unknown): boolean {
   try {
-    const parts = encode({ type: "ack", value, namespace: "", id: "" });
+    const parts = encode({ type: "ack", value, namespace: "", id: "" }, MAX_DEPTH / 2);
     return parts.reduce((length, part) => length + (part?.length ?? 0), 0) <= MAX_SMALL_LENGTH;
   } catch {
     return false;
@@ -99,20 +102,22 @@ export function isSmall(value: unknown): boolean {
 }
 
 /** Returns true if a value certainly has no binary data. That is a fast path for most messages. */
-function isPlainJson(value: unknown): boolean {
+function isPlainJson(value: unknown, maxDepth: number): boolean {
   if (typeof value !== "object" || value === null) return true;
-  if (value instanceof ArrayBuffer || ArrayBuffer.isView(value) || "toJSON" in value) return false;
-  return Object.values(value).every(isPlainJson);
+  if (maxDepth === 0 || value instanceof ArrayBuffer || ArrayBuffer.isView(value) || "toJSON" in value) return false;
+  return Object.values(value).every((member) => isPlainJson(member, maxDepth - 1));
 }
 
 /** Returns a copy in which `replace` has replaced all binary values. */
-function withoutBinary(value: unknown, replace: (bytes: Uint8Array) => string): unknown {
+function withoutBinary(value: unknown, replace: (bytes: Uint8Array) => string, maxDepth: number): unknown {
   if (typeof value !== "object" || value === null) return value;
+  if (maxDepth === 0) throw new RangeError(`A value is circular, or has more than ${MAX_DEPTH} levels.`);
   if (value instanceof ArrayBuffer) return replace(new Uint8Array(value));
   if (ArrayBuffer.isView(value)) return replace(new Uint8Array(value.buffer, value.byteOffset, value.byteLength));
-  if ("toJSON" in value && typeof value.toJSON === "function") return withoutBinary(value.toJSON(), replace);
-  if (Array.isArray(value)) return value.map((element) => withoutBinary(element, replace));
-  return Object.fromEntries(Object.entries(value).map(([key, member]) => [key, withoutBinary(member, replace)]));
+  const copy = (member: unknown): unknown => withoutBinary(member, replace, maxDepth - 1);
+  if ("toJSON" in value && typeof value.toJSON === "function") return copy(value.toJSON());
+  if (Array.isArray(value)) return value.map(copy);
+  return Object.fromEntries(Object.entries(value).map(([key, member]) => [key, copy(member)]));
 }
 
 const LIST = v.custom(Array.isArray);
