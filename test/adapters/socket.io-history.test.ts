@@ -8,7 +8,8 @@ import { suite } from "../support/suite.ts";
 
 const test = suite("adapters: history of socket.io");
 
-const SESSION = { namespace: "/", pid: "private", sid: "public", rooms: ["public"], data: null };
+const CHANGES = { connectedAt: "", joinedAt: [], leftAt: "" };
+const SESSION = { namespace: "/", pid: "private", sid: "public", rooms: ["public"], data: null, changes: CHANGES };
 const SESSION_MS = 1_000;
 
 /** A server that has sent some events, but receives them later, in the order of `published`. */

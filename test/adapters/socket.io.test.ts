@@ -445,9 +445,12 @@ test("a client that sends an earlier offset gets no event from before it connect
       const other = await b.connect();
       const first = eventOf(other, "first");
       await emit("first");
-      const [offset] = await first;
+      const [foreignOffset] = await first;
       await emit("before the connection");
       const client = await a.connect();
+      const greeting = eventOf(client, "greeting");
+      b.io.emit("greeting");
+      const [offset] = await greeting;
       await emit("before the join", ["red"]);
       a.io.local.socketsJoin("red");
       await emit("after the join", ["red"]);
@@ -456,7 +459,8 @@ test("a client that sends an earlier offset gets no event from before it connect
       const afterJoin = ["after the join", "after the join"];
       assert.equal(await replay(client, a, b, offset), afterJoin);
       assert.equal(await replay(client, b, a, offset), afterJoin, "the session keeps its joins");
-      assert.is(await replay(client, a, b, "unknown:0 unknown 0"), null);
+      assert.is(await replay(client, a, b, foreignOffset), null);
+      assert.is(await replay(client, b, a, "unknown:0 unknown 0"), null);
     },
     RECOVERY,
   ));
@@ -476,5 +480,26 @@ test("a client that has left a room does not recover the events that have exclud
     },
     RECOVERY,
   ));
+
+for (const method of ["leave", "leaveAll"] as const) {
+  test(`a client does not recover without the events that its room had before \`${method}\` and a new join`, () =>
+    withServers(
+      2,
+      async (a, b) => {
+        const client = await a.connect();
+        const [socket] = a.io.sockets.sockets.values();
+        assert.ok(socket);
+        await socket.join("red");
+        const first = eventOf(client, "first");
+        b.io.emit("first");
+        const [offset] = await first;
+        a.io.to("red").emit("missed");
+        await socket[method as "leave"]("red"); // The types of Socket.IO declare `leaveAll` as private.
+        await socket.join("red");
+        assert.is(await replay(client, a, b, offset), null);
+      },
+      RECOVERY,
+    ));
+}
 
 test.run();

@@ -195,16 +195,17 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
     }
 
     /** Called if the server has the option `connectionStateRecovery`, and so is `restoreSession`. */
-    persistSession(session: Omit<Session, "namespace">): void {
+    persistSession(session: Omit<Session, "namespace" | "changes">): void {
       const kept = this.#changes.get(session.sid);
-      const changes = kept && { ...kept, joinedAt: [...kept.joinedAt] };
+      if (kept === undefined) return; // The program has removed the socket from all rooms, even from its own.
+      const changes = { ...kept, joinedAt: [...kept.joinedAt] };
       this.#group.saveSession({ ...session, namespace: this.nsp.name, changes });
     }
 
     async restoreSession(pid: string, offset: string): Promise<RestoredSession | null> {
       const session = this.#group.restoreSession(this.nsp.name, pid, offset);
       // Keeps the earlier offsets, because the client might lose this connection before it has the missed events.
-      if (session?.changes !== undefined) {
+      if (session !== null) {
         this.#changes.set(session.sid, { ...session.changes, joinedAt: new Map(session.changes.joinedAt) });
       }
       return session;

@@ -131,18 +131,22 @@ export class History {
     if (!this.#events.has(position) && !this.#wasDeleted(position)) return null;
     const { rooms, changes } = session;
     const followsClient = this.#follows(offset);
-    const followsConnect = this.#follows(changes?.connectedAt);
-    const followsLeave = this.#follows(changes?.leftAt);
-    const joinedAt = new Map(changes?.joinedAt);
+    const followsConnect = this.#follows(changes.connectedAt);
+    const followsLeave = this.#follows(changes.leftAt);
+    const joinedAt = new Map(changes.joinedAt);
     const followsJoin = new Map(rooms.map((room) => [room, this.#follows(joinedAt.get(room))]));
     const missedPackets: unknown[][] = [];
     for (const event of [...this.#events.values(), ...this.#sent.values()]) {
-      if (event.namespace !== namespace || !followsClient(event) || !followsConnect(event)) continue;
+      if (event.namespace !== namespace || !followsClient(event)) continue;
+      if (!followsConnect(event)) return null; // The offset is not from this session.
       const { rooms: targets, except = [] } = event.target;
-      if (targets.length > 0 && !targets.some((room) => followsJoin.get(room)?.(event))) continue;
-      if (except.some((room) => followsJoin.get(room)?.(event))) continue;
-      // The room that the socket has left since might be one that the event excludes.
-      if (except.length > 0 && !followsLeave(event)) return null;
+      const hadJoined = (room: Room): boolean => followsJoin.get(room)?.(event) === true;
+      if (except.some(hadJoined)) continue;
+      const isTarget = targets.length === 0 || targets.some(hadJoined);
+      // A session does not say which rooms its socket has left. Such a room might be excluded, or be joined again now.
+      const dependsOnLeftRooms = isTarget ? except.length > 0 : targets.some((room) => followsJoin.has(room));
+      if (dependsOnLeftRooms && !followsLeave(event)) return null;
+      if (!isTarget) continue;
       const newOffset =
         "index" in event
           ? `${positionOf(event)} ${server} ${number}`

@@ -22,8 +22,7 @@ export interface Session {
   readonly pid: string;
   readonly rooms: readonly Room[];
   readonly data: unknown;
-  /** Missing if the socket was never in a room. */
-  readonly changes?: RoomChanges<readonly (readonly [Room, string])[]> | undefined;
+  readonly changes: RoomChanges<readonly (readonly [Room, string])[]>;
 }
 
 /** The offsets that the server of a socket had when the socket's rooms changed. See `History`. */
@@ -129,7 +128,12 @@ const TARGET = v.object({
 /** Socket.IO does not send these events to other servers. Their listeners expect its own objects. */
 const RESERVED_EVENTS: readonly unknown[] = ["connect", "connection", "new_namespace"];
 const EVENT = v.custom((args) => Array.isArray(args) && !RESERVED_EVENTS.includes(String(args[0])));
-const SESSION = v.object({ namespace: v.string(), sid: v.string(), pid: v.string(), rooms: LIST });
+const CHANGES = v.object({
+  connectedAt: v.string(),
+  joinedAt: v.array(v.tuple([v.unknown(), v.string()])),
+  leftAt: v.string(),
+});
+const SESSION = v.object({ namespace: v.string(), sid: v.string(), pid: v.string(), rooms: LIST, changes: CHANGES });
 
 const messageOf = (types: readonly Message["type"][], entries: v.ObjectEntries) =>
   v.object({ ...entries, type: v.picklist(types), namespace: v.string(), id: v.string() });
