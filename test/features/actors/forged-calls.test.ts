@@ -288,6 +288,54 @@ test(
   }),
 );
 
+const archive = defineActor({ name: "archive", state: () => ({}), methods: { search: () => sleep(40_000) } });
+const store = defineActor({
+  name: "store",
+  state: () => ({ items: 0 }),
+  maxRunMs: 60_000,
+  methods: {
+    buy: async ({ state, actor }) => [await actor(wallet, "1").pay(), ++state.items],
+    search: ({ actor }) => actor(archive, "1", { timeoutMs: 60_000 }).search(),
+  },
+});
+
+test(
+  "a user who gives a slow call in another process the id of a purchase can't repeat the purchase without its payment",
+  () =>
+    withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect, getGateway }) => {
+      const types = { actors: [wallet, archive, store] };
+      const { client } = await start("n1", types);
+      await connect({ secret: SECRET, ...types });
+      const machine = client.machine(actors);
+      const findOther = async (): Promise<string | undefined> => {
+        const slots = decodeSlots(await machine.placement({ name: "store/" }));
+        return [..."23456789"].find((id) => slots[slotOf(id)]?.owner !== slots[slotOf("1")]?.owner);
+      };
+      await eventually("the second process", async () => (await findOther()) !== undefined);
+      const call = async (name: string, method: string): Promise<void> => {
+        const page = await RawPage.open(await getGateway(), tokenFor("eve", ALL));
+        page.call({ name, method, conversation: "same" });
+        await sleep(500);
+      };
+      /** Saves calls, because only a save begins a generation on time. */
+      const untilNextGeneration = async (): Promise<void> => {
+        const before = await machine.generation();
+        for (; (await machine.generation()) === before; await sleep(1_000)) await client.actor(wallet, "2").pay();
+      };
+      await untilNextGeneration();
+      await sleep(GENERATION_MS - 5_000);
+      await call(`store/${await findOther()}`, "search");
+      await call("store/1", "buy");
+      await untilNextGeneration();
+      await untilNextGeneration();
+      await sleep(35_000); // The gateway now knows the new generation.
+      await call("store/1", "buy");
+      const [payments, items] = await client.actor(store, "1").buy();
+      assert.is(items, payments);
+    }),
+  { timeoutMs: 10 * GENERATION_MS },
+);
+
 test("a type that a user invents reaches no executor", () =>
   withForger([""], async ({ requests, send }) => {
     requests.length = 0;

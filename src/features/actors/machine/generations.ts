@@ -46,6 +46,11 @@ export class RecentTable<Value> {
     return (this.#table.get(name, idOf(youngMs, key)) ?? this.#table.get(name, idOf(oldMs, key)))?.value;
   }
 
+  /** Whether a name has any record, even an expired one. */
+  has(name: string): boolean {
+    return this.#table.countOf(name) > 0;
+  }
+
   /** Returns a value only if it is in the old generation. */
   getOld(name: string, key: string): Value | undefined {
     return this.#table.get(name, idOf(this.#state.generations.oldMs, key))?.value;

@@ -120,7 +120,7 @@ function beginGenerationIfDue(state: State, nowMs: number): boolean {
   return true;
 }
 
-/** Moves the calls that a long call has made from the old generation to the young one. */
+/** Moves a long call, and the calls that it has made, from the old generation to the young one. */
 function moveToYoung({ calls, conversationsByRoot, generations }: State, root: string): void {
   for (const key of conversationsByRoot.valuesOf(root, generations.oldMs)) {
     const [type, conversation] = splitName(key);
@@ -219,7 +219,11 @@ export function saveCall(
   if (timer !== null && isScheduled(state, timer)) state.timerCalls.put(timer.id, { id: key, call: saved });
   else {
     state.calls.put(type, conversation, saved);
-    if (call.root !== undefined && !isRoot(call)) state.conversationsByRoot.put(call.root, key, key);
+    // A long call stays for as long as its inner calls. Otherwise its user could repeat it without them, because another
+    // call with the same id can keep them.
+    const { root } = call;
+    if (root !== undefined && (!isRoot(call) || state.conversationsByRoot.has(root)))
+      state.conversationsByRoot.put(root, key, key);
   }
 }
 

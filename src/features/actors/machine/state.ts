@@ -204,8 +204,8 @@ export class State extends Tables {
    */
   readonly longCalls: RecentTable<string> = new RecentTable(this, EXEMPT);
   /**
-   * The calls that the methods of long calls have made, by the id of the long call. Keys and values are
-   * `type/conversation`.
+   * The calls that the method of a long call has made, and then that call itself, by the id of the long call. Keys and
+   * values are `type/conversation`.
    */
   readonly conversationsByRoot: RecentTable<string> = new RecentTable(this, EXEMPT);
   /**
