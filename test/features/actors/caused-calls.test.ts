@@ -75,6 +75,12 @@ const room = defineActor({
     async *streamed({ actor }, to: string) {
       for (;;) yield await actor(inbox, to).add(0);
     },
+    async *exclusive({ actor }, to: string, count: number) {
+      for (const _ of numbers(count)) yield await actor(inbox, to).add(0);
+    },
+    fanOut({ send }, count: number) {
+      for (const i of numbers(count)) send(inbox, `${i}`).read();
+    },
     read: ({ actor }, to: string, count: number) => Promise.all(numbers(count).map(() => actor(inbox, to).read())),
     sendBytes: ({ send }, bytes: number, delayMs: number) => send(relay, "1").keep(new Uint8Array(bytes), delayMs),
     async tick({ actor, schedule }) {
@@ -98,6 +104,7 @@ interface Scene {
   readonly program: Client;
   /** The page of the user who attacks. */
   readonly eve: PageClient;
+  readonly ann: PageClient;
   readonly warnings: readonly string[];
   restart(): Promise<unknown>;
   /** Returns by how much the state of the cluster has grown. */
@@ -136,6 +143,7 @@ const withScene = (isSpread: boolean, body: (scene: Scene) => Promise<void>): Pr
     await body({
       program: node.client,
       eve,
+      ann,
       warnings,
       restart: () => hosts.stop("n1").then(() => hosts.restart("n1")),
       flood,
@@ -171,6 +179,21 @@ for (const isSpread of [false, true]) {
       const startMs = performance.now();
       for await (const _ of roomOf(eve).streamed("eve")) if (counts.adds >= 125) break;
       assert.ok(performance.now() - startMs > 7_000);
+    }));
+
+  test(`a stream that holds its actor is slowed down by its calls ${where} only until another user calls`, () =>
+    withScene(isSpread, async ({ program, eve, ann }) => {
+      await program.actor(inbox, "eve").grow();
+      const read = async (): Promise<void> => {
+        for await (const _ of roomOf(eve).exclusive("eve", 100));
+      };
+      const reading = read();
+      await sleep(3_000);
+      assert.ok(counts.adds < 100, `${counts.adds} items`);
+      const startMs = performance.now();
+      await roomOf(ann).fanOut(0);
+      assert.ok(performance.now() - startMs < 5 * SERVED_MS, `${performance.now() - startMs} ms`);
+      await reading;
     }));
 
   test(`methods that start together save no inner results ${where} beyond the limit, and all succeed`, () =>

@@ -11,6 +11,7 @@ import {
   type ActorCall,
   type ActorResponse,
   type AwakeActorStatus,
+  chargedUserOf,
   failed,
   InvalidCall,
   idOf,
@@ -109,6 +110,7 @@ export class AwakeActor {
       isLost: () => this.#isLost,
       stop: () => this.stop(),
       getUsers: () => this.#hooks?.users ?? options.presentUsers.usersOf(options.id),
+      hasOtherCallers: (user) => this.#hasOtherCallers(user),
       onInterleavedEnd: () => this.#onInterleavedEnd?.(),
     });
     // A type that has lost its hooks in a deployment still has to delete its saved joins.
@@ -127,6 +129,13 @@ export class AwakeActor {
   /** Whether a call or a hook waits. */
   get #hasWaiting(): boolean {
     return this.#waiting.length > 0 || (this.#hooks?.hasDue === true && !this.#isLost && !this.#isMovingFor(false));
+  }
+
+  /** See `ActorStreamsOptions`. A scheduled call counts as another caller, because it belongs to the actor. */
+  #hasOtherCallers(user: string | undefined): boolean {
+    const isOfOthers = (queued: QueuedCall): boolean =>
+      "call" in queued ? chargedUserOf(queued.call) !== user : queued.due.some(({ sent }) => sent?.causedBy !== user);
+    return this.#waiting.some(isOfOthers) || this.#hooks?.hasDueExcept(user) === true;
   }
 
   /**

@@ -43,6 +43,8 @@ interface RunnerOwner {
   isLost(): boolean;
   stop(): void;
   getUsers(): string[];
+  /** See `ActorStreamsOptions`. */
+  hasOtherCallers(user: string | undefined): boolean;
   /** Called when a stream or a method that interleaves has ended. */
   onInterleavedEnd(): void;
 }
@@ -85,8 +87,8 @@ export class MethodRunner {
 
   get streams(): ActorStreams {
     const { streams } = this.#options;
-    const { isLost, onInterleavedEnd: onClose } = this.#owner;
-    this.#createdStreams ??= new ActorStreams({ streams, store: this.#store, isLost, onClose });
+    const { isLost, hasOtherCallers, onInterleavedEnd: onClose } = this.#owner;
+    this.#createdStreams ??= new ActorStreams({ streams, store: this.#store, isLost, hasOtherCallers, onClose });
     return this.#createdStreams;
   }
 

@@ -10,7 +10,16 @@ import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
 import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
 import type { Turns } from "../../shared/turns.ts";
-import { type ActorCall, type ActorResponse, failed, InvalidCall, idOf, KEEP_ALIVE_MS, MOVED } from "../messages.ts";
+import {
+  type ActorCall,
+  type ActorResponse,
+  chargedUserOf,
+  failed,
+  InvalidCall,
+  idOf,
+  KEEP_ALIVE_MS,
+  MOVED,
+} from "../messages.ts";
 import {
   REPORTED_SHARE,
   STREAM,
@@ -36,6 +45,9 @@ export interface StreamsOptions {
   readonly revocations: Revocations;
 }
 
+/** Returns whether other callers wait for a stream to end. Null if its method interleaves, so that no call waits for it. */
+type HoldsUpOthers = (() => boolean) | null;
+
 type SaveItem = (item: Uint8Array) => Promise<void> | null;
 
 /** The maximum number of streams in one process. */
@@ -44,6 +56,8 @@ const MAX_STREAMS = 10_000;
 const MAX_ITEM_BYTES = 512 * 1024;
 /** A stream ends if its caller sends nothing for this time. */
 const SILENT_MS = 10 * KEEP_ALIVE_MS;
+/** A stream that is slowed down notices within this time that another caller waits for its actor. */
+const WAITING_CHECK_MS = 50;
 
 export class Streams {
   readonly #options: StreamsOptions;
@@ -61,7 +75,7 @@ export class Streams {
   }
 
   /** @param onClose called when the caller has received all items, or is gone. @throws ConclaveError `BUSY` */
-  open(run: MethodRun, isExclusive: boolean, onClose: () => void): Stream {
+  open(run: MethodRun, holdsUpOthers: HoldsUpOthers, onClose: () => void): Stream {
     const { user, args, usage } = run.call;
     const bytes = args.byteLength + (usage?.memoryBytes ?? 0);
     if (this.#open.size >= MAX_STREAMS || !this.#ofUsers.hasCapacity(user) || !this.#memory.hasCapacity(user)) {
@@ -73,7 +87,7 @@ export class Streams {
       this.#memory.add(user, change * bytes);
     };
     const id = idOf(run.call);
-    const stream = new Stream(this.#options, this.#memory, run, isExclusive, () => {
+    const stream = new Stream(this.#options, this.#memory, run, holdsUpOthers, () => {
       if (this.#open.get(id) === stream) this.#open.delete(id);
       // The stream counts toward its user's limit until its method has ended, because the method might continue without
       // its reader.
@@ -113,8 +127,7 @@ export class Stream {
   readonly #revocations: Revocations;
   /** The memory of the streams of all users. */
   readonly #memory: TokenLimit;
-  /** Whether the other calls of the actor wait for this stream. False if its method interleaves. */
-  readonly #isExclusive: boolean;
+  readonly #holdsUpOthers: HoldsUpOthers;
   readonly #onClose: () => void;
   readonly #alarm: Alarm;
   /** Null until the caller's first `StreamRequest`. */
@@ -145,7 +158,7 @@ export class Stream {
     { clock, turns, revocations }: StreamsOptions,
     memory: TokenLimit,
     run: MethodRun,
-    isExclusive: boolean,
+    holdsUpOthers: HoldsUpOthers,
     onClose: () => void,
   ) {
     this.#clock = clock;
@@ -153,7 +166,7 @@ export class Stream {
     this.#revocations = revocations;
     this.#memory = memory;
     this.run = run;
-    this.#isExclusive = isExclusive;
+    this.#holdsUpOthers = holdsUpOthers;
     this.#onClose = onClose;
     this.#heardAtMs = clock.nowMs();
     this.#alarm = new Alarm(clock, () => this.#checkTime());
@@ -178,8 +191,9 @@ export class Stream {
     try {
       for (;;) {
         while (this.#isFull) await this.#waitForReader();
-        const waitMs = Math.max(run.call.usage?.waitMs ?? 0, this.hasLeft ? 1 : 0);
-        if (waitMs > 0) await run.waitFor(sleep(this.#clock, waitMs));
+        if (this.hasLeft) await run.waitFor(sleep(this.#clock, 1));
+        const waitMs = run.call.usage?.waitMs ?? 0;
+        if (waitMs > 0) await this.#waitForRate(waitMs);
         if (!this.hasLeft) run.suspendDeadline();
         for (let delay = this.#waitToContinue(); delay !== null; delay = this.#waitToContinue())
           await run.waitFor(delay);
@@ -205,6 +219,13 @@ export class Stream {
       void (async () => iterator.return?.())().catch(() => {});
       throw error;
     }
+  }
+
+  /** Slows a user down, but not while other callers wait for the stream to end. */
+  async #waitForRate(waitMs: number): Promise<void> {
+    const stepMs = this.#holdsUpOthers === null ? waitMs : WAITING_CHECK_MS;
+    for (let leftMs = waitMs; leftMs > 0 && this.#holdsUpOthers?.() !== true; leftMs -= stepMs)
+      await this.run.waitFor(sleep(this.#clock, Math.min(leftMs, stepMs)));
   }
 
   /**
@@ -294,7 +315,7 @@ export class Stream {
 
   async #waitForReader(): Promise<void> {
     this.run.suspendDeadline();
-    if (this.#isExclusive) this.#stallsAtMs = this.#clock.nowMs() + this.run.limitMs;
+    if (this.#holdsUpOthers !== null) this.#stallsAtMs = this.#clock.nowMs() + this.run.limitMs;
     this.#alarm.setFor(this.#stallsAtMs);
     try {
       await this.run.waitFor(new Promise<void>((resolve) => (this.#onRead = resolve)));
@@ -357,6 +378,8 @@ export interface ActorStreamsOptions {
   readonly streams: Streams;
   readonly store: ActorStore;
   isLost(): boolean;
+  /** Whether a call or a hook waits for the actor, and does not count toward this user. */
+  hasOtherCallers(user: string | undefined): boolean;
   /** Called when the caller of a stream has received all items, or is gone. */
   onClose(): void;
 }
@@ -392,11 +415,11 @@ export class ActorStreams {
 
   /** Runs a streaming method that can change the state. The other calls of the actor wait until it ends. */
   produce(items: AsyncIterable<unknown>, method: StreamingMethod, accepted: AcceptedCalls | undefined): Promise<void> {
-    const { store } = this.#options;
+    const { store, hasOtherCallers } = this.#options;
     const { from, context, resolve } = method;
     // The first item saves that the call has run. Otherwise its user could repeat it without the inner calls so far.
     let mustSave = from.call.user !== null && from.hasCalled;
-    const stream = this.#open(from, true);
+    const stream = this.#open(from, () => hasOtherCallers(chargedUserOf(from.call)));
     store.respond({ call: from.call, response: STREAM, broadcasts: [], resolve }, accepted);
     return stream.produce(items, (result) => {
       this.#checkOwner();
@@ -412,7 +435,7 @@ export class ActorStreams {
 
   /** Runs a streaming method that interleaves, and so can't change the state. */
   produceBeside(items: AsyncIterable<unknown>, { from, context, resolve }: StreamingMethod): Promise<void> {
-    const stream = this.#open(from, false);
+    const stream = this.#open(from, null);
     resolve(STREAM);
     return stream.produce(items, (result) => {
       this.#checkOwner();
@@ -422,8 +445,8 @@ export class ActorStreams {
     });
   }
 
-  #open(from: MethodRun, isExclusive: boolean): Stream {
-    const stream = this.#options.streams.open(from, isExclusive, () => {
+  #open(from: MethodRun, holdsUpOthers: HoldsUpOthers): Stream {
+    const stream = this.#options.streams.open(from, holdsUpOthers, () => {
       this.open.delete(stream);
       this.#options.onClose();
     });

@@ -84,6 +84,10 @@ export class UserHooks {
     return this.#due.size > 0 ? this.#due.values().next().value?.user : undefined;
   }
 
+  hasDueExcept(user: string | undefined): boolean {
+    return this.#due.size > 1 || (this.hasDue && this.firstDue !== user);
+  }
+
   isDue(user: string): boolean {
     return this.#due.has(this.#states.get(user) as UserState);
   }
