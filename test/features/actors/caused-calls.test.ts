@@ -196,6 +196,13 @@ for (const isSpread of [false, true]) {
       await reading;
     }));
 
+  test(`one-way calls to many actors ${where} slow their user down like inner calls`, () =>
+    withScene(isSpread, async ({ flood }) => {
+      const calls = await flood(2_000, (lobby) => lobby.fanOut(100));
+      // An eighth of the 2 s, and of the burst of 2 s, is the time for 2,000 attempts.
+      assert.ok(calls > 10 && calls < 25, `${calls} calls`);
+    }));
+
   test(`methods that start together save no inner results ${where} beyond the limit, and all succeed`, () =>
     withScene(isSpread, async ({ eve, getGrowth }) => {
       await Promise.all(numbers(100).map((i) => roomOf(eve, `${i}`).inner(`${i}`, 200_000)));

@@ -226,7 +226,6 @@ export class ActorStore {
     if (hasChanged) this.#unsavedBytes += sizeOfAttempt(call) + result.byteLength + effects.sentBytes;
     if (hasChanged) this.#addSecretIds(call);
     for (const sent of effects.sent) this.#sent.push(sent);
-    if (effects.sentBytes > 0) call.usage?.addBytes(effects.sentBytes);
     // The leave hook often deletes what the user's calls have stored, so a crash must not lose it either.
     if (hasChanged && call.user !== null && this.#owner.hasJoined(call.user)) this.addJoin(call.user, true);
     return hasChanged;

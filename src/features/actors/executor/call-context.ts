@@ -11,6 +11,7 @@ import { MAX_RESPONSE_BYTES, MAX_TIME_MS } from "../../../platform/limits.ts";
 import { checkOptions } from "../../../platform/options.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
+import { attemptMsOf } from "../../../platform/security/token-rates.ts";
 import { requireDelay, WHEN, type When } from "../../../platform/when.ts";
 import {
   type ActorClient,
@@ -245,6 +246,7 @@ export class CallContext implements ActorContext<object> {
     checkSize("list of one-way calls of one method", bytes, MAX_SENT_BYTES);
     this.#sentBytes = bytes;
     this.#sent.push(call);
+    this.#options.run.call.usage?.addTime(attemptMsOf(encoded));
   }
 
   /**
