@@ -80,6 +80,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     pages: { ...actor, start: "", maxBytes: 1 },
     generation: undefined,
     status: { ...actor, call },
+    overLimit: { users: ["ann"] },
     takeCalls: { executor: "h", maxActors: 1 },
     returnCalls: { executor: "h", ...actor, ids: ["t"] },
     resumeSetAside: { id: "t", isDiscarded: false },

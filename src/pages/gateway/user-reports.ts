@@ -5,8 +5,13 @@
  *
  * A member is a *batch* of subscriptions, so that a room with 10,000 users has a few hundred members. A changed batch
  * joins as a new member before the old member leaves.
+ *
+ * A report starts hooks, which never wait for a limit. So the new subscriptions of a user above `TOKEN_LIMITS.causedBytes`
+ * wait here.
  */
 
+import { MAX_CHECKED_USERS } from "../../features/actors/machine/arguments.ts";
+import { CAUSED_TOO_MUCH } from "../../features/actors/machine/caused-memory.ts";
 import { splitName } from "../../features/actors/machine/state.ts";
 import type { UserReport } from "../../features/actors/messages.ts";
 import type { GatewayContext } from "../../features/client.ts";
@@ -27,6 +32,12 @@ interface Batch {
   leave: (() => void) | null;
 }
 
+/** A subscription that is in no batch yet. */
+interface Joining {
+  readonly user: string;
+  addToBatch(): void;
+}
+
 /** A batch of this size gets no further entries. The largest entry still fits into `MAX_REPORT_BYTES`. */
 const FULL_BYTES = 2 * 1024;
 /** The pause between two rounds of reports. A round costs each executor of the type about as much as a new connection. */
@@ -40,6 +51,7 @@ export class UserReports {
   /** The batches that are not full, by the type of their actors. */
   readonly #open = new Map<string, Set<Batch>>();
   readonly #changed = new Set<Batch>();
+  readonly #joining = new Set<Joining>();
   #isSending = false;
 
   constructor(context: GatewayContext) {
@@ -52,6 +64,18 @@ export class UserReports {
    * @param onSent is called when the leader has passed the report on, or when the first attempt has failed
    */
   add(name: string, user: string, onSent: () => void): () => void {
+    let remove = (): void => void this.#joining.delete(joining);
+    const addToBatch = (): void => {
+      remove();
+      remove = this.#addToBatch(name, user, onSent);
+    };
+    const joining = { user, addToBatch };
+    this.#joining.add(joining);
+    if (!this.#isSending) void this.#sendChanged();
+    return () => remove();
+  }
+
+  #addToBatch(name: string, user: string, onSent: () => void): () => void {
     const [type, id] = splitName(name);
     const [batch = createBatch(type)] = this.#open.get(type) ?? [];
     const entry = [id, user] as const;
@@ -83,15 +107,33 @@ export class UserReports {
     const backoff = new Backoff(environment);
     this.#isSending = true;
     await Promise.resolve(); // The pages that come or go in this turn share a round.
-    while (this.#changed.size > 0) {
+    while (this.#changed.size > 0 || this.#joining.size > 0) {
+      const isAnyOverLimit = this.#joining.size > 0 && (await this.#admitJoining());
       const batches = [...this.#changed];
       this.#changed.clear();
       await Promise.all(batches.map((batch) => this.#send(batch, backoff)));
       // A test cluster does not pause, so that `advanceTime(leaveAfterMs)` is enough for a leave.
-      const pauseMs = Math.max(backoff.remainingMs, environment.clock.test === undefined ? PAUSE_MS : 0);
+      const mustPause = environment.clock.test === undefined || isAnyOverLimit;
+      const pauseMs = Math.max(backoff.remainingMs, mustPause ? PAUSE_MS : 0);
       if (pauseMs > 0) await sleep(environment.clock, pauseMs, signal);
     }
     this.#isSending = false;
+  }
+
+  /** Adds the new subscriptions to batches, unless their users have to wait. Returns whether any user has to wait. */
+  async #admitJoining(): Promise<boolean> {
+    const { environment, machine, closed: signal } = this.#context;
+    const users = new Set<string>();
+    for (const { user } of this.#joining) if (users.add(user).size === MAX_CHECKED_USERS) break;
+    const query = machine().overLimit({ users: [...users] }, { signal });
+    // If the query fails, the report most likely fails too, and is repeated.
+    const overLimit = await query.catch(() => []);
+    for (const user of overLimit) {
+      users.delete(user);
+      (environment.warn ?? warn)("token-limits", `User "${user}" joins no further actors for now, ${CAUSED_TOO_MUCH}`);
+    }
+    for (const joining of this.#joining) if (users.has(joining.user)) joining.addToBatch();
+    return overLimit.length > 0;
   }
 
   /** Never rejects. */

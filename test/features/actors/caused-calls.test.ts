@@ -94,7 +94,11 @@ const hall = defineActor({
   name: "hall",
   state: () => ({}),
   methods: {},
-  onJoin: async ({ actor }, user) => void (await actor(inbox, user).add(LARGE_BYTES)),
+  async onJoin({ actor, id }, user) {
+    // In this hall, each join makes many calls with small results, which are never omitted.
+    const sizes = id.startsWith("busy") ? numbers(50).fill(0) : [LARGE_BYTES];
+    await Promise.all(sizes.map((bytes) => actor(inbox, user).add(bytes)));
+  },
 });
 
 const roomOf = (page: PageClient, id = "lobby") => page.actor<typeof room>("room", id, { timeoutMs: 120_000 });
@@ -280,5 +284,22 @@ test("a method that keeps scheduling itself belongs to its actor, and does not s
     assert.ok((await flood(5_000, (lobby) => lobby.sendBytes(0, 0))) > 400);
     assert.ok(getGrowth() < LIMIT_BYTES, `${getGrowth()} bytes`);
   }));
+
+test(
+  "a user above the limit joins no further actor until the results expire, while other users join",
+  () =>
+    withScene(false, async ({ eve, ann, getGrowth, warnings }) => {
+      const join = (page: PageClient, id: string) => page.actor<typeof hall>("hall", id).subscribe(() => {});
+      for (const i of numbers(60)) await Promise.all([join(eve, `busy ${i}`), sleep(100)]);
+      const { adds } = counts;
+      assert.ok(adds < 50 * 50 && getGrowth() < 1.5 * LIMIT_BYTES, `${adds} calls, ${getGrowth()} bytes`);
+      assert.match(warnings.join(), /User "eve" joins no further actors/);
+      await join(ann, "busy 59");
+      await eventually("the other user's hook", () => counts.adds === adds + 50);
+      await sleep(2.5 * GENERATION_MS);
+      assert.is(counts.adds, 61 * 50);
+    }),
+  { timeoutMs: 600_000 },
+);
 
 test.run();

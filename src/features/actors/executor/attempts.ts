@@ -11,6 +11,7 @@ import { ConclaveError } from "../../../platform/errors.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { ClientEnvironment, Clock, Timer } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
+import { CAUSED_TOO_MUCH } from "../machine/caused-memory.ts";
 import type { actors } from "../machine/machine.ts";
 import { type CallStatus, GENERATION_MS, isCausedByUser } from "../machine/saved-calls.ts";
 import { type ActorCall, type ActorResponse, attemptOf, failed, idOf, MAX_KEEP_ALIVE_MS, MOVED } from "../messages.ts";
@@ -143,7 +144,8 @@ export class Attempts {
     const { call } = open;
     const request = { name: call.name, call: attemptOf(call), ...(call.user !== null && { user: call.user }) };
     const status = mayHaveRun ? await orNull(machine().status(request)) : NEW;
-    if (status?.type === "over-limit") (environment.warn ?? warn)("token-limits", describeOverLimit(call));
+    if (status?.type === "over-limit")
+      (environment.warn ?? warn)("token-limits", `The calls of user "${call.user}" wait, ${CAUSED_TOO_MUCH}`);
     await earlier;
     open.starting = null;
     const known = responseOf(call, status) ?? (open.call.kind === "cancel" ? failed(givenUpError(call)) : null);
@@ -188,11 +190,6 @@ export class Attempts {
 }
 
 const NEW: CallStatus = { type: "new" };
-
-const describeOverLimit = ({ user }: ActorCall): string =>
-  `The calls of user "${user}" wait, because the calls that the methods of this user, or of all users together, have made ` +
-  "take too much memory. These are calls through `actor` that changed an actor in the last four minutes, and one-way " +
-  "calls that have not succeeded. Return less from such calls, correct one-way calls that fail, or raise `quotaBytes`.";
 
 const orNull = <T>(request: Promise<T>): Promise<T | null> => request.catch(() => null);
 

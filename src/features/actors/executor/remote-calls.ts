@@ -9,7 +9,8 @@
  *
  * - The work counts toward the user's rate in the process that does it. The response to an inner call takes the user's
  *   delay to the process of the calling method.
- * - The cluster counts the memory, and reports it with the status of each call of the user (`attempts.ts`).
+ * - The cluster counts the memory, and reports it with the status of each call of the user (`attempts.ts`). A gateway asks
+ *   for it before it lets the user join an actor (`pages/gateway/user-reports.ts`).
  */
 
 import * as v from "valibot";

@@ -27,6 +27,8 @@ export const MAX_TYPES = 100;
 export const MAX_VIEWER_METHODS = 100;
 /** The maximum number of scheduled calls that one actor can have. */
 export const MAX_TIMERS = 100;
+/** The maximum number of users in one query `overLimit`. */
+export const MAX_CHECKED_USERS = 500;
 const MAX_ACTOR_NAME_LENGTH = 1_024;
 /** Fits the longest result of `conversationOf`. */
 const MAX_CONVERSATION_LENGTH = 400;
@@ -132,6 +134,7 @@ export const ACTOR_ARGS = {
   actorsWithJoins: args({ name: ACTOR }),
   generation: NO_ARGUMENTS,
   status: args({ name: ACTOR, call: CALL, user: v.optional(USER) }),
+  overLimit: args({ users: list(USER, MAX_CHECKED_USERS) }),
   takeCalls: args({ executor: NAME, maxActors: integer(1, MAX_TAKEN_ACTORS) }),
   returnCalls: args({ executor: NAME, name: ACTOR, ids: list(NAME, MAX_TAKEN_CALLS) }),
   resumeSetAside: args({ id: NAME, isDiscarded: BOOLEAN }),

@@ -20,6 +20,12 @@ const CALL_BYTES = 1_000;
 const sizeOf = ({ args, result, response }: CausedCall): number =>
   CALL_BYTES + ((args ?? result ?? response)?.byteLength ?? 0);
 
+/** The end of the warnings about a user who has to wait. */
+export const CAUSED_TOO_MUCH =
+  "because the calls that the methods and hooks of this user, or of all users together, have made take too much memory. " +
+  "These are the calls through `actor` of the last four minutes, and one-way calls that have not succeeded. Make fewer " +
+  "such calls, return less from them, correct or remove one-way calls that fail, or raise `quotaBytes`.";
+
 export class CausedMemory {
   readonly #bytes = new Map<string, number>();
   #max = TOKEN_LIMITS.causedBytes(0);

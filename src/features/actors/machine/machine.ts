@@ -376,6 +376,10 @@ export const actors = defineMachine({
       return mustWait ? { type: "over-limit" } : status;
     },
 
+    /** Returns the users who have to wait, because the calls that they have caused take too much memory. */
+    overLimit: (state, { users }: { readonly users: readonly string[] }, { quota }): readonly string[] =>
+      users.filter((user) => !state.causedMemory.hasCapacity(user, quota.quotaBytes)),
+
     /** Returns a page of the revocations that log entries after `afterIndex` have added or extended, oldest first. */
     revocations(_state, { afterIndex }: { readonly afterIndex: number }, context) {
       const revocations: ListedRevocation[] = [];
