@@ -72,16 +72,20 @@ export const ACTOR_SCRIPTS: Scripts = {
     for (let i = 0; i < 3; i++) log.tick(120_000);
   },
 
-  /** A user's inner calls reach the limit, and their results are then omitted. */
+  /** A user's inner calls reach the limit, and their results are then omitted. The user's own call stays with them. */
   async "caused-calls"(log) {
     const { call, join, save } = openRooms(log);
     join("p");
     log.setQuota(32 * 1024 * 1024);
+    const own = { conversation: "own", number: 0, attempt: 1, sinceMs: 0, timer: null, root: "own.0" };
     for (let i = 0; i < 12; i++) {
-      const attempt = { conversation: `${i}`, number: 0, attempt: 1, sinceMs: 0, timer: null, causedBy: "eve" };
+      const attempt = { ...own, conversation: `${i}`, causedBy: "eve" };
       save("a", { results: [[attempt, new Uint8Array(200_000)]] });
       call("closeCall", { name: "room/a", call: { ...attempt, conversation: `closed ${i}` } });
     }
+    save("b", { results: [[own, BYTES]] });
+    log.tick(120_000);
+    call("keepCall", { name: "room/a", call: { ...own, conversation: "open" } });
     for (let i = 0; i < 3; i++) log.tick(120_000);
   },
 
