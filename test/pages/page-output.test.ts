@@ -29,7 +29,7 @@ function createOutput() {
   return { clock, output, skipped, createSource, add };
 }
 
-test("a congested page skips so many of its subscriptions at once that it searches its items only a few times", () => {
+test("a congested page skips many subscriptions in each search of its items, and needs only a few searches", () => {
   const { skipped, createSource, add } = createOutput();
   const sources = Array.from({ length: SOURCES }, createSource);
   const counts = new Set<number>();

@@ -1,4 +1,4 @@
-/** Limits the CPU time that end users take in one process. `token-limits.ts` limits what they make the process hold. */
+/** Limits the CPU time that a process spends on end users. `token-limits.ts` limits what they make the process hold. */
 
 import type { Clock } from "../runtime/environment.ts";
 import { ALL_FRACTION, SMALL_FRACTION, SUBJECT_FRACTION } from "./token-limits.ts";
