@@ -45,6 +45,9 @@ export interface DirectoryParts {
 /** The name and the URL of a process, as it sends them when it connects (`Hello`). */
 type ProcessAddress = Pick<Peer["hello"], "name" | "url">;
 
+/** A name and a URL, with the link that has registered them. */
+type Registration = DirectoryEntry & { readonly owner: Peer | null };
+
 const MAX_NAMES = 10_000;
 /** The `retryAfterMs` of a full directory. */
 const NAMES_RETRY_MS = 1_000;
@@ -53,7 +56,11 @@ export function directoryActor(
   context: ActorContext<DirectoryInput>,
   { ownerOf, onEvent }: DirectoryParts,
 ): Behaviour<DirectoryMessage, DirectoryResponse, DirectoryInput> {
-  const entries = new Map<string, DirectoryEntry & { readonly owner: Peer | null }>();
+  /**
+   * The registrations of each name, newest first. Only the newest is in use. The others remain while their links are
+   * open, so that a node gets its name back when a copy of it has stopped.
+   */
+  const entries = new Map<string, readonly [Registration, ...Registration[]]>();
   /** The URLs of the members in the newest configuration that a node has reported, with its log index. */
   let nodes: { readonly index: number; readonly urls: ReadonlyMap<string, string> } | null = null;
   /**
@@ -118,7 +125,7 @@ export function directoryActor(
       checkSender(name, url, peer);
       return;
     }
-    const existing = entries.get(name);
+    const existing = entries.get(name)?.[0];
     if (existing !== undefined && existing.owner !== peer) {
       throw new ConclaveError("FORBIDDEN", `Another process has registered the name ${name}.`);
     }
@@ -158,9 +165,24 @@ export function directoryActor(
     for (const name of incarnations.keys()) if (!nodes.urls.has(name)) incarnations.delete(name);
   };
 
+  const registrationsOfOthers = (name: string, peer: Peer | null): Registration[] =>
+    entries.get(name)?.filter(({ owner }) => owner !== peer) ?? [];
+
+  const unregister = (name: string, peer: Peer): void => {
+    const [newest, ...older] = registrationsOfOthers(name, peer);
+    if (newest === undefined) {
+      entries.delete(name);
+      onEvent({ type: "member-unregistered", name });
+      return;
+    }
+    const hasChanged = newest !== entries.get(name)?.[0];
+    entries.set(name, [newest, ...older]);
+    if (hasChanged) onEvent({ type: "member-registered", name, url: newest.url });
+  };
+
   const register = ({ name, url }: DirectoryEntry, owner: Peer | null): void => {
     checkRegistration({ name, url }, owner);
-    entries.set(name, { name, url, owner });
+    entries.set(name, [{ name, url, owner }, ...registrationsOfOthers(name, owner)]);
     if (owner !== null) context.watch(owner);
     onEvent({ type: "member-registered", name, url });
   };
@@ -172,7 +194,7 @@ export function directoryActor(
         register(message, peer);
         return { type: "done" };
       case "list":
-        return { type: "members", members: [...entries.values()].map(({ name, url }) => ({ name, url })) };
+        return { type: "members", members: [...entries.values()].map(([{ name, url }]) => ({ name, url })) };
       case "subscribe":
         if (peer !== null) {
           subscribers.add(peer, sender);
@@ -196,8 +218,8 @@ export function directoryActor(
   const linkLost = (peer: Peer): void => {
     subscribers.remove(peer);
     cluster?.peers.delete(peer);
-    for (const [name, { owner }] of entries) {
-      if (owner === peer && entries.delete(name)) onEvent({ type: "member-unregistered", name });
+    for (const [name, registrations] of entries) {
+      if (registrations.some(({ owner }) => owner === peer)) unregister(name, peer);
     }
   };
 

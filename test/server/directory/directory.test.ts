@@ -180,6 +180,18 @@ test("a registration that another link has renewed remains when the first link i
     assert.equal(await lookUp(observer.directory, "n1"), N1);
   }));
 
+test("a node is registered again when a copy that had taken its name stops", () =>
+  withDirectory(async ({ participant, events }) => {
+    const [original, copy] = [participant(), participant()];
+    await register(original.directory, N1);
+    await register(copy.directory, { ...N1, url: N2.url });
+    await copy.system.close();
+    assert.equal((await events.first(3))[2], { type: "member-registered", ...N1 });
+    assert.equal(await list(original.directory), [N1]);
+    await original.system.close();
+    assert.equal((await events.first(4))[3], { type: "member-unregistered", name: "n1" });
+  }));
+
 test("a subscriber gets the current leader at once, and then every change in order", () =>
   withDirectory(async ({ participant }) => {
     const [leader, subscriber] = [participant(), participant()];
