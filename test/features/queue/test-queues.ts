@@ -119,12 +119,15 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
     return job === null ? [] : [job, ...this.takeAll()];
   }
 
-  /** Completes one job after the other, as long as any may start. Returns their ids. */
+  /**
+   * Completes one job after the other, as long as any may start. Returns their ids. A job that runs ahead of its children
+   * can't complete, so it fails.
+   */
   runAll(): string[] {
     const ids: string[] = [];
     for (let job = this.take("runner"); job !== null; job = this.take("runner")) {
-      ids.push(job.id);
-      this.ack(job);
+      if (this.ack(job)) ids.push(job.id);
+      else this.command("nack", { ...this.taken(job), delayMs: 0, isUnrecoverable: true });
     }
     return ids;
   }
