@@ -1,6 +1,7 @@
 /** Test suites on top of uvu: a test that hangs fails after a time limit, and slow tests can be left out. */
 
 import { type Context, suite as uvuSuite } from "uvu";
+import { forgetWarnings } from "../../src/platform/runtime/process/warning.ts";
 import { threads } from "../../src/platform/runtime/thread/start.ts";
 import { skipStalls } from "./steady-clock.ts";
 import type { TestKind } from "./test-files.ts";
@@ -69,6 +70,7 @@ function withTimeout(body: () => void | Promise<void>, name: string, timeoutMs: 
     const timeout = new Promise<never>((_, reject) => {
       timer = setTimeout(() => reject(new Error(`"${name}" did not end within ${timeoutMs} ms`)), timeoutMs);
     });
+    forgetWarnings();
     try {
       await Promise.race([body(), timeout]);
     } catch (error) {

@@ -3,10 +3,7 @@
 import { warningOutput } from "../../src/platform/runtime/process/warning.ts";
 import { afterTest } from "./suite.ts";
 
-/**
- * Collects the warnings about a queue until the end of the test, and prints none. Each test needs a queue name of its
- * own, because warnings are rate-limited for each queue.
- */
+/** Collects the warnings about a queue until the end of the test, and prints none. */
 export const collectWarnings = (queue: string): string[] => collectWarningsStartingWith(`Queue "${queue}": `);
 
 /** Collects the warnings that start with a text until the end of the test, and prints none. */

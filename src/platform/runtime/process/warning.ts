@@ -19,7 +19,15 @@ const LAST_OF_PERIOD = "More warnings of this kind are left out for up to a minu
  * that can cause one kind of failure neither floods the log, nor hides other kinds. The next warning of a
  * kind says how many were left out before it.
  */
-export const warn: Warn = limitWarnings(standardClock, (text, detail) => warningOutput.emit(text, detail));
+export const warn: Warn = (kind, text, detail) => limited(kind, text, detail);
+
+const createLimited = (): Warn => limitWarnings(standardClock, (text, detail) => warningOutput.emit(text, detail));
+let limited = createLimited();
+
+/** Forgets the earlier warnings, so that they hide no later ones. For tests, which share a process. */
+export function forgetWarnings(): void {
+  limited = createLimited();
+}
 
 /** The thread of a node sends its warnings to the program instead, because each thread has its own `process`. */
 export const warningOutput = {
