@@ -29,6 +29,7 @@ import { type MachineClient, machineClient, type StateMachineClient, withOptions
 import type { CommandOptions, ConnectOptions, ReadOptions, WatchOptions } from "./options.ts";
 import { Queries } from "./queries.ts";
 import { Requests } from "./requests.ts";
+import { checkMaxClose } from "./started-work.ts";
 import { Watches, type WatchSource } from "./watches.ts";
 
 /** The values that listeners receive, by the name of the event. */
@@ -74,8 +75,11 @@ const MAX_MAILBOX_SIZE = 1_000_000;
 const MAX_BYTES_AHEAD = 64 * 1024;
 
 /** Checks the options that `connect` shares with `join`. @throws ConclaveError `INVALID_ARGUMENT` */
-export function checkClientOptions(options: Pick<ConnectOptions, "ttlMs" | "timeoutMs" | "maxValueBytes">): void {
-  const { ttlMs, timeoutMs, maxValueBytes = 1 } = options;
+export function checkClientOptions(
+  options: Pick<ConnectOptions, "ttlMs" | "timeoutMs" | "maxCloseMs" | "maxValueBytes">,
+): void {
+  const { ttlMs, timeoutMs, maxCloseMs, maxValueBytes = 1 } = options;
+  checkMaxClose(maxCloseMs);
   checkTtl(ttlMs);
   checkTimeout(timeoutMs);
   if (Number.isInteger(maxValueBytes) && maxValueBytes >= 1 && maxValueBytes <= MAX_VALUE_BYTES) return;

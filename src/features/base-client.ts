@@ -18,6 +18,7 @@ import {
   WATCH_OPTIONS,
   type WatchOptions,
 } from "../client/options.ts";
+import { StartedWork } from "../client/started-work.ts";
 import { nameCallers } from "../platform/caller.ts";
 import { checkNoOptions, checkOptions, rejectInvalid } from "../platform/options.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
@@ -55,6 +56,7 @@ export interface Backend {
   readonly locks: LockBackend;
   readonly leases: Leases;
   readonly runs: RunBackend;
+  readonly maxCloseMs: number | undefined;
   /** Returns the key space of a feature, see `key-value/spaces.ts`. */
   space(name: string): KeySpace;
 }
@@ -64,6 +66,8 @@ export abstract class BaseClient implements KeyValueStore {
   readonly lockBackend: LockBackend;
   /** @internal */
   readonly leases: Leases;
+  /** @internal */
+  readonly work: StartedWork;
   /** @internal */
   readonly runBackend: RunBackend;
   /** @internal */
@@ -80,7 +84,7 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /** @internal */
-  constructor({ environment, store, locks, leases, runs, space }: Backend, reloads?: Reloads) {
+  constructor({ environment, store, locks, leases, runs, space, maxCloseMs }: Backend, reloads?: Reloads) {
     this.runBackend = runs;
     this.clock = environment.clock;
     this.space = space;
@@ -88,7 +92,8 @@ export abstract class BaseClient implements KeyValueStore {
     this.#environment = environment;
     this.#store = store;
     this.lockBackend = locks;
-    this.#locks = new Locks(environment, leases, locks);
+    this.work = new StartedWork(environment, maxCloseMs);
+    this.#locks = new Locks(environment, leases, locks, this.work);
     this.#reloads = reloads;
   }
 
@@ -296,6 +301,31 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
+   * Waits for a lock, runs a function, and releases the lock when the function returns or throws. Returns the function's
+   * result. `close` waits for the function, which it can't do for the holder of `lock`.
+   *
+   * The function must stop when `lock.signal` is aborted. Pass that signal to Conclave's own calls too, because a call
+   * can wait for the cluster for longer than the lock lasts.
+   *
+   * @example
+   * ```ts
+   * await client.withLock("invoices", async ({ signal }) => {
+   *   const last = await client.get("invoices/last", { signal });
+   *   await client.put("invoices/last", `${Number(last?.value ?? 0) + 1}`, { signal });
+   * });
+   * ```
+   *
+   * @throws any error of the function; the errors of `lock`
+   */
+  withLock<T>(
+    name: string,
+    run: (lock: Lock) => Promise<T> | T,
+    options: Omit<LockOptions, "reentrant"> = {},
+  ): Promise<T> {
+    return rejectInvalid("withLock", options, TRY_LOCK_OPTIONS) ?? this.#locks.withLock(name, run, options);
+  }
+
+  /**
    * Acquires a lock if it is free. Returns null otherwise.
    *
    * @example
@@ -374,8 +404,8 @@ export abstract class BaseClient implements KeyValueStore {
    * then elected, and runs the function too. Returning undefined causes a warning, because such a function has often only
    * started its work, for example with `setInterval`.
    *
-   * When this client is closed, the call returns undefined. Another process takes over as soon as the function has
-   * ended, or after `ttlMs` if the function needs more than half a second to end.
+   * `close` aborts the signal, and waits for the function. The call then returns undefined, and another process takes
+   * over. If the function outlasts `maxCloseMs`, the other process waits for `ttlMs`, as after a crash.
    *
    * @example
    * ```ts
@@ -407,6 +437,7 @@ export abstract class BaseClient implements KeyValueStore {
    *
    * If the job throws, this call throws the same error, and the next caller runs the job. The job also runs again if
    * its process dies, or is paused or disconnected for `ttlMs`, before the run is recorded. So make the job idempotent.
+   * `close` waits for the job.
    *
    * @example
    * ```ts
@@ -419,7 +450,7 @@ export abstract class BaseClient implements KeyValueStore {
    * @throws any error of the job; ConclaveError `TIMEOUT`, `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`
    */
   runOnce(name: string, run: (context: LeaderContext) => unknown, options: OnceOptions = {}): Promise<boolean> {
-    const client = { environment: this.#environment, leases: this.leases, store: this.space(ONCE) };
+    const client = { environment: this.#environment, leases: this.leases, work: this.work, store: this.space(ONCE) };
     return rejectInvalid("runOnce", options, ONCE_OPTIONS) ?? runOnce(client, name, run, options);
   }
 

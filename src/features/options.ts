@@ -29,6 +29,7 @@ export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
   cluster: "string?",
   timeoutMs: "number?",
   ttlMs: "number?",
+  maxCloseMs: "number?",
   maxKeyBytes: "number?",
   maxValueBytes: "number?",
   maxMessageBytes: "number?",

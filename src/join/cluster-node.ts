@@ -37,7 +37,10 @@ export interface ClusterNode {
    * Without the option `server`, it always returns false.
    */
   handleRequest(request: HttpRequest, response: HttpResponse): boolean;
-  /** Transfers leadership to another node if this one is the leader, and stops. */
+  /**
+   * Closes the client, which lets running jobs and other functions finish within `maxCloseMs`, see `Client.close`. Then
+   * transfers leadership to another node if this one is the leader, and stops.
+   */
   close(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
 }

@@ -122,8 +122,7 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
   let closing: Promise<void> | null = null;
   const close = async (): Promise<void> => {
     try {
-      if (gateway !== undefined) await gateway.close();
-      await client?.close();
+      await Promise.all([gateway?.close(), client?.close()]);
       await (await starting).close();
     } finally {
       listeners?.remove();

@@ -43,7 +43,6 @@ const OBJECTS = numbers(16_000).map(() => ({}));
 const room = defineActor({
   name: "room",
   state: () => ({ count: 0 }),
-  maxCloseMs: 100,
   maxRunMs: 600_000,
   interleave: ["hang", "read", "download", "follow"],
   methods: {

@@ -5,6 +5,7 @@
 import { SHORT_TIMEOUT_MS } from "../../client/call.ts";
 import { checkTtl, Leases } from "../../client/leases.ts";
 import type { ConnectOptions } from "../../client/options.ts";
+import { checkMaxClose } from "../../client/started-work.ts";
 import { BaseClient } from "../../features/base-client.ts";
 import { schedules } from "../../features/schedule/machine.ts";
 import { nameCallers } from "../../platform/caller.ts";
@@ -26,7 +27,8 @@ import { EtcdSpace } from "./space.ts";
 import { notSupported, UNSUPPORTED } from "./unsupported.ts";
 
 /** Options of `connect` for etcd. */
-export interface EtcdOptions extends Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes" | "maxCalls" | "ttlMs"> {
+export interface EtcdOptions
+  extends Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes" | "maxCalls" | "ttlMs" | "maxCloseMs"> {
   /**
    * The URLs of the members of the etcd cluster, `http://host:2379` or `https://host:2379`. One reachable member is
    * enough.
@@ -58,6 +60,7 @@ export const ETCD_OPTIONS: OptionTypes<EtcdOptions> = {
   maxValueBytes: "number?",
   maxCalls: "number?",
   ttlMs: "number?",
+  maxCloseMs: "number?",
 };
 
 const DEFAULT_MAX_CALLS = 10_000;
@@ -88,6 +91,7 @@ export class EtcdClient extends BaseClient {
     const urls = parseUrls(nodes);
     checkSecurity(urls, user, tls);
     checkTtl(options.ttlMs);
+    checkMaxClose(options.maxCloseMs);
     const api = new EtcdApi({ environment: base, http: new HttpClient(tls), urls, user, timeoutMs, maxCalls });
     const { environment } = api;
     const owned = (kind: string): OwnedRecords => new OwnedRecords(api, `${prefix}${RECORD_MARK}${kind}/`);
@@ -108,12 +112,14 @@ export class EtcdClient extends BaseClient {
       leases,
       runs: etcdRuns(space(schedules.name)),
       space,
+      maxCloseMs: options.maxCloseMs,
     });
     this.#api = api;
   }
 
   /**
-   * Releases all locks and leases, and closes the connections. Open calls fail with `CLOSED`, or with `UNKNOWN_OUTCOME`
+   * Stops the singletons, and waits up to `maxCloseMs` for their functions, for cron jobs, `runOnce` and `withLock`. Then
+   * releases all locks and leases, and closes the connections. Open calls fail with `CLOSED`, or with `UNKNOWN_OUTCOME`
    * if they were sent.
    *
    * @example
@@ -144,6 +150,8 @@ export class EtcdClient extends BaseClient {
   }
 
   async #close(): Promise<void> {
+    const finished = this.work.close();
+    if (finished !== null) await finished;
     await this.leases.close();
     this.#api.close();
   }

@@ -7,11 +7,13 @@ import { abortedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
 import { CALL_OPTIONS, type CallOptions, LEASE_OPTIONS } from "../../client/options.ts";
+import type { StartedWork } from "../../client/started-work.ts";
 import { keepIdentity, nameCaller } from "../../platform/caller.ts";
 import { encodeProgramValue } from "../../platform/codec/program-values.ts";
-import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import { type OptionTypes, rejectInvalid } from "../../platform/options.ts";
-import { isAborted, onAbort } from "../../platform/runtime/async/abort.ts";
+import { isAborted, linkAbort, onAbort } from "../../platform/runtime/async/abort.ts";
+import { withResolvers } from "../../platform/runtime/async/resolvers.ts";
 import type { ClientEnvironment, Clock } from "../../platform/runtime/environment.ts";
 import { type TracingChannel, tracing } from "../../platform/runtime/process/tracing.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
@@ -152,13 +154,15 @@ export class Locks {
   readonly #clock: Clock;
   readonly #leases: Leases;
   readonly #backend: LockBackend;
+  readonly #work: StartedWork;
   readonly #reentrant = new Map<string, ReentrantLock>();
 
-  constructor(environment: ClientEnvironment, leases: Leases, backend: LockBackend) {
+  constructor(environment: ClientEnvironment, leases: Leases, backend: LockBackend, work: StartedWork) {
     this.#environment = environment;
     this.#clock = environment.clock;
     this.#leases = leases;
     this.#backend = backend;
+    this.#work = work;
   }
 
   lock(name: string, options: LockOptions): Promise<Lock> {
@@ -167,6 +171,27 @@ export class Locks {
       if (reentrant === true) return this.#lockReentrant(name, { ttlMs, signal });
       return new AcquiredLock(await this.#acquire(keyOf("lock", name), 1, { ttlMs, signal }), name);
     });
+  }
+
+  async withLock<T>(name: string, run: (lock: Lock) => Promise<T> | T, options: LockOptions): Promise<T> {
+    if (typeof run !== "function") throw invalidArgument("The second argument of withLock must be a function.");
+    const held = await withTimeout(this.#clock, options, `the lock "${name}"`, async (signal) =>
+      this.#acquire(keyOf("lock", name), 1, { ttlMs: options.ttlMs, signal }),
+    );
+    // Only the end of the function, or its own call of `release`, passes the lock on. The limit of `close` does not.
+    const released = withResolvers();
+    void held.lease.run(() => released.promise);
+    const lock = new AcquiredLock(held, name, () => {
+      released.resolve();
+      return held.lease.release();
+    });
+    try {
+      return await this.#work.run(`withLock "${name}"`, async () => run(lock));
+    } catch (error) {
+      throw keepIdentity(error);
+    } finally {
+      await lock.release();
+    }
   }
 
   async tryLock(name: string, options: LockOptions): Promise<Lock | null> {
@@ -217,18 +242,31 @@ export class Locks {
     run: (context: LeaderContext) => Promise<T> | T,
     options: ElectOptions,
   ): Promise<T | undefined> {
+    const { closing } = this.#work;
+    if (closing.aborted) return this.#work.reject();
+    const ended = new AbortController();
+    try {
+      return await this.#runWhenElected(name, run, options, linkAbort(ended, options.signal, closing));
+    } catch (error) {
+      if (closing.aborted && !isAborted(options.signal) && hasCode(error, "ABORTED", "CLOSED")) return undefined;
+      throw error;
+    } finally {
+      ended.abort();
+    }
+  }
+
+  /** @param stopped aborted by the caller, or by `close`. @throws ConclaveError `ABORTED` after that */
+  async #runWhenElected<T>(
+    name: string,
+    run: (context: LeaderContext) => Promise<T> | T,
+    options: ElectOptions,
+    stopped: AbortSignal,
+  ): Promise<T> {
     const what = `The singleton "${name}"`;
-    const wasOpen = !this.#leases.isClosing;
     for (;;) {
-      let leadership: HeldLock;
-      try {
-        leadership = await this.#elect(name, options, options.signal, what);
-      } catch (error) {
-        if (wasOpen && hasCode(error, "CLOSED")) return undefined;
-        throw error;
-      }
-      const { token, lease } = leadership;
-      const signal = linkExpiringSignal(lease.signal, options.signal);
+      const { token, lease } = await this.#elect(name, options, stopped, what);
+      const signal = linkExpiringSignal(lease.signal, stopped);
+      const endWork = this.#work.add(`the singleton "${name}"`);
       try {
         const result = await lease.run(() => run({ signal, fencingToken: token }));
         if (result === undefined && !signal.aborted) {
@@ -237,14 +275,14 @@ export class Locks {
           (this.#environment.warn ?? warn)("singleton-returned", `${problem} ${remedy}`);
         }
         // After the leadership was lost, another process might run the function, so this result does not count.
-        if (lease.isHeld) return result;
+        if (lease.isHeld && !this.#work.closing.aborted) return result;
       } catch (error) {
-        if (lease.isHeld && options.signal?.aborted !== true) throw keepIdentity(error);
+        if (!signal.aborted) throw keepIdentity(error);
         warnOfLateError(this.#environment, what, error, signal);
       } finally {
+        endWork();
         await lease.release();
       }
-      if (options.signal?.aborted === true) throw abortedError(options.signal);
     }
   }
 

@@ -7,6 +7,7 @@
 import { OWN_REQUEST } from "../../client/call.ts";
 import { abortedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
+import type { StartedWork } from "../../client/started-work.ts";
 import { keepIdentity } from "../../platform/caller.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
@@ -54,13 +55,21 @@ const REMEMBER_MS = 48 * 60 * 60 * 1_000;
 export const CLAIM = "running ";
 export const MARK = "done ";
 
+interface Claim {
+  /** The id of the run. */
+  readonly id: string;
+  readonly lease: LeaseHandle;
+  /** The revision of the key, which is also the fencing token. */
+  readonly token: number;
+}
+
 export async function runOnce(
-  client: SpaceClientOptions,
+  client: SpaceClientOptions & { readonly work: StartedWork },
   name: string,
   run: (context: LeaderContext) => unknown,
   { rememberMs = REMEMBER_MS, ttlMs, timeoutMs, signal: callerSignal }: OnceOptions,
 ): Promise<boolean> {
-  const { environment, store } = client;
+  const { environment, work } = client;
   const key = prefixOf(name);
   // Checked before the job runs, because the job would run again if the cluster rejected its mark.
   if (!(rememberMs > 0 && rememberMs <= Number.MAX_SAFE_INTEGER)) {
@@ -75,28 +84,21 @@ export async function runOnce(
       wait,
     );
     if (claimed === null) return false;
-    const { id, lease, token } = claimed;
+    const { lease, token } = claimed;
     const signal = linkExpiringSignal(lease.signal, callerSignal);
-    try {
+    const runAndMark = async (): Promise<boolean> => {
       signal.throwIfAborted();
       try {
-        await run({ signal, fencingToken: token });
+        await lease.run(() => run({ signal, fencingToken: token }));
       } catch (error) {
         if (signal.aborted) warnOfLateError(environment, `The job "${name}"`, error, signal);
         throw keepIdentity(error);
       }
       signal.throwIfAborted();
-      // Replaces the claim with a mark, but only if the claim still exists. If the transaction is retried after it has
-      // succeeded, `else` finds the mark with this run's id.
-      const finish = {
-        if: [{ key, revision: token }],
-        then: [{ put: key, value: MARK + id, ttlMs: rememberMs }],
-        else: [{ get: key }],
-      } as const;
-      const send = () => store.transaction(finish, OWN_REQUEST);
-      const { succeeded, results } = await retryUntilAvailable(environment, send);
-      lease.forget();
-      if (succeeded || results[0]?.value === MARK + id) return true;
+      return mark(client, key, claimed, rememberMs);
+    };
+    try {
+      if (await work.run(`runOnce "${name}"`, runAndMark)) return true;
     } catch (error) {
       if (callerSignal?.aborted === true) throw abortedError(callerSignal);
       if (lease.isHeld) throw error;
@@ -107,13 +109,31 @@ export async function runOnce(
   }
 }
 
+/** Replaces a claim with a mark. Returns false if the claim no longer exists. */
+async function mark(
+  { environment, store }: SpaceClientOptions,
+  key: string,
+  { id, lease, token }: Claim,
+  rememberMs: number,
+): Promise<boolean> {
+  // If the transaction is retried after it has succeeded, `else` finds the mark with this run's id.
+  const finish = {
+    if: [{ key, revision: token }],
+    then: [{ put: key, value: MARK + id, ttlMs: rememberMs }],
+    else: [{ get: key }],
+  } as const;
+  const { succeeded, results } = await retryUntilAvailable(environment, () => store.transaction(finish, OWN_REQUEST));
+  lease.forget();
+  return succeeded || results[0]?.value === MARK + id;
+}
+
 /** Waits until this caller has claimed the job. Returns null if the job is already done. */
 async function claim(
   client: SpaceClientOptions,
   key: string,
   ttlMs: number | undefined,
   signal: AbortSignal | undefined,
-): Promise<{ readonly id: string; readonly lease: LeaseHandle; readonly token: number } | null> {
+): Promise<Claim | null> {
   const { environment, leases, store } = client;
   for (;;) {
     const id = environment.random.id();

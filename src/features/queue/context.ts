@@ -1,5 +1,6 @@
 /** The parts of a client that the code in `caller` and `worker` uses. */
 
+import type { StartedWork } from "../../client/started-work.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import type { Reloads } from "../reloads.ts";
@@ -27,6 +28,7 @@ export interface QueueClientOptions extends QueueAccess {
   readonly outbox?: Outbox | undefined;
   /** Set only if processes share a node. */
   readonly reloads?: Reloads | undefined;
+  readonly work: StartedWork;
   readonly waits: Waits;
   readonly openJobs: OpenJobs;
   readonly callOrder: CallOrder;

@@ -3,6 +3,7 @@
  * call `runDue` whenever their package would run the job, and `runMissed` when the process starts.
  */
 
+import type { StartedWork } from "../../client/started-work.ts";
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import { MAX_TIME_MS } from "../../platform/limits.ts";
 import type { OptionTypes } from "../../platform/options.ts";
@@ -32,8 +33,7 @@ export interface OneProcessOptions {
    * Default: false, so that no run starts twice.
    *
    * With this option, runs never overlap. `missed: "skip"` then acts like `"last"`, because the cluster can't tell a
-   * missed run from an interrupted run. Wait for the current run before you close the client, or another process
-   * repeats that run.
+   * missed run from an interrupted run.
    */
   readonly repeat?: boolean;
   /**
@@ -65,8 +65,10 @@ interface ScheduleClient {
   /** @internal */
   readonly clock?: Clock;
   /** @internal */
-  readonly leases?: { readonly isClosing: boolean };
-  lock(name: string): Promise<Lock>;
+  readonly leases: { readonly isClosing: boolean };
+  /** @internal */
+  readonly work: StartedWork;
+  lock(name: string, options: { readonly signal: AbortSignal }): Promise<Lock>;
   tryLock(name: string): Promise<Lock | null>;
   rateLimiter(name: string, limit: RateLimit): RateLimiter;
 }
@@ -201,7 +203,7 @@ export class ScheduledJob {
   followTestClock(next: ScheduledJobOptions["next"], run = (timeMs: number) => this.runDue(timeMs)): void {
     const { client } = this.#options;
     this.#environment.clock.test?.addCronJob(
-      (afterMs) => (client.leases?.isClosing ? null : next(afterMs)),
+      (afterMs) => (client.work.closing.aborted ? null : next(afterMs)),
       (timeMs) => run(timeMs).catch((error: unknown) => this.report("failed", timeMs, error)),
     );
   }
@@ -212,9 +214,13 @@ export class ScheduledJob {
    *
    * @throws like `runDue`
    */
-  async runInterval(intervalMs: number): Promise<void> {
-    const { client, name, run } = this.#options;
+  runInterval(intervalMs: number): Promise<void> {
     const timeMs = this.#environment.clock.timeMs();
+    return this.#start(timeMs, () => this.#runInterval(timeMs, intervalMs));
+  }
+
+  async #runInterval(timeMs: number, intervalMs: number): Promise<void> {
+    const { client, name, run } = this.#options;
     const windowMs = Math.ceil(intervalMs * (1 - INTERVAL_TOLERANCE));
     try {
       if (!(await client.rateLimiter(lockName(name), { limit: 1, windowMs }).take()).allowed) return;
@@ -232,7 +238,7 @@ export class ScheduledJob {
    * @throws any error of the job; ConclaveError `INVALID_ARGUMENT`, `FORBIDDEN`
    */
   runDue(timeMs: number): Promise<void> {
-    return this.#run(timeMs, true);
+    return this.#start(timeMs, () => this.#run(timeMs, true));
   }
 
   /**
@@ -240,7 +246,19 @@ export class ScheduledJob {
    * passed
    */
   async runMissed(timeMs: number): Promise<void> {
-    if (canHaveMissed(this.#options)) await this.#run(timeMs, false);
+    if (canHaveMissed(this.#options) && !this.#closing.aborted)
+      await this.#start(timeMs, () => this.#run(timeMs, false));
+  }
+
+  get #closing(): AbortSignal {
+    return this.#options.client.work.closing;
+  }
+
+  /** Makes `close` wait for a run. A client that closes leaves new runs to the other processes. */
+  async #start(timeMs: number, run: () => Promise<void>): Promise<void> {
+    const { client, name } = this.#options;
+    if (!this.#closing.aborted) await client.work.run(`the cron job "${name}"`, run);
+    else if (client.leases.isClosing) this.report("closed", timeMs);
   }
 
   async #run(timeMs: number, mayBeFirst: boolean): Promise<void> {
@@ -282,11 +300,13 @@ export class ScheduledJob {
   /** Tells the cluster that a run has ended, without waiting. If that fails, the next run reports it as unfinished. */
   #recordEnd(timeMs: number): void {
     const { client, name } = this.#options;
-    client.runBackend.finish({ name, timeMs }).catch(() => {});
+    const endWork = client.work.add(`the cron job "${name}"`);
+    client.runBackend.finish({ name, timeMs }).then(endWork, endWork);
   }
 
-  /** Reports an error that a retry can't fix. @throws the error, unless it only says that the client is closed */
+  /** Reports an error that a retry can't fix. @throws the error, unless it only says that the client closes */
   #giveUp(timeMs: number, error: unknown): undefined {
+    if (hasCode(error, "ABORTED") && this.#closing.aborted) return;
     if (hasCode(error, "CLOSED")) return void this.report("closed", timeMs);
     this.report("rejected", timeMs, error);
     throw error;
@@ -314,7 +334,7 @@ export class ScheduledJob {
       if (!isReported) this.report(problem, timeMs, cause);
       isReported = true;
     };
-    for (;;) {
+    while (!this.#closing.aborted) {
       try {
         const claim = await client.runBackend.claim({ name, timeMs, owner, mayBeFirst });
         if (claim.type === "done" && claim.futureMs !== undefined) this.report("future", claim.futureMs);
@@ -322,7 +342,7 @@ export class ScheduledJob {
         if (this.#earlyCount >= MAX_EARLY || claim.leftMs > MAX_EARLY_WAIT_MS) reportDelay("early");
         if (this.#earlyCount >= MAX_EARLY) return DONE;
         this.#earlyCount++;
-        await sleep(this.#environment.clock, Math.min(claim.leftMs, MAX_EARLY_WAIT_MS));
+        await sleep(this.#environment.clock, Math.min(claim.leftMs, MAX_EARLY_WAIT_MS), this.#closing);
         this.#earlyCount--;
       } catch (error) {
         // A missed run needs no report here, because the next process that starts looks for missed runs again.
@@ -334,9 +354,11 @@ export class ScheduledJob {
           return DONE;
         }
         reportDelay("late", error);
-        await backoff.wait(error);
+        await backoff.wait(error, this.#closing);
       }
     }
+    if (isReported && mayBeFirst) this.report("closed", timeMs);
+    return DONE;
   }
 
   /** Makes all due runs one at a time, under a lock. Other processes wait until this process has finished or died. */
@@ -361,7 +383,7 @@ export class ScheduledJob {
     try {
       for (let doneMs = Number.NEGATIVE_INFINITY; doneMs < this.#dueMs; ) {
         reportFailures();
-        const lock = await this.#retry(this.#dueMs, () => client.lock(lockName(name)));
+        const lock = await this.#retry(this.#dueMs, () => client.lock(lockName(name), { signal: this.#closing }));
         if (lock === undefined) break;
         try {
           const untilMs = this.#dueMs;
@@ -401,7 +423,7 @@ export class ScheduledJob {
       const record = () => client.runBackend.finish({ name, timeMs }).then(() => true);
       return !signal.aborted && (await this.#retry(timeMs, record)) === true;
     };
-    for (let timeMs = claim.doneMs; timeMs < untilMs; ) {
+    for (let timeMs = claim.doneMs; timeMs < untilMs && !this.#closing.aborted; ) {
       // `next` returns null during the final run of a job, because the cron package knows no further times.
       timeMs = missed === "all" ? Math.min(next(timeMs) ?? untilMs, untilMs) : untilMs;
       if (repeat ? signal.aborted : !(await begin(timeMs))) return !signal.aborted;

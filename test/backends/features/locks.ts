@@ -11,7 +11,7 @@ import type { Feature } from "../feature.ts";
 const LONG_TTL = { ttlMs: 60_000 };
 
 export const locks: Feature = {
-  title: "[`lock`, `tryLock`, `semaphore`](take-a-lock.md)",
+  title: "[`withLock`, `lock`, `tryLock`, `semaphore`](take-a-lock.md)",
   addTests(test) {
     test("a lock is held across a change of leader, and the next holder has a larger token", async ([a, b, c], {
       killLeader,
@@ -26,6 +26,17 @@ export const locks: Feature = {
       assert.ok(lock.isHeld);
       await lock.release();
       assert.ok((await next).fencingToken > lock.fencingToken);
+    });
+
+    test("close waits for the function of withLock, and then the next client gets the lock", async ([a, b]) => {
+      let next: Promise<unknown> | undefined;
+      await a.withLock("door", async () => {
+        void a.close();
+        next = b.withLock("door", () => b.get("state"));
+        await a.put("state", "opened");
+        await a.put("state", "closed");
+      });
+      assert.match(JSON.stringify(await next), "closed");
     });
 
     test("the name of a lock can have 512 characters", async ([client]) => {

@@ -343,7 +343,7 @@ test("a call of a type that the secret does not allow fails before its deadline,
     assert.equal([await codeOf(read()), await codeOf(read())], ["FORBIDDEN", "FORBIDDEN"]);
     isAllowed = true;
     assert.equal(await read(), []);
-    await caller.close();
+    caller.close();
   }));
 
 test.virtual.slow(
@@ -507,7 +507,7 @@ async function withExecutor(
     leases: client.leases,
     machine: () => client.machine(actors),
   });
-  await body().finally(() => executor.close());
+  await body().finally(() => executor.leave());
 }
 
 test("subscribers of an actor learn that messages may be missing after one could not be published", () =>

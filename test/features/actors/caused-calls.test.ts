@@ -50,7 +50,6 @@ const inbox = defineActor({
 const relay = defineActor({
   name: "relay",
   state: () => ({}),
-  maxCloseMs: 100,
   methods: {
     async pass({ actor }, to: string, resultBytes: number) {
       await actor(inbox, to).add(resultBytes);
@@ -64,7 +63,6 @@ const relay = defineActor({
 const room = defineActor({
   name: "room",
   state: () => ({}),
-  maxCloseMs: 100,
   interleave: ["streamed"],
   methods: {
     inner: async ({ actor }, to: string, bytes: number) => void (await actor(inbox, to).add(bytes)),

@@ -122,7 +122,7 @@ test("of the calls that an executor does not receive, only one is repeated soon,
     isReachable = true;
     assert.ok((await measure(() => later)) < 200, "a new leader ends the back-off");
   }
-  await caller.close();
+  caller.close();
 });
 
 test("an orderly stop hands the actors over at once, and does not wait for a cluster that is gone", async () => {

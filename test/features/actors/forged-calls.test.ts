@@ -33,7 +33,6 @@ let lobbyRuns = 0;
 const room = defineActor({
   name: "room",
   state: () => ({ count: 0 }),
-  maxCloseMs: 100,
   interleave: ["visit", "follow"],
   methods: {
     async add({ state, id }, delayMs: number) {
@@ -111,7 +110,7 @@ const withForger = (allowed: string[], body: (scene: Scene) => Promise<void>): P
     await body({ server, requests, send, forward });
     const count = await server.actor(room, "lobby").add(0);
     await stream.return?.();
-    await executor.close();
+    await executor.leave();
     assert.equal([await reading, count], ["done", lobbyRuns]);
   });
 
@@ -194,7 +193,6 @@ test("a user who gives the calls of two methods one id does not change the order
 const wallet = defineActor({
   name: "wallet",
   state: () => ({ paid: 0 }),
-  maxCloseMs: 100,
   maxRunMs: 10 * GENERATION_MS,
   interleave: ["wait"],
   methods: { pay: ({ state }) => ++state.paid, wait: () => sleep(3 * GENERATION_MS) },
@@ -233,7 +231,6 @@ let vouchers = 0;
 const kiosk = defineActor({
   name: "kiosk",
   state: () => ({ visits: 0 }),
-  maxCloseMs: 100,
   methods: {
     list: () => "x".repeat(2_000),
     visit: ({ state }) => ++state.visits,

@@ -11,7 +11,7 @@ const test = virtualSuite("actors: handover");
 
 const LONG_MS = 12_000;
 
-function createAgent(executor: string, runs: string[] = [], options: { maxCloseMs?: number } = {}) {
+function createAgent(executor: string, runs: string[] = []) {
   const work = async ({ id }: { id: string }, durationMs: number): Promise<string> => {
     runs.push(id);
     await sleep(durationMs);
@@ -33,7 +33,6 @@ function createAgent(executor: string, runs: string[] = [], options: { maxCloseM
       },
     },
     interleave: ["watch", "peek"],
-    ...options,
   });
 }
 
@@ -55,7 +54,7 @@ for (const event of ["starts", "closes"]) {
     await using cluster = await testCluster({ nodes: 1 });
     const { client } = cluster;
     const runs: string[] = [];
-    const first = await cluster.connect({ actors: [createAgent("first", runs)] });
+    const first = await cluster.connect({ actors: [createAgent("first", runs)], maxCloseMs: 2 * LONG_MS });
     const calls = Promise.all(BUSY.map((id, i) => call(client, id)[i % 2 === 0 ? "think" : "watch"](LONG_MS)));
     await sleep(100);
     const closing = event === "closes" ? first.close() : null;
@@ -101,7 +100,7 @@ test("a process that keeps actors and then loses its lease leaves them to others
 
 test("close waits no longer than maxCloseMs, and the method then runs in another process", async () => {
   await using cluster = await testCluster({ nodes: 1 });
-  const first = await cluster.connect({ actors: [createAgent("first", [], { maxCloseMs: 500 })] });
+  const first = await cluster.connect({ actors: [createAgent("first")], maxCloseMs: 500 });
   const thinking = call(cluster.client, "a").think(2_000);
   await sleep(100);
   await first.close();

@@ -32,12 +32,12 @@ async function startExecutor(cluster: TestCluster, definition: AnyActor): Promis
 
 test("processes that close do not count as crashes of a call", async () => {
   await using cluster = await testCluster({ nodes: 1 });
-  const slow = defineActor({ name: "slow", state: () => ({}), methods: { work: () => sleep(500) }, maxCloseMs: 10 });
-  const first = await startExecutor(cluster, slow);
+  const slow = defineActor({ name: "slow", state: () => ({}), methods: { work: () => sleep(500) } });
+  const first = await cluster.connect({ actors: [slow], maxCloseMs: 10 });
   const working = cluster.client.actor(slow, "a").work();
   await sleep(200);
   await first.close();
-  const second = await startExecutor(cluster, slow);
+  const second = await cluster.connect({ actors: [slow], maxCloseMs: 10 });
   await sleep(200);
   await second.close();
   await cluster.connect({ actors: [slow] });
@@ -56,7 +56,7 @@ test("a process that closes waits for the caller of a failed method to ask again
   const first = await startExecutor(cluster, card);
   const charging = cluster.client.actor(card, "a").charge();
   await sleep(200);
-  await Promise.all([first.close(), cluster.connect({ actors: [card] }), charging.catch(() => {})]);
+  await Promise.all([first.leave(), cluster.connect({ actors: [card] }), charging.catch(() => {})]);
   assert.equal([await charging.catch(({ code }) => code), runs], ["DECLINED", 1]);
 });
 
@@ -80,7 +80,7 @@ test("a call that the leader could not deliver is sent again, even if the call t
   await first.catch(() => {});
   isReachable = true;
   assert.is(await second, "hello");
-  await caller.close();
+  caller.close();
 });
 
 test.run();

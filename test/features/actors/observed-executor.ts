@@ -109,6 +109,6 @@ export const withObservedExecutor = (
     try {
       await body(executor);
     } finally {
-      await running.close();
+      await running.leave();
     }
   });

@@ -82,7 +82,7 @@ test("the calls of a method keep their order if the first one is lost", async ()
   await cluster.connect({ actors: [list] });
   await cluster.client.actor(pusher, "1").pushTo("1", 5);
   assert.equal(await cluster.client.actor(list, "1").read(), range(5));
-  await executor.close();
+  await executor.leave();
 });
 
 test("a call that has changed nothing keeps its outcome, if its response is lost and a later call is saved", async () => {
@@ -93,7 +93,7 @@ test("a call that has changed nothing keeps its outcome, if its response is lost
   const calls = Promise.all([outcomeOf(one.pop()), one.read(), outcomeOf(one.popOrPad())]);
   await one.push(7);
   await cluster.connect({ actors: [list] });
-  await executor.close();
+  await executor.leave();
   assert.equal([await calls, await one.read()], [["EMPTY", [], "RESPONSE_TOO_LARGE"], [7]]);
 });
 

@@ -127,14 +127,14 @@ test("a small change of a large actor has a small save, also with large timers a
   await room.fill();
   await room.say("a");
   assert.equal(await say("b"), [`line ${scramble(1)}`, "a", "b"]);
-  await executor.close();
+  await executor.leave();
   executor = await startExecutor(cluster, second, sizes);
   assert.equal(await say("c"), ["b", `line ${scramble(2)}`, "c"]);
   assert.equal(await say("d"), ["a", "c", "d"]);
-  await executor.close();
+  await executor.leave();
   executor = await startExecutor(cluster, first, sizes);
   assert.equal(await say("e"), ["d", `line ${scramble(2_999)}`, "e"]);
-  await executor.close();
+  await executor.leave();
   // The conversions reverse the lines.
   assert.equal(
     sizes.map((size) => size < 500),

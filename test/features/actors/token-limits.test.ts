@@ -21,7 +21,6 @@ let lines = 0;
 const room = defineActor({
   name: "room",
   state: () => ({ count: 0, maps: [] as unknown[] }),
-  maxCloseMs: 100,
   interleave: ["wait", "follow", "download", "readLines"],
   methods: {
     add: ({ state }) => ++state.count,

@@ -355,7 +355,7 @@ test("a caller ignores invalid responses from an executor, including an invalid 
       (await client.actors.status())[0]?.busiest.map(({ name }) => name),
       ["room/1"],
     );
-    await executor.close();
+    await executor.leave();
   }));
 
 test("a derived secret runs actors, whose calls of other actors have its subject", () =>

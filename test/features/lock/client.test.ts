@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { Leases } from "../../../src/client/leases.ts";
+import { StartedWork } from "../../../src/client/started-work.ts";
 import type { LockBackend } from "../../../src/features/lock/backend.ts";
 import { Locks } from "../../../src/features/lock/client.ts";
 import { locks } from "../../../src/features/lock/machine.ts";
@@ -323,7 +324,8 @@ test("tryLock does not take its own first attempt for another holder, if the end
       if (++attempts === 1) throw new ConclaveError("UNKNOWN_OUTCOME", "The leader has changed.");
       return holder === owner ? { name, owner, token: attempts } : null;
     });
-  assert.ok(await new Locks(realEnvironment, leases, { acquire } as LockBackend).tryLock("door", {}));
+  const work = new StartedWork(realEnvironment);
+  assert.ok(await new Locks(realEnvironment, leases, { acquire } as LockBackend, work).tryLock("door", {}));
   await leases.close();
 });
 

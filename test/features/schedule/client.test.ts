@@ -147,6 +147,8 @@ test("a run whose process is killed is repeated in another one with `repeat`, an
       const { id, client } = cluster.node(cluster.ids[i] ?? "");
       const short = {
         runBackend: client.runBackend,
+        leases: client.leases,
+        work: client.work,
         rateLimiter: client.rateLimiter.bind(client),
         tryLock: client.tryLock.bind(client),
         lock: (name: string) => client.lock(name, { ttlMs: 200 }),

@@ -81,6 +81,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Client.list(options)": (o) => client.list("a", o),
     "Client.deletePrefix(options)": (o) => client.deletePrefix("a", o),
     "Client.lock(options)": (o) => client.lock("b", o),
+    "Client.withLock(options)": (o) => client.withLock("c", () => {}, o),
     "Client.tryLock(options)": (o) => client.tryLock("b", o),
     "Client.semaphore(options)": (o) => client.semaphore("a", o),
     "Client.elect(options)": (o) => client.elect("a", o),

@@ -242,6 +242,14 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "close-waits-for-nothing",
+    rule: "A client that closes keeps the lock of a running function until that function has ended.",
+    profile: "calm",
+    features: ["clients"],
+    caughtBy: ["mutual-exclusion"],
+    edits: [{ file: "features/client.ts", find: "if (finished !== null) await finished;", replace: "" }],
+  },
+  {
     name: "invalid-priority-accepted",
     rule: "A queue rejects a job whose priority is out of range.",
     profile: "calm",

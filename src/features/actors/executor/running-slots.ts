@@ -110,23 +110,16 @@ export class RunningSlots {
 
   /** Resolves when the running calls have ended, including the calls that they make. Does not wait for the cluster. */
   async leave(): Promise<void> {
-    const { environment, definitions } = this.#options;
     this.#isLeaving = true;
-    const timers = definitions.map(({ name, maxCloseMs = Number.POSITIVE_INFINITY }) =>
-      Number.isFinite(maxCloseMs) ? environment.clock.setTimer(maxCloseMs, () => this.stop(name)) : null,
-    );
     for (let actors = this.actors; actors.length > 0; actors = this.actors) {
       await Promise.all(actors.map((actor) => actor.drain(true)));
     }
-    for (const timer of timers) timer?.cancel();
     await this.#waitForReplies([...this.#slots.values()]);
   }
 
-  /** Stops the actors of one type or of all, without waiting for their calls. */
-  stop(type?: string): void {
-    for (const slot of [...this.#slots.values()]) {
-      if (type === undefined || type === slot.type) for (const actor of [...slot.actors.values()]) actor.stop();
-    }
+  /** Stops all actors, without waiting for their calls. */
+  stop(): void {
+    for (const actor of this.actors) actor.stop();
   }
 
   #add(owned: OwnedSlot, phase: RunningSlot["phase"]): RunningSlot {

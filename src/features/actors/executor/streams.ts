@@ -58,6 +58,8 @@ const MAX_ITEM_BYTES = 512 * 1024;
 const SILENT_MS = 10 * KEEP_ALIVE_MS;
 /** A stream that is slowed down notices within this time that another caller waits for its actor. */
 const WAITING_CHECK_MS = 50;
+/** A process that closes waits this long for a stream that interleaves. It changes nothing, and is often endless. */
+const MAX_CLOSING_READ_MS = 1_000;
 
 export class Streams {
   readonly #options: StreamsOptions;
@@ -278,11 +280,10 @@ export class Stream {
     this.#heardAtMs = this.#clock.nowMs();
   }
 
-  /**
-   * Limits the remaining time of the stream, because the process closes. The stream gets as long as one item may take.
-   */
+  /** Limits the remaining time of the stream, because the process closes. It gets at most as long as one item may take. */
   limit(closingSince: number): void {
-    this.#closesAtMs = closingSince + this.run.limitMs;
+    const { limitMs } = this.run;
+    this.#closesAtMs = closingSince + (this.#holdsUpOthers === null ? Math.min(limitMs, MAX_CLOSING_READ_MS) : limitMs);
     this.#alarm.setFor(this.#closesAtMs);
   }
 

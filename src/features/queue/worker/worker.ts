@@ -69,8 +69,8 @@ export class FunctionWorker<T> implements QueueWorker {
   readonly #startSlot = bindContext(() => this.#runSlot());
   readonly #closing = new AbortController();
   readonly #ended = withResolvers();
-  readonly #removeListener: (() => void) | undefined;
-  readonly #unregister: (() => void) | undefined;
+  /** The functions that remove this worker from its client, when the worker has ended. */
+  readonly #registrations: readonly ((() => void) | undefined)[];
   /** Aborted and replaced to make the slots that wait for a job check whether they are still needed. */
   #taking = new AbortController();
   #concurrency = 0;
@@ -93,7 +93,7 @@ export class FunctionWorker<T> implements QueueWorker {
     if (maxRunMs !== undefined && !(maxRunMs > 0)) {
       throw invalidArgument(`maxRunMs must be more than 0, not ${maxRunMs}. For no limit, leave it out.`);
     }
-    const { environment, reloads } = client;
+    const { environment, reloads, work } = client;
     const { queue } = caller.options;
     this.#client = client;
     this.#caller = caller;
@@ -102,14 +102,14 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#runner = new Runner(environment, sendAck, run, this.#failures, (...late) => void this.#endLate(...late));
     this.#turns = new Turns(environment.clock);
     this.setConcurrency(concurrency);
-    // A paused worker has no call that would fail when the client closes.
-    this.#removeListener =
-      environment.closed &&
-      onAbort(environment.closed, () => {
-        this.#stop();
-        void this.#runner.threads?.close(); // A function might hang after it has ended its attempt.
-      });
-    this.#unregister = reloads?.addWorker(queue, () => void this.close());
+    this.#registrations = [
+      work.add(`jobs of the queue "${queue}"`),
+      onAbort(work.closing, () => this.#stop()),
+      // A function might hang after it has ended its attempt.
+      environment.closed && onAbort(environment.closed, () => void this.#runner.threads?.close()),
+      reloads?.addWorker(queue, () => void this.close()),
+    ];
+    if (work.closing.aborted) this.#stop();
     void unblockJobs(client, queue, this.#closing.signal);
   }
 
@@ -192,8 +192,7 @@ export class FunctionWorker<T> implements QueueWorker {
     if (this.#unfinishedSlots > 0) return;
     this.#pause?.resolve();
     if (!this.#closing.signal.aborted) return;
-    this.#removeListener?.();
-    this.#unregister?.();
+    for (const remove of this.#registrations) remove?.();
     this.#ended.resolve(this.#runner.threads?.close());
   }
 

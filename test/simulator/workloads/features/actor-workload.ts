@@ -90,7 +90,7 @@ type JournalClient = ActorClient<Journal>;
 interface Member {
   readonly worker: Worker;
   readonly journal: Journal;
-  readonly actors: Pick<Actors, "get" | "close">;
+  readonly actors: Pick<Actors, "get" | "leave" | "close">;
   readonly isExecutor: boolean;
   readonly executor: HazardExecutor;
 }
@@ -487,13 +487,15 @@ function openPage(worker: Worker): Member["actors"] {
   });
   return {
     get: (type, id, options) => page.actor(typeof type === "string" ? type : type.name, id, options) as never,
-    close: () => page.close(),
+    leave: () => page.close(),
+    close: () => {},
   };
 }
 
 async function leave(member: Member): Promise<void> {
   member.executor.isClosing = true;
-  await member.actors.close();
+  await member.actors.leave();
+  member.actors.close();
 }
 
 /** Returns a messenger that delays some messages, so that later ones overtake them, and loses some broadcasts. */

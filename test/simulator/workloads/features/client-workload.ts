@@ -3,7 +3,7 @@
  * sometimes revoked.
  */
 
-import type { Client } from "../../../../src/client.ts";
+import type { Client, Lock } from "../../../../src/client.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
@@ -79,6 +79,19 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     await next?.release();
   };
 
+  /** Checks that `close` lets a function finish before it releases the function's lock. */
+  const checkFinish = (worker: Worker, own: Client, id: string): Promise<void> => {
+    const run = async ({ signal }: Lock): Promise<void> => {
+      void own.close();
+      await worker.sleep(worker.prng.between(0, TIMEOUT_MS));
+      if (hasCode(signal.reason, "RELEASED") && nowMs() - startMs < TTL_MS) {
+        report("mutual-exclusion", `close has released the lock ${id} of a running function`);
+      }
+    };
+    const startMs = nowMs();
+    return own.withLock(id, run, { ttlMs: TTL_MS, signal: abortAfter(worker, TIMEOUT_MS) });
+  };
+
   return {
     work: async (worker) => {
       const id = `program ${++created}/`;
@@ -87,7 +100,8 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
         const hasSecret = hasSecrets(worker);
         await own.delete(id);
         if (hasSecret) await checkForbidden(worker, id);
-        await (hasSecret && worker.prng.chance(0.5) ? checkRevocation : checkClose)(worker, own, id);
+        if (hasSecret && worker.prng.chance(0.5)) await checkRevocation(worker, own, id);
+        else await (worker.prng.chance(0.3) ? checkFinish : checkClose)(worker, own, id);
       } finally {
         await own.close();
       }

@@ -52,7 +52,7 @@ export class StartCounter {
       this.#count(queue.name, job, start);
       try {
         const result = await run(observeDelays(job, start));
-        start.mayBeReleased = () => isClosing || isInterrupting(); // The result might wait for capacity.
+        start.mayBeReleased = () => isClosing || client.work.closing.aborted; // The result might wait for capacity.
         return result;
       } catch (error) {
         if (!isInterrupting()) start.mayBeReleased = () => false;

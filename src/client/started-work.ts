@@ -1,0 +1,138 @@
+/** Tracks the functions of the program that a client has started, such as jobs, so that `close` can let them finish. */
+
+import { ConclaveError, invalidArgument } from "../platform/errors.ts";
+import { withResolvers } from "../platform/runtime/async/resolvers.ts";
+import { ShortLivedSet } from "../platform/runtime/collections/short-lived.ts";
+import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import { warn } from "../platform/runtime/process/warning.ts";
+import { closedError } from "./errors.ts";
+import { waitAtMost } from "./lease.ts";
+
+/** Leaves time for the rest of `close` within the 10 s after which `docker stop` kills a process. */
+const DEFAULT_MAX_CLOSE_MS = 8_000;
+/** Actors leave last, because the other functions might call them. They get at least this much of the limit, or half. */
+const MIN_HANDOVER_MS = 1_000;
+/** The most functions that a warning names. */
+const MAX_NAMED = 5;
+
+interface Work {
+  /** Names the work in a warning, such as `the singleton "mailer"`. */
+  readonly what: string;
+  readonly ended: Promise<void>;
+}
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export function checkMaxClose(maxCloseMs = DEFAULT_MAX_CLOSE_MS): void {
+  if (!(maxCloseMs >= 0)) throw invalidArgument(`maxCloseMs must be 0 or more, not ${maxCloseMs}.`);
+}
+
+export class StartedWork {
+  readonly #environment: ClientEnvironment;
+  readonly #maxCloseMs: number;
+  readonly #running = new ShortLivedSet<Work>();
+  readonly #closing = new AbortController();
+  /** Resolves when `close` no longer waits. */
+  readonly #finished = withResolvers();
+  /** False once all work that is older than `close` has ended. Loops of `withLock` could otherwise go on forever. */
+  #canStart = true;
+  #hasGivenUp = false;
+
+  constructor(environment: ClientEnvironment, maxCloseMs = DEFAULT_MAX_CLOSE_MS) {
+    this.#environment = environment;
+    this.#maxCloseMs = maxCloseMs;
+  }
+
+  /**
+   * Aborted when `close` begins. Workers, singletons and cron jobs start nothing new then. The calls of the client still
+   * work, because the running functions need them.
+   */
+  get closing(): AbortSignal {
+    return this.#closing.signal;
+  }
+
+  /** Makes `close` wait until the returned function is called. */
+  add(what: string): () => void {
+    const { promise: ended, resolve } = withResolvers();
+    const work = { what, ended };
+    this.#running.add(work);
+    return () => {
+      this.#running.delete(work);
+      resolve();
+    };
+  }
+
+  /**
+   * Runs a function, and makes `close` wait for it. That also works during `close`, as long as a job or another function
+   * that might be the caller still runs.
+   *
+   * @throws any error of the function; ConclaveError `CLOSED`
+   */
+  async run<T>(what: string, run: () => Promise<T>): Promise<T> {
+    if (!this.#canStart) return this.reject();
+    const end = this.add(what);
+    try {
+      return await run();
+    } finally {
+      end();
+    }
+  }
+
+  /** Rejects a call with `CLOSED`. Waits for the running work first, because the error might end the process. */
+  async reject(): Promise<never> {
+    await this.#finished.promise;
+    throw closedError();
+  }
+
+  /** Makes `close` wait for nothing, as in a process that is killed. */
+  giveUp(): void {
+    this.#hasGivenUp = true;
+    this.#finished.resolve();
+  }
+
+  /**
+   * Waits for the work, up to `maxCloseMs`, and warns if some of it is left. Returns null if there is nothing to wait for.
+   *
+   * @param handOver hands the actors of this process over to other processes, or returns null if it runs none
+   */
+  close(handOver: () => Promise<void> | null = () => null): Promise<void> | null {
+    this.#closing.abort(new ConclaveError("RELEASED", "The client is closing."));
+    if (this.#running.size > 0 && !this.#hasGivenUp) return this.#finish(handOver);
+    const handedOver = handOver();
+    if (handedOver !== null && !this.#hasGivenUp) return this.#finish(() => handedOver);
+    this.#canStart = false;
+    this.#finished.resolve();
+    return null;
+  }
+
+  async #finish(handOver: () => Promise<void> | null): Promise<void> {
+    const sinceMs = this.#environment.clock.nowMs();
+    const wait = (limitMs: number, ended: Promise<unknown>): Promise<unknown> => {
+      const endedOrGivenUp = Promise.race([ended, this.#finished.promise]);
+      if (this.#maxCloseMs === Number.POSITIVE_INFINITY) return endedOrGivenUp;
+      const leftMs = sinceMs + limitMs - this.#environment.clock.nowMs();
+      return waitAtMost(this.#environment, Math.max(0, leftMs), endedOrGivenUp);
+    };
+    const olderWork = this.#whenEnded();
+    await wait(this.#maxCloseMs - Math.min(MIN_HANDOVER_MS, this.#maxCloseMs / 2), olderWork);
+    const handedOver = handOver()?.then(this.add("the methods of actors"));
+    await wait(this.#maxCloseMs, Promise.all([olderWork, handedOver]));
+    this.#canStart = false;
+    await wait(this.#maxCloseMs, this.#whenEnded());
+    if (this.#running.size > 0 && !this.#hasGivenUp) this.#warnOfRunning();
+    this.#finished.resolve();
+  }
+
+  /** Resolves when the work that runs now has ended. */
+  #whenEnded(): Promise<unknown> {
+    return Promise.all(Array.from(this.#running, ({ ended }) => ended));
+  }
+
+  #warnOfRunning(): void {
+    const names = [...new Set(Array.from(this.#running, ({ what }) => what))].slice(0, MAX_NAMED);
+    const problem = `close() waited ${this.#maxCloseMs} ms, and now aborts work that another process might repeat.`;
+    const remedy =
+      "If the cluster was reachable, raise `maxCloseMs`, or let the work stop sooner. " +
+      "A function that closes its own client must not await `close()`.";
+    (this.#environment.warn ?? warn)("close-aborts-work", `${problem} ${remedy}`, `Unfinished: ${names.join(", ")}.`);
+  }
+}
