@@ -28,7 +28,7 @@ import { nameCallers } from "../../platform/caller.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { hasCode } from "../../platform/errors.ts";
 import { delayAfter, mayHaveEffect } from "../../platform/retry.ts";
-import { sleep } from "../../platform/runtime/async/abort.ts";
+import { isAborted, linkAbort, onAbort, sleep } from "../../platform/runtime/async/abort.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import type { Options } from "./base.ts";
 import type { Machine } from "./connection.ts";
@@ -53,6 +53,8 @@ interface Held extends Partial<Record<"removeOnComplete" | "removeOnFail", Reten
   readonly stalls: number;
   /** The time at which the job was first due, in milliseconds since 1970. */
   readonly dueAt?: number;
+  /** The time of this process at which the lock expires. An attempt that another object has ended is no longer renewed. */
+  lockedUntilMs: number;
   /** Set when the worker begins to end the attempt. */
   isEnding?: true;
 }
@@ -63,6 +65,8 @@ const ANY_TOKEN = "0";
 const MAX_REMEMBERED = 10_000;
 /** The pause after a failed request for a job, because BullMQ asks again at once. */
 const ERROR_PAUSE_MS = 1_000;
+/** A client that closes checks at this interval whether the jobs of a worker have ended. */
+const CLOSE_CHECK_MS = 10;
 /** The cluster's statistics cover an hour. */
 const MAX_DATA_POINTS = 60;
 const MAX_RUN_IGNORED = "A worker of BullMQ ignores `maxRunMs` of a job. Run such jobs with `work` of `client.queue`.";
@@ -85,6 +89,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     super(client, name, options, isWorker);
     if (!isWorker) return;
     this.link.addWorker(this.#held);
+    void this.#finishAtClose();
     this.ready = this.appear(this.clientName(options.name ? `:w:${options.name}` : ""));
     if ((options.metrics?.maxDataPoints ?? 0) > MAX_DATA_POINTS) {
       this.link.warn(
@@ -92,6 +97,34 @@ export class Backend extends Schedulers implements IQueueBackend {
         "`getMetrics` covers only the last hour. For more, collect the cluster's metrics.",
       );
     }
+  }
+
+  /** Makes `close` of the client wait for the jobs of this worker, because a backend can't close BullMQ's worker. */
+  async #finishAtClose(): Promise<void> {
+    const { closed, queues } = this.link;
+    const { work, environment } = queues;
+    const endWork = work.add(`jobs of the queue "${this.queue}"`);
+    const stopped = linkAbort(new AbortController(), work.closing, closed);
+    if (!stopped.aborted) await new Promise<void>((resolve) => onAbort(stopped, resolve));
+    if (!closed.aborted) await this.disconnectBlocking();
+    while (!closed.aborted && !isAborted(environment.closed) && this.#isBusy)
+      await sleep(environment.clock, CLOSE_CHECK_MS);
+    endWork();
+  }
+
+  get #isBusy(): boolean {
+    const nowMs = this.#nowMs;
+    return this.#fetcher.isFetching || [...this.#held.values()].some(({ lockedUntilMs }) => lockedUntilMs > nowMs);
+  }
+
+  /** True while the client waits for its running jobs. Afterwards, the calls of the worker fail with `CLOSED`. */
+  get #isClientClosing(): boolean {
+    const { work, environment } = this.link.queues;
+    return work.closing.aborted && !isAborted(environment.closed);
+  }
+
+  get #nowMs(): number {
+    return this.link.queues.environment.clock.nowMs();
   }
 
   forQueue(name: string, prefix?: string): IQueueBackend {
@@ -116,11 +149,16 @@ export class Backend extends Schedulers implements IQueueBackend {
 
   /** BullMQ asks for a job after the score 0. After Infinity, it only waits again, so an idle worker does not poll. */
   async waitForJob(timeoutSeconds: number): Promise<{ member: string; score: number }> {
+    if (this.#isClientClosing) {
+      await sleep(this.link.queues.environment.clock, CLOSE_CHECK_MS);
+      return { member: "0", score: Number.POSITIVE_INFINITY };
+    }
     const hasJob = await this.#fetcher.wait(timeoutSeconds * 1_000).catch((error) => this.#throwAfterPause(error));
     return { member: "0", score: hasJob ? 0 : Number.POSITIVE_INFINITY };
   }
 
   async moveToActive(token: string): Promise<NextJob> {
+    if (this.#isClientClosing) return [null, null, 0, 0];
     try {
       return await this.#start(await this.#fetcher.fetchForSlot(token), token);
     } catch (error) {
@@ -138,7 +176,6 @@ export class Backend extends Schedulers implements IQueueBackend {
     const { record, json: job } = fetched.job;
     const attempt = toAttempt(this.queue, record);
     if (record.options?.maxRunMs !== undefined) this.link.warn("max-run-ignored", MAX_RUN_IGNORED);
-    if (record.cause === "stalled") await this.#noteStall(record, job);
     if (this.#held.size >= MAX_REMEMBERED) this.#held.delete(this.#held.keys().next().value as string);
     this.#held.set(job.id, {
       attempt,
@@ -147,7 +184,9 @@ export class Backend extends Schedulers implements IQueueBackend {
       dueAt: job.timestamp + (job.opts.delay ?? 0),
       removeOnComplete: job.opts.removeOnComplete,
       removeOnFail: job.opts.removeOnFail,
+      lockedUntilMs: this.#nowMs + toLockMs(this.options.lockDuration),
     });
+    if (record.cause === "stalled") await this.#noteStall(record, job);
     return [job, job.id, 0, 0];
   }
 
@@ -206,7 +245,9 @@ export class Backend extends Schedulers implements IQueueBackend {
   async #findHeld(id: string, label: string): Promise<Held | undefined> {
     const record = await this.link.insist(() => this.findJob(id));
     const isOwn = record?.taken !== undefined && (label === ANY_TOKEN || label === record.taken.label);
-    return isOwn ? { attempt: toAttempt(this.queue, record), label, stalls: record.stalls } : undefined;
+    return isOwn
+      ? { attempt: toAttempt(this.queue, record), label, stalls: record.stalls, lockedUntilMs: 0 }
+      : undefined;
   }
 
   /**
@@ -219,7 +260,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     label: string,
     fetchesNext: boolean | undefined,
   ): Promise<NextJob | undefined> {
-    if (!fetchesNext || this.closing !== undefined) return ending.then(() => undefined);
+    if (!fetchesNext || this.closing !== undefined || this.#isClientClosing) return ending.then(() => undefined);
     if (this.#held.get(id)?.label !== label) await ending;
     const fetching = this.#fetcher.fetch(label).catch((): Fetched => ({ throttledMs: 0 })); // `moveToActive` reports it.
     try {
@@ -382,6 +423,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     const held = known?.label === token ? known : await this.#findHeld(id, token);
     if (held === undefined || token === ANY_TOKEN) return 0;
     const request = { ...held.attempt, durationMs: toLockMs(duration) };
+    held.lockedUntilMs = this.#nowMs + request.durationMs;
     return Number((await this.link.insist((machine) => machine.extend(request, URGENT_COMMAND))) === "extended");
   }
 

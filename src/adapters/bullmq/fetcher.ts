@@ -107,6 +107,11 @@ export class Fetcher implements Supply {
     this.#add = collect((requests) => void this.#serve(requests), link.defer);
   }
 
+  /** Whether a request for a job is in flight. */
+  get isFetching(): boolean {
+    return this.#open > 0;
+  }
+
   /** Takes the next job, if one can start now. Waits while the cluster is unavailable. */
   fetch(label: string): Promise<Fetched> {
     return this.#request(label, false);

@@ -22,12 +22,13 @@ import { type JoinOptions, join } from "../../../src/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
 import { eventually } from "../../support/network.ts";
 import { failReads } from "../../support/read-errors.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 import { freePort } from "../../support/systems.ts";
 import { replace } from "../../support/virtual-time.ts";
-import { collectWarnings } from "../../support/warnings.ts";
+import { collectWarnings, collectWarningsStartingWith } from "../../support/warnings.ts";
 
 const test = suite("BullMQ: the backend");
 
@@ -105,6 +106,29 @@ test("an idle worker sends no commands, and is notified of the next job", async 
   await waited.promise;
   assert.equal(calls, ["take", "wait"]);
   await Promise.all([once(worker, "completed"), queue.add("a", {})]);
+});
+
+test("close of the client lets the running jobs of a worker finish, and starts no further job", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const client = await cluster.connect();
+  const warnings = collectWarningsStartingWith("close()");
+  using gate = createGate();
+  const [events, queue] = [[] as string[], new Queue("work", OPTIONS, createBackend(cluster.client))];
+  await queue.addBulk(["a", "b"].map((name) => ({ name, data: {} })));
+  const run = (): Promise<void> => {
+    events.push("started");
+    return gate.promise;
+  };
+  const worker = new Worker("work", run, { ...OPTIONS, concurrency: 3 }, createBackend(client));
+  worker.on("completed", () => events.push("completed")).on("error", () => {});
+  afterTest(() => worker.close(true));
+  await eventually("both jobs", () => events.length === 2);
+  const closing = client.close().then(() => events.push("closed"));
+  await queue.add("c", {});
+  gate.resolve();
+  await closing;
+  assert.equal([events.slice(2), warnings], [["completed", "completed", "closed"], []]);
+  assert.equal(await queue.getJobCounts("completed", "waiting"), { completed: 2, waiting: 1 });
 });
 
 test("a read error of a job's data or of its child's result costs no attempt, and holds up no other job", async () => {
