@@ -14,7 +14,8 @@ const roles = process.argv.length > 2 ? process.argv.slice(2) : ROLES;
 if (!roles.every((role) => ROLES.includes(role))) throw new Error(`The roles are ${ROLES.join(" and ")}.`);
 
 const nodes = process.env["NODES"]?.split(",");
-const client = nodes === undefined ? (await join()).client : await connect({ nodes });
+const maxCloseMs = 25_000; // Most platforms kill a process 30 s after SIGTERM.
+const client = nodes === undefined ? (await join({ maxCloseMs })).client : await connect({ nodes, maxCloseMs });
 // If a worker is killed, other workers get its jobs after `visibilityTimeoutMs`. A job may run for longer than that.
 const queue = client.queue("documents", { visibilityTimeoutMs: 10_000 });
 // Tenants take turns even without a limit. The limit keeps the slow jobs of one tenant from occupying all workers.
@@ -23,8 +24,8 @@ const started = roles.map(async (role) => (await import(`./${role}.mjs`)).start(
 
 async function stop() {
   console.log("stopping");
-  await Promise.all(started.map(async (role) => (await role).stop()));
-  await client.close(); // Last, because requests and jobs need it.
+  await Promise.all(started.map(async (role) => (await role)?.stop())); // First, because requests need the client.
+  await client.close(); // Finishes the running jobs.
 }
 process.once("SIGTERM", stop).once("SIGINT", stop);
 await Promise.all(started);

@@ -14,9 +14,6 @@ function onError(error, job) {
 }
 
 export function start(queue) {
-  const worker = queue.work(run, { concurrency: 10, onError });
+  queue.work(run, { concurrency: 10, onError });
   console.log("waiting for jobs");
-  // Waits 25 s for running jobs, and then gives them to other workers. Most platforms kill a process 30 s after
-  // SIGTERM.
-  return { stop: () => worker.close({ timeoutMs: 25_000 }) };
 }

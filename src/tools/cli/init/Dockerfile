@@ -1,6 +1,7 @@
 # An image with the packages of this project. `conclave init docker` has created this file. Run `npm install` first.
 # If your program runs the node itself, copy its files as well, add them to Dockerfile.dockerignore, and start it with
-# an ENTRYPOINT such as ["node", "server.js"].
+# an ENTRYPOINT such as ["node", "server.js"]. Close the node at SIGTERM, and pass `maxCloseMs: 25_000` to `join`,
+# because compose.yaml and kubernetes.yaml give a process 30 s to stop.
 FROM node:24.21.0-slim
 ENV NODE_ENV=production
 WORKDIR /app
