@@ -35,12 +35,14 @@ export function keepsVote({ raft, state, discovery }: NodeContext): boolean {
 export async function leaveCluster(context: NodeContext, discovery: Discovery, addresses: Addresses): Promise<void> {
   const { clock, raft, peers, state, onEvent } = context;
   if (state.member === "removed") return;
+  const isRepeated = state.member === "leaving";
   state.stepMember("leave");
   const { id, electionTimeoutMinMs: timeoutMs } = raft.config;
   const signal = state.stopSignal;
   const startMs = clock.nowMs();
   await discovery.endClaims();
-  let connectedMs = clock.nowMs();
+  // Only the first attempt waits for lost links. The second comes at the end of `close`, shortly before SIGKILL.
+  let connectedMs = isRepeated ? Number.NEGATIVE_INFINITY : clock.nowMs();
   while (!signal.aborted) {
     if (getLeader(raft) !== null || hasQuorum(getConfiguration(raft), peers.isPresent)) connectedMs = clock.nowMs();
     if (clock.nowMs() - startMs > MAX_LEAVE_MS || clock.nowMs() - connectedMs > MAX_ISOLATED_MS) break;
