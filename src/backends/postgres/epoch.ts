@@ -54,7 +54,10 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
     this.#clock = clock;
     this.#fence = fence;
     this.#wroteMs = clock.nowMs();
-    const giveUp = (): void => void sleep(clock, MAX_SILENCE_MS, this.lost).then(() => this.lose());
+    const giveUp = (): void => {
+      const isAway = tables.connection.failure !== null && clock.nowMs() - this.#wroteMs > MAX_SILENCE_MS;
+      void sleep(clock, isAway ? 0 : MAX_SILENCE_MS, this.lost).then(() => this.lose());
+    };
     onAbort(this.lost, onAbort(closing, giveUp));
     if (closing.aborted) giveUp();
   }
@@ -62,7 +65,8 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   /**
    * Takes the lock. Returns null if any process has written after `seen` was read.
    *
-   * @param closing once it is aborted, writes wait for the database for at most `MAX_SILENCE_MS`
+   * @param closing once it is aborted, writes wait for the database for at most `MAX_SILENCE_MS`, and not at all if the
+   * database has been unreachable for that long
    */
   static async acquire(
     tables: PostgresTables,

@@ -111,7 +111,8 @@ export class TableNetwork implements Network {
   async close(): Promise<void> {
     this.#listener = null;
     this.#breakAll("");
-    await Promise.race([this.#running, sleep(this.#clock, MAX_CLOSE_MS, this.#stopped.signal)]);
+    const waitMs = this.#table.connection.failure === null ? MAX_CLOSE_MS : 0;
+    await Promise.race([this.#running, sleep(this.#clock, waitMs, this.#stopped.signal)]);
     this.#stopped.abort();
     this.#timer?.cancel();
     await this.#table.connection.close();
