@@ -99,11 +99,8 @@ const UNTIL_LISTENING = `if (!server.listening) await new Promise((resolve) => s
 const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
   // test/join/one-host.test.ts runs the first program of the front page.
   "README.md": [
-    {
-      begin: "const orders",
-      before: CLIENT,
-      check: (_url, running) => running.text(/^paid for a lamp, approved by ann$/m),
-    },
+    { begin: "const mails", before: CLIENT, check: (_url, running) => running.text(/^sending an invoice$/m) },
+    { begin: "await node.client.withLock", before: CLIENT, check: (_url, running) => running.text(/^invoice 1$/m) },
     {
       begin: 'import { defineActor, join } from "conclave";',
       check: (_url, running) => running.text(/^heard hello$/m),
