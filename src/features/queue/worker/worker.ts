@@ -268,7 +268,7 @@ export class FunctionWorker<T> implements QueueWorker {
   }
 
   #canStart(job: TakenJob<T>): boolean {
-    return job.interruption === null && !this.isPaused && this.#slots <= this.#concurrency;
+    return job.interruption === null && this.#slots <= this.#wantedSlots;
   }
 
   async #returnUnstarted(job: TakenJob<T>): Promise<null> {
