@@ -10,6 +10,7 @@ import * as path from "node:path";
 import { Queue, Worker, type WorkerOptions } from "bullmq";
 import * as assert from "uvu/assert";
 import { createBackend } from "../src/adapters/bullmq.ts";
+import { UnrecoverableError } from "../src/features/queue/worker/unrecoverable.ts";
 import { type Client, connect, defineActor, type Job, join } from "../src/index.ts";
 import type { Network, Socket } from "../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../src/platform/runtime/real-environment.ts";
@@ -93,7 +94,7 @@ type StartWorker = (
 ) => () => Promise<unknown>;
 
 const startOwnWorker: StartWorker = (_, client, run, options) => {
-  const queue = client.queue("own", { defaultJobOptions: { attempts: 1 } });
+  const queue = client.queue("own");
   let end = (): void => {};
   queue.work(run, { ...options, onCompleted: () => end(), onError: () => end() });
   return () => Promise.all([queue.push(null), new Promise<void>((resolve) => (end = resolve))]);
@@ -170,7 +171,7 @@ test(
 const RUNS = {
   "takes a while": () => sleep(100),
   "has a large result": async () => "x".repeat(10_000),
-  fails: () => Promise.reject(new Error("on purpose")),
+  fails: () => Promise.reject(new UnrecoverableError("on purpose")),
 };
 
 for (const [api, startWorker] of Object.entries({ "client.queue": startOwnWorker, BullMQ: startBullWorker })) {

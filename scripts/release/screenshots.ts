@@ -143,7 +143,7 @@ async function takeOverview(): Promise<void> {
   const dataDir = mkdtempSync(path.join(os.tmpdir(), "conclave-"));
   const node = await join({ oneHost: true, dataDir, thread: false });
   const { client } = node;
-  const mails = client.queue<boolean>("mails", { maxAttempts: 1 });
+  const mails = client.queue<boolean>("mails", { defaultJobOptions: { attempts: 1 } });
   const thumbnails = client.queue("thumbnails");
   const reports = client.queue("reports");
   const bounce = () => Promise.reject(new Error("The mail server returned 503 Service Unavailable"));

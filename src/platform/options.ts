@@ -111,9 +111,8 @@ function checkTable(owner: string, prefix: string, options: unknown, types: Tabl
   const values = options as Readonly<Record<string, unknown>>;
   for (const name in values) {
     if (Object.hasOwn(types, name)) continue;
-    throw invalidArgument(
-      `Unknown option "${prefix}${redact(name)}" of ${owner}. ${suggestName(name, Object.keys(types))}`,
-    );
+    const advice = ADVICE.get(name) ?? suggestName(name, Object.keys(types));
+    throw invalidArgument(`Unknown option "${prefix}${redact(name)}" of ${owner}. ${advice}`);
   }
   for (const name in types) checkValue(owner, prefix + name, values[name], types[name] ?? "");
 }
@@ -166,14 +165,15 @@ export function suggestName(
   names: readonly string[],
   advice = `The known names are ${names.join(", ")}.`,
 ): string {
-  if (word === "maxAttempts" && names.includes("attempts")) return MAX_ATTEMPTS_ADVICE;
   const nearest = names.find((name) => name === NAMES_OF_BULL.get(word)) ?? nearestName(word, names);
   return nearest === null ? advice : `Did you mean "${nearest}"?`;
 }
 
-const MAX_ATTEMPTS_ADVICE =
-  'A job has the option "attempts", and gets one more if its worker dies. For a strict maximum, pass "maxAttempts" ' +
-  "to `client.queue` in the processes of the workers.";
+/** The advice for unknown options whose remedy is in another call. */
+const ADVICE = new Map([
+  ["maxAttempts", 'Jobs have the option "attempts". Pass it to `push`, or in `defaultJobOptions` of `client.queue`.'],
+  ["visibilityTimeoutMs", "Pass it to `work` or `take` of a queue."],
+]);
 
 /** Our names for options of Bull and BullMQ. `timeoutMs` is more like `timeout`, but only limits the call itself. */
 const NAMES_OF_BULL = new Map([

@@ -167,7 +167,7 @@ test("a job has a span from when it is taken until it is acknowledged", async ()
 test("the span of a job has the outcome of its attempt, and an error unless the job has completed or was returned", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   afterTest(recordSpans({ context, trace }));
-  const queue = cluster.client.queue("outcomes", { visibilityTimeoutMs: 1_000 });
+  const queue = cluster.client.queue("outcomes");
   const ends: Record<string, (job: Job<unknown>) => unknown> = {
     throw: () => Promise.reject(new Error("status 503")),
     undefined: () => Promise.reject(),
@@ -177,12 +177,17 @@ test("the span of a job has the outcome of its attempt, and an error unless the 
     cancel: ({ id, signal }) => queue.cancel(id).then(() => whenAborted(signal)),
   };
   const find = () => exporter.getFinishedSpans().filter(({ name }) => name === "process outcomes");
-  const worker = queue.work((job) => ends[job.id]?.(job), { maxRunMs: 500, backoff: 60_000, onError() {} });
+  const worker = queue.work((job) => ends[job.id]?.(job), {
+    visibilityTimeoutMs: 1_000,
+    maxRunMs: 500,
+    backoff: 60_000,
+    onError() {},
+  });
   await queue.pushBulk(Object.keys(ends).map((id) => ({ id, data: null })));
   await eventually("the spans of the worker", () => find().length === 6);
   await worker.close();
   await queue.push(null, { id: "forgotten" });
-  await queue.take();
+  await queue.take({ visibilityTimeoutMs: 1_000 });
   await eventually("the span of the lost job", () => find().length === 7);
   assert.equal(
     find().map(({ attributes, status }) => [

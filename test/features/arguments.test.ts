@@ -125,9 +125,8 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
       first: 0,
       count: 2,
       visibilityTimeoutMs: 100,
-      maxAttempts: 1,
+      defaultAttempts: 1,
       ...{
-        defaultAttempts: 1,
         process: "p",
         labels: ["l"],
         needsRecords: true,
@@ -142,7 +141,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     revision: { queue: "q" },
     updateData: { ...job, data: bytes, token: 1 },
     recordSteps: { ...taken, steps: [{ index: 0, type: "child", name: "n", occurrence: 0, after: 0, child }] },
-    takeAgain: { ...taken, visibilityTimeoutMs: 100, maxAttempts: 1, process: "p" },
+    takeAgain: { ...taken, visibilityTimeoutMs: 100, defaultAttempts: 1, process: "p" },
     send: { ...job, name: "n", value: bytes, messageId: "m" },
     journal: { ...job, firstStep: 0, firstPack: 0, firstMessage: 0, withValues: true },
     cancel: job,
@@ -155,7 +154,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     retry: { ...job, state: "failed", resume: { isFirst: true } },
     changeDelay: { ...job, delayMs: 1 },
     ack: { queue: "q", acks: [{ id: "a", consumer: "t", token: 1, result: bytes, resultError: "why" }] },
-    giveBack: { queue: "q", consumer: "t", delayMs: 1, hasStarted: true, isUndone: true },
+    giveBack: { queue: "q", consumer: "t", delayMs: 1, hasStarted: true, isUndone: true, isFinal: true },
     remove: { ...job, scope: "tree" },
     sweep: { queue: "q", action: "drain", limit: 1, isSelective: true, states: ["waiting"], group: "g" },
     continueOperation: job,
@@ -212,14 +211,12 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
 
 const OPTIONAL_OF_PUSH = [...Object.keys(jobOptions), "backoff.jitter", "removeOnFail.count", "removeOnFail.ageMs"];
 const OPTIONAL = [
-  ...["defaultAttempts", "process", "labels", "needsRecords", "processedBy", "throttle", "at"].map(
-    (name) => `take.${name}`,
-  ),
+  ...["process", "labels", "needsRecords", "processedBy", "throttle", "at"].map((name) => `take.${name}`),
   "release.slots.0.kept",
   "keepCall.call.root",
   "giveBack.delayMs",
   "giveBack.hasStarted",
-  ...["giveBack.isUndone", "nack.isBlocking", "nack.isCountedByStep", "recordSteps.steps.0.child"],
+  ...["giveBack.isUndone", "giveBack.isFinal", "nack.isBlocking", "nack.isCountedByStep", "recordSteps.steps.0.child"],
   ...OPTIONAL_OF_PUSH.map((name) => `push.jobs.0.${name}`),
   ...["", ".ttlMs", ".extend", ".replace"].map((name) => `push.jobs.0.deduplication${name}`),
   ...[
@@ -335,7 +332,7 @@ test("the job of a schedule with the longest id can be acknowledged", () => {
     first: 0,
     count: 1,
     visibilityTimeoutMs: 100,
-    maxAttempts: 1,
+    defaultAttempts: 1,
   });
   assert.ok(
     machine.command("ack", { queue: "q", acks: jobs.map(({ id, token }) => ({ id, token, consumer: "t 0" })) })[0],

@@ -110,18 +110,6 @@ test("a worker keeps its job if it is blocked for almost two thirds of the visib
   assert.is(await queue.result(await queue.push("ann")), 1);
 });
 
-test("with one attempt, the job of a lost worker fails, but one that a closing client returns starts again", async () => {
-  await using cluster = await testCluster({ nodes: 1 });
-  const options = { maxAttempts: 1, visibilityTimeoutMs: 1_000 };
-  const queue = cluster.client.queue("payments", options);
-  const id = await queue.push("ann");
-  const closing = await cluster.connect();
-  await closing.queue("payments", options).take();
-  await closing.close();
-  assert.is((await queue.take()).attempt, 1);
-  assert.is(await codeOf(queue.result(id)), "JOB_FAILED");
-});
-
 for (const fault of ["blocked", "cut off"]) {
   test.slow(`a process keeps its locks and actors if it is ${fault} for 7 seconds`, async () => {
     // The fault begins at any time between two renewals.

@@ -35,9 +35,9 @@ test.slow(
     for (const id of cluster.ids) cluster.host(id).limitUplink(MBIT);
     const startMs = performance.now();
     const [value, data] = [createValue(), createValue()];
-    const queue = client.queue<string>("scans", { visibilityTimeoutMs: 120_000 });
+    const queue = client.queue<string>("scans");
     await Promise.all([client.put("slow", value), queue.push(data)]);
-    const [entry, job] = await Promise.all([client.get("slow"), queue.take()]);
+    const [entry, job] = await Promise.all([client.get("slow"), queue.take({ visibilityTimeoutMs: 120_000 })]);
     await job.ack();
 
     assert.ok(entry?.value === value && job.data === data, "the data has changed");

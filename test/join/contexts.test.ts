@@ -73,7 +73,7 @@ const OF_CLIENT: Readonly<Record<string, (client: Client, probe: () => undefined
     await asOtherTenant(() => client.queue("workflows").push(1));
   },
   "Job.step(undo)": async (client, undo) => {
-    const queue = client.queue("undone", { maxAttempts: 1 });
+    const queue = client.queue("undone", { defaultJobOptions: { attempts: 1 } });
     queue.work((job) => job.step("probe", ignore, { undo }).then(fail), { onError: ignore });
     await asOtherTenant(() => queue.push(1));
   },

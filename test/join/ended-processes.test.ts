@@ -32,8 +32,8 @@ async function startHolder(dataDir: string, start: "join" | "connect"): Promise<
     const cart = defineActor({ name: "cart", state: () => ({}), methods: { pid: () => process.pid } });
     const options = { dataDir: process.cwd(), ttlMs: 3_600_000, actors: [cart] };
     const client = ${start === "join" ? "(await join({ ...options, thread: false })).client" : "await connect(options)"};
-    const queue = client.queue("jobs", { visibilityTimeoutMs: 3_600_000 });
-    await Promise.all([client.lock("report"), client.actor(cart, "ann").pid(), queue.push(1), queue.take()]);
+    const queue = client.queue("jobs");
+    await Promise.all([client.lock("report"), client.actor(cart, "ann").pid(), queue.push(1), queue.take({ visibilityTimeoutMs: 3_600_000 })]);
     console.log("holds");`;
   const file = path.join(dataDir, "app.mjs");
   fs.writeFileSync(file, fromSources(code));

@@ -231,13 +231,13 @@ test.virtual.slow(
   "a worker gets only the jobs that fit into the quota while they are active, and then finishes all jobs",
   () =>
     withNodes({}, async (hosts) => {
-      const queue = (await startOne(hosts)).queue("mail", { visibilityTimeoutMs: 600_000 });
+      const queue = (await startOne(hosts)).queue("mail");
       const { count } = await flood(() => pushSmall(queue));
       let [started, done] = [0, 0];
       const gate = Promise.withResolvers<void>();
       const run = () => ++started && gate.promise.then(() => done++);
-      await using _first = queue.work(run, { concurrency: 1_000 });
-      await using _second = queue.work(run, { concurrency: 1_000 });
+      await using _first = queue.work(run, { visibilityTimeoutMs: 600_000, concurrency: 1_000 });
+      await using _second = queue.work(run, { visibilityTimeoutMs: 600_000, concurrency: 1_000 });
       await new Promise((resolve) => setTimeout(resolve, 1_000));
       gate.resolve();
       assert.ok(started > 0 && started < 2_000, `${started}`);
@@ -283,10 +283,10 @@ test.virtual("a job that its worker can't extend on a full disk stalls, and runs
     const disk = new MemoryDisk();
     hosts.disks.set("n1", disk);
     const client = await startOne(hosts);
-    const queue = client.queue("q", { visibilityTimeoutMs: 2_000 });
-    const id = await queue.push(null, { attempts: 1 });
+    const queue = client.queue("q");
+    const id = await queue.push(null);
     let runs = 0;
-    await using _worker = queue.work(() => ++runs && sleep(5_000), { onError() {} });
+    await using _worker = queue.work(() => ++runs && sleep(5_000), { visibilityTimeoutMs: 2_000, onError() {} });
     await eventually("the start", () => runs === 1);
     disk.freeBytes = 0;
     while (!hosts.node("n1").status().isDiskFull) await client.put("large", LARGE, { timeoutMs: 200 }).catch(() => {});

@@ -16,8 +16,7 @@ if (!roles.every((role) => ROLES.includes(role))) throw new Error(`The roles are
 const nodes = process.env["NODES"]?.split(",");
 const maxCloseMs = 25_000; // Most platforms kill a process 30 s after SIGTERM.
 const client = nodes === undefined ? (await join({ maxCloseMs })).client : await connect({ nodes, maxCloseMs });
-// If a worker is killed, other workers get its jobs after `visibilityTimeoutMs`. A job may run for longer than that.
-const queue = client.queue("documents", { visibilityTimeoutMs: 10_000 });
+const queue = client.queue("documents");
 // Tenants take turns even without a limit. The limit keeps the slow jobs of one tenant from occupying all workers.
 await queue.setLimits({ group: { concurrency: 5 } }, { timeoutMs: 120_000 }); // The cluster may still be starting.
 const started = roles.map(async (role) => (await import(`./${role}.mjs`)).start(queue));

@@ -14,6 +14,7 @@ function onError(error, job) {
 }
 
 export function start(queue) {
-  queue.work(run, { concurrency: 10, onError });
+  // If a worker is killed, other workers get its jobs after `visibilityTimeoutMs`. A job may run for longer than that.
+  queue.work(run, { concurrency: 10, visibilityTimeoutMs: 10_000, onError });
   console.log("waiting for jobs");
 }

@@ -238,7 +238,7 @@ export class Fetcher implements Supply {
     const terms = {
       labels,
       needsRecords: true,
-      maxAttempts: COUNTED_BY_CONSUMER,
+      defaultAttempts: COUNTED_BY_CONSUMER,
       visibilityTimeoutMs: toLockMs(lockDuration),
       processedBy: name ? String(name) : undefined,
       throttle: limiter ? toRateLimit(limiter) : null,

@@ -3,6 +3,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { closableIterator } from "../../client/closable-iterator.ts";
+import { closedError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import {
   CALL_OPTIONS,
@@ -34,6 +35,7 @@ import type { OperationStatus, SweepRequest } from "./machine/operation-records.
 import type { GroupInfo, JobCounts, QueueStatus } from "./machine/queries.ts";
 import {
   type BulkJob,
+  checkMaxRunMs,
   DELAY_OPTIONS,
   type DelayOptions,
   DRAIN_OPTIONS,
@@ -61,6 +63,8 @@ import {
   type ScheduleOptions,
   SEND_OPTIONS,
   type SendOptions,
+  TAKE_OPTIONS,
+  type TakeOptions,
   toDuration,
   toId,
   toSelectedGroup,
@@ -73,10 +77,9 @@ import type { Caller } from "./worker/consumer.ts";
 import type { Job } from "./worker/job.ts";
 import { takeNext } from "./worker/take.ts";
 import type { TakenJob } from "./worker/taken-job.ts";
-import type { WorkOptions } from "./worker/work-options.ts";
+import { WORK_OPTIONS, type WorkOptions } from "./worker/work-options.ts";
 import { FunctionWorker, type QueueWorker } from "./worker/worker.ts";
 
-const WITHOUT_MAX_ATTEMPTS = { maxAttempts: Number.MAX_SAFE_INTEGER, defaultAttempts: DEFAULT_ATTEMPTS };
 const JOB_GOES_ON = "The job is not cancelled. If it has not started, `waitingFor` of `getJob` says why.";
 
 /** The queue that `client.queue` returns. */
@@ -85,8 +88,9 @@ export class WorkQueue<T> implements Queue<T> {
   readonly #client: QueueClientOptions;
   readonly #defaultJobOptions: JobOptions;
   readonly #pusher: Pusher;
-  readonly #caller: Caller;
   readonly #reader: JobReader<T>;
+  /** The caller of the most recent `take` or `work`. Further calls reuse it, because it knows if the queue is drained. */
+  #caller: Caller | null = null;
 
   static {
     nameCallers(WorkQueue.prototype);
@@ -94,15 +98,11 @@ export class WorkQueue<T> implements Queue<T> {
 
   constructor(client: QueueClientOptions, name: string, options: QueueOptions) {
     checkOptions("queue", options, QUEUE_OPTIONS);
-    const { visibilityTimeoutMs = 30_000, maxAttempts, maxItems = MAX_ITEMS, maxBytes = MAX_BYTES } = options;
-    const { defaultJobOptions = {} } = options;
+    const { maxItems = MAX_ITEMS, maxBytes = MAX_BYTES, defaultJobOptions = {} } = options;
     this.#client = client;
     this.name = name;
-    const attempts = maxAttempts === undefined ? WITHOUT_MAX_ATTEMPTS : { maxAttempts };
-    const takeOptions = { queue: name, visibilityTimeoutMs, ...attempts };
     this.#defaultJobOptions = defaultJobOptions;
     this.#pusher = new Pusher(client, { queue: name, maxItems, maxBytes }, defaultJobOptions).standFor(this);
-    this.#caller = { options: takeOptions, pusher: this.#pusher, drained: null, maxCalls: 1 };
     this.#reader = new JobReader(client, name);
   }
 
@@ -114,13 +114,16 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#pusher.pushBulk(jobs, options);
   }
 
-  async take(options: { readonly signal?: AbortSignal } = {}): Promise<TakenJob<T>> {
-    checkOptions("queue.take", options, SIGNAL_OPTIONS);
-    return (await takeNext<T>(this.#client, this.#caller, options.signal)).start();
+  async take(options: TakeOptions = {}): Promise<TakenJob<T>> {
+    checkOptions("queue.take", options, TAKE_OPTIONS);
+    const job = await takeNext<T>(this.#client, this.#getCaller(options), options.signal);
+    if (this.#client.openJobs.isClosing) throw closedError(); // The client has just given the job back as unstarted.
+    return job.start();
   }
 
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {
-    return new FunctionWorker(this.#client, this.#caller, run, options);
+    checkOptions("queue.work", options, WORK_OPTIONS);
+    return new FunctionWorker(this.#client, this.#getCaller(options), run, options);
   }
 
   async send(jobId: string | number, name: string, given: unknown, sendOptions: SendOptions = {}): Promise<boolean> {
@@ -337,6 +340,15 @@ export class WorkQueue<T> implements Queue<T> {
   async status(options: ReadOptions = {}): Promise<QueueStatus> {
     checkOptions("queue.status", options, READ_OPTIONS);
     return this.#machine.status({ queue: this.name }, options);
+  }
+
+  #getCaller({ visibilityTimeoutMs = 30_000 }: TakeOptions): Caller {
+    if (this.#caller?.options.visibilityTimeoutMs === visibilityTimeoutMs) return this.#caller;
+    checkMaxRunMs(this.#defaultJobOptions.maxRunMs);
+    const defaults = toSentOptions("queue", {}, this.#defaultJobOptions);
+    const options = { queue: this.name, visibilityTimeoutMs, defaultAttempts: defaults.attempts ?? DEFAULT_ATTEMPTS };
+    this.#caller = { options, defaults, pusher: this.#pusher, drained: null, maxCalls: 1 };
+    return this.#caller;
   }
 
   /** Sends a command after those of this client's earlier calls that it depends on. */

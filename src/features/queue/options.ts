@@ -1,6 +1,12 @@
 /** The options of queues, of their jobs and of their schedules. */
 
-import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../client/options.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  READ_OPTIONS,
+  type ReadOptions,
+  SIGNAL_OPTIONS,
+} from "../../client/options.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { TIME, type Time, WHEN, type When } from "../../platform/when.ts";
@@ -35,19 +41,19 @@ export interface JobOptions {
   /** Within a group, jobs with a lower number are taken first. From 0 to 2,097,152; default 0. */
   readonly priority?: number;
   /**
-   * The number of attempts after which the job has failed. If the final attempt is not acknowledged in time, for
-   * example because its worker was killed, the job gets one extra attempt. A worker with the option `maxAttempts`
-   * allows no more than that. Default: `maxAttempts` of the worker, or else 5, with no extra attempt.
+   * The number of attempts after which the job has failed. An attempt whose worker dies counts too. With 1, a job
+   * without steps starts at most once, so it also fails if its worker closes before it has ended. Default: `attempts`
+   * in the worker's `defaultJobOptions`, or else 5.
    */
   readonly attempts?: number;
   /**
-   * The delay between attempts. A number means a fixed delay in milliseconds. Default: `backoff` of the worker,
-   * which by default starts at one second, and doubles.
+   * The delay between attempts. A number means a fixed delay in milliseconds. Default: `backoff` in the worker's
+   * `defaultJobOptions`, or else `backoff` of `work`, which by default starts at one second, and doubles.
    */
   readonly backoff?: Backoff | number;
   /**
    * An attempt that runs for longer than this is stopped: its `job.signal` is aborted with `TIMEOUT`, and the attempt
-   * fails. Default: `maxRunMs` of the worker, which has no limit by default.
+   * fails. Default: `maxRunMs` in the worker's `defaultJobOptions`, or else `maxRunMs` of `work`, or else no limit.
    */
   readonly maxRunMs?: number;
   /**
@@ -89,16 +95,6 @@ const JOB_OPTIONS = {
 /** Options of `queue`. Clients can use the same queue with different options. */
 export interface QueueOptions {
   /**
-   * If this client takes a job, and neither acknowledges nor extends it within this time, another client gets the job.
-   * A worker of `work` extends its jobs automatically. From 10 ms to 24 hours; default 30,000 ms.
-   */
-  readonly visibilityTimeoutMs?: number;
-  /**
-   * The maximum number of attempts for the jobs that this client takes. It caps each job's option `attempts`. Jobs
-   * without `attempts` get this many. With 1, a job never runs again after a crash. Default: no maximum.
-   */
-  readonly maxAttempts?: number;
-  /**
    * `push` fails with `BUSY` if the queue would have more unfinished jobs than this. Default: only the quotas limit it.
    */
   readonly maxItems?: number;
@@ -107,17 +103,31 @@ export interface QueueOptions {
    * limit it.
    */
   readonly maxBytes?: number;
-  /** Defaults for the jobs and schedules that this client adds. */
+  /**
+   * Defaults for the jobs and schedules that this client adds. Its `attempts`, `backoff` and `maxRunMs` also apply to
+   * the jobs that this client takes, if their producer has not set these options.
+   */
   readonly defaultJobOptions?: JobOptions;
 }
 
 export const QUEUE_OPTIONS: OptionTypes<QueueOptions> = {
-  visibilityTimeoutMs: "number?",
-  maxAttempts: "number?",
   maxItems: "number?",
   maxBytes: "number?",
   defaultJobOptions: JOB_OPTIONS,
 };
+
+/** Options of `take`. */
+export interface TakeOptions {
+  /**
+   * If this client neither acknowledges nor extends a job within this time, the attempt fails. A worker of `work`
+   * extends its jobs automatically. From 10 ms to 24 hours; default 30,000 ms.
+   */
+  readonly visibilityTimeoutMs?: number;
+  /** Ends the wait for a job. */
+  readonly signal?: AbortSignal;
+}
+
+export const TAKE_OPTIONS: OptionTypes<TakeOptions> = { ...SIGNAL_OPTIONS, visibilityTimeoutMs: "number?" };
 
 /** The options of one job of `push` or `pushBulk`. With `at` or `delayMs`, the job starts no earlier than that time. */
 export interface NewJobOptions extends JobOptions, When {
@@ -430,6 +440,12 @@ export function toSentOptions(owner: string, options: JobOptions, defaults: JobO
     removeOnFail: toKeepJobs(`removeOnFail of ${owner}`, options.removeOnFail ?? defaults.removeOnFail),
     retention: DEFAULT_RETENTION,
   });
+}
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export function checkMaxRunMs(maxRunMs: number | undefined): void {
+  if (maxRunMs === undefined || maxRunMs > 0) return;
+  throw invalidArgument(`maxRunMs must be more than 0, not ${maxRunMs}. For no limit, leave it out.`);
 }
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */

@@ -21,6 +21,7 @@ import type {
   RetryAllOptions,
   ScheduleOptions,
   SendOptions,
+  TakeOptions,
 } from "./options.ts";
 import type { JobLimits, QueueLimits } from "./records.ts";
 import type { Job } from "./worker/job.ts";
@@ -83,13 +84,13 @@ export interface Queue<T> {
    *
    * @throws ConclaveError `ABORTED`, `CLOSED`
    */
-  take(options?: { readonly signal?: AbortSignal }): Promise<Job<T>>;
+  take(options?: TakeOptions): Promise<Job<T>>;
   /**
    * Starts a worker, which calls a function for each job until the worker is closed. The job is completed when the
    * function returns, and the attempt has failed when it throws.
    *
    * The worker keeps extending a job while its function runs, so a job can take longer than `visibilityTimeoutMs`. That
-   * option only says how soon another worker gets the job if this process dies.
+   * option only says how soon the attempt fails if this process dies.
    *
    * @param run the function. To run jobs in worker threads, pass the URL of a module whose default export is the
    * function

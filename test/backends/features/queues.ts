@@ -67,7 +67,7 @@ export const queues: Feature = {
     });
 
     test("a job that fails too often is kept, and can be retried or removed", async ([a, b]) => {
-      const queue = a.queue<string>("work", { maxAttempts: 2 });
+      const queue = a.queue<string>("work", { defaultJobOptions: { attempts: 2 } });
       const attempt = async (fail: (job: Job<string>) => Promise<void>): Promise<void> => fail(await queue.take());
       await queue.push("bad", { id: "1" });
       await queue.push("worse", { id: "2" });
@@ -113,9 +113,9 @@ export const queues: Feature = {
     });
 
     test("a client that is closed returns its jobs, and stops waiting for others", async ([a, b, c]) => {
-      const queue = c.queue("work", { visibilityTimeoutMs: 60_000 });
+      const queue = c.queue("work");
       await queue.push("data");
-      const job = await a.queue("work", { visibilityTimeoutMs: 60_000 }).take();
+      const job = await a.queue("work").take({ visibilityTimeoutMs: 60_000 });
       const closed = codeOf(a.queue("work").take());
       await whenWaiting(queue, 1);
       const waiting = b.queue("work").take();
@@ -141,7 +141,7 @@ export const queues: Feature = {
       b,
     ]) => {
       await a.queue("work").push("data");
-      const late = await a.queue("work", { visibilityTimeoutMs: 200 }).take();
+      const late = await a.queue("work").take({ visibilityTimeoutMs: 200 });
       const job = await b.queue("work").take();
       assert.ok(late.signal.aborted);
       assert.equal([job.attempt, job.fencingToken > late.fencingToken], [2, true]);
@@ -151,7 +151,7 @@ export const queues: Feature = {
     test("a job that fails is tried again after a delay that doubles, and then is kept with the reason", async ([
       a,
     ]) => {
-      const queue = a.queue<string>("work", { maxAttempts: 3 });
+      const queue = a.queue<string>("work", { defaultJobOptions: { attempts: 3 } });
       const startsMs: number[] = [];
       const errors: unknown[] = [];
       let onError = (_: unknown): void => {};
@@ -184,13 +184,13 @@ export const queues: Feature = {
       b,
       c,
     ], { killLeader }) => {
-      const queue = a.queue<string>("work", { maxAttempts: 1 });
+      const queue = a.queue<string>("work", { defaultJobOptions: { attempts: 1 } });
       await pushAll(queue, "sum", "bad", "log");
       const waiting = queue.result("sum");
       const failing = queue.result("bad").catch((reason: unknown) => reason); // It may settle first.
       while ((await c.queue("work").getJobCounts()).waiting < 3) await sleep(10);
       await killLeader();
-      await using _worker = b.queue<string>("work", { maxAttempts: 1 }).work(({ data }) => {
+      await using _worker = b.queue<string>("work", { defaultJobOptions: { attempts: 1 } }).work(({ data }) => {
         if (data === "bad") throw new Error("out of paper");
         return data === "sum" ? { sum: 7 } : undefined;
       });
@@ -275,13 +275,13 @@ export const queues: Feature = {
         if (event.type === "removed") ends.push(`${event.id} removed`);
       };
       await using _subscription = await a.queue("work").subscribe(onEvent, { onGap: () => ends.push("gap") });
-      const queue = b.queue<string>("work", { maxAttempts: 1 });
+      const queue = b.queue<string>("work", { defaultJobOptions: { attempts: 1 } });
       await queue.push("", { id: "parent", children: [{ id: "child", data: "" }] });
       await (await queue.take()).nack();
       await pushAll(queue, "cancelled", "removed", "silent");
       await killLeader();
       await Promise.all([queue.cancel("cancelled"), queue.remove("removed")]);
-      await b.queue("work", { maxAttempts: 1, visibilityTimeoutMs: 1_500 }).take();
+      await b.queue("work", { defaultJobOptions: { attempts: 1 } }).take({ visibilityTimeoutMs: 1_500 });
       while (ends.length < 5) await sleep(10);
       assert.equal(ends, ["child error", "parent child", "cancelled cancelled", "removed removed", "silent stalled"]);
     });
@@ -406,7 +406,7 @@ export const queueGroups: Feature = {
       await queue.pushBulk(["a1", "a2", "a3"].map(inGroup));
       await (await queue.take()).nack({ delayMs: 50 });
       assert.is(await waitingFor(queue, "a2"), "earlier-job");
-      assert.is((await b.queue("work", { visibilityTimeoutMs: 1_000 }).take()).id, "a1");
+      assert.is((await b.queue("work").take({ visibilityTimeoutMs: 1_000 })).id, "a1");
       await killLeader();
       const last = await queue.take();
       assert.equal([last.id, last.attempt], ["a1", 3]);

@@ -58,7 +58,7 @@ export const queueWorkers: Feature = {
         return whenAborted(job.signal);
       };
       // No extension of the job finds the cancellation within the time limit of the test.
-      const worker = b.queue("work", { visibilityTimeoutMs: 3_600_000 }).work(run, { onError: (e) => errors.push(e) });
+      const worker = b.queue("work").work(run, { visibilityTimeoutMs: 3_600_000, onError: (e) => errors.push(e) });
       const id = await queue.push(null);
       const running = await started.promise;
       await killLeader();
@@ -110,7 +110,7 @@ export const queueWorkers: Feature = {
     });
 
     test("a `nack` that ends a job for good reaches `onError` once", async ([a]) => {
-      const queue = a.queue("work", { maxAttempts: 2 });
+      const queue = a.queue("work", { defaultJobOptions: { attempts: 2 } });
       const errors: unknown[] = [];
       const worker = queue.work((job) => job.nack({ reason: "declined" }), { onError: (error) => errors.push(error) });
       await whenFinished(queue, await queue.push(null));

@@ -2,19 +2,23 @@
 
 import * as assert from "uvu/assert";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
-import type { Client, Job, Queue } from "../../../src/index.ts";
+import type { Client, Job, Queue, QueueWorker } from "../../../src/index.ts";
+import { withResolvers } from "../../../src/platform/runtime/async/resolvers.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { formatStack, MAX_STACK_LENGTH } from "../../../src/platform/stack.ts";
 import { delayResponses } from "../../simulator/workloads/features/slow-worker.ts";
+import { eventually } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";
 import { SECRET } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
+import { whenAborted } from "../clients.ts";
 import { LIMITS, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
 
 const test = virtualSuite("queue: attempts");
 
 const OPTIONS = { visibilityTimeoutMs: 1_000 };
+const ONE_ATTEMPT = { defaultJobOptions: { attempts: 1 } };
 
 interface Tools {
   readonly queue: Queue<string>;
@@ -40,15 +44,15 @@ test("a worker with slow responses uses up no attempt, and warns", (host) =>
   withQueue(host, async ({ queue, warnings, connectAs }) => {
     let delayMs = 0;
     const client = await connectAs("worker", () => delayMs);
-    for (const [maxAttempts, slowMs] of [
+    for (const [attempts, slowMs] of [
       [1, 900],
       [1, 1_200],
       [5, 1_200],
       [2, 7_000],
     ] as const) {
       await using _worker = client
-        .queue("q", { ...OPTIONS, maxAttempts })
-        .work((job) => job.attempt, { concurrency: 3 });
+        .queue("q", { defaultJobOptions: { attempts } })
+        .work((job) => job.attempt, { ...OPTIONS, concurrency: 3 });
       await sleep(2_000);
       delayMs = slowMs;
       const ids = await pushAll(queue, "a", "b");
@@ -66,7 +70,7 @@ test("a job that expires while another one blocks the event loop keeps its attem
       if (id === "blocks" && attempt === 1) host.block(2_000);
       return attempt;
     };
-    (await connectAs("worker")).queue("q", OPTIONS).work(run, { concurrency: 2 });
+    (await connectAs("worker")).queue("q").work(run, { ...OPTIONS, concurrency: 2 });
     assert.is(await queue.result("waits"), 1);
     assert.match(warnings.join(), 'Job "blocks" was not acknowledged in time');
   }));
@@ -75,8 +79,8 @@ test("a worker warns of each job that loses its only attempt while another one b
   withQueue(host, async ({ queue, warnings, connectAs }) => {
     await pushAll(queue, "blocks", "waits");
     const worker = (await connectAs("worker"))
-      .queue("q", { ...OPTIONS, maxAttempts: 1 })
-      .work(() => host.block(2_000), { concurrency: 2 });
+      .queue("q", ONE_ATTEMPT)
+      .work(() => host.block(2_000), { ...OPTIONS, concurrency: 2 });
     await queue.result("waits").catch(() => {});
     await worker.close();
     assert.match(warnings.join(), 'Job "waits" has not started');
@@ -90,7 +94,9 @@ test("a job that ends its process fails with a warning, and the jobs that ran be
         await sleep(id === "poison" ? 100 : 200);
         if (id === "poison") host.network.cut(process, "host");
       };
-      (await connectAs(process)).queue("q", { ...OPTIONS, maxAttempts: 3 }).work(run, { concurrency: 3 });
+      (await connectAs(process))
+        .queue("q", { defaultJobOptions: { attempts: 3 } })
+        .work(run, { ...OPTIONS, concurrency: 3 });
       await sleep(3_000);
     }
     assert.equal(await queue.getJobCounts(), {
@@ -103,6 +109,102 @@ test("a job that ends its process fails with a warning, and the jobs that ran be
     });
     assert.is((await queue.getJob("poison"))?.attemptsMade, 3);
     assert.match(warnings.join(), 'Job "poison" gets its last attempt');
+  }));
+
+const STOPS: Readonly<Record<string, (client: Client, worker: QueueWorker, host: VirtualHost) => unknown>> = {
+  "is cut off": (_client, _worker, host) => host.network.cut("is cut off", "host"),
+  "closes with a timeout": (_client, worker) => worker.close({ timeoutMs: 0 }),
+  "has its client closed": (client) => client.close(),
+};
+
+test("a job with one attempt starts once if its worker is cut off or closes, and other jobs start again", async (host) => {
+  for (const [name, stop] of Object.entries(STOPS)) {
+    await withQueue(host, async ({ queue, connectAs }) => {
+      await queue.pushBulk([
+        { id: "own", data: "", attempts: 1 },
+        { id: "default", data: "" },
+        { id: "twice", data: "", attempts: 2 },
+      ]);
+      const starts: string[] = [];
+      const hang = ({ id, signal }: Job<unknown>) => starts.push(id) && whenAborted(signal);
+      const client = await connectAs(name);
+      const worker = client.queue("q", ONE_ATTEMPT).work(hang, { ...OPTIONS, concurrency: 3 });
+      await eventually("three starts", () => starts.length === 3);
+      await stop(client, worker, host);
+      await using _second = (await connectAs("second"))
+        .queue("q")
+        .work(({ id, attempt }) => starts.push(id) && attempt);
+      const isCrash = name === "is cut off";
+      assert.is(await queue.result("twice"), isCrash ? 2 : 1);
+      for (const id of ["own", "default"]) {
+        assert.match(await queue.result<string>(id).catch(String), isCrash ? "has died" : "its worker closed");
+        assert.is((await queue.getJob(id))?.failureCause, "stalled");
+      }
+      assert.equal(starts, ["own", "default", "twice", "twice"], name);
+    });
+  }
+});
+
+test("a job with one attempt fails if the client that has taken it closes", (host) =>
+  withQueue(host, async ({ queue, connectAs }) => {
+    const id = await queue.push("a", { attempts: 1 });
+    const client = await connectAs("taker");
+    await client.queue("q").take();
+    await client.close();
+    assert.is((await queue.getJob(id))?.state, "failed");
+  }));
+
+test("a closing client gives back a job with one attempt that still waits for its turn to start", (host) =>
+  withQueue(host, async ({ queue, connectAs }) => {
+    await pushAll(queue, "started", "unstarted");
+    const client = await connectAs("first");
+    const close = ({ signal }: Job<unknown>): Promise<unknown> => {
+      host.block(100); // The next job waits for another turn of the event loop.
+      void client.close();
+      return whenAborted(signal);
+    };
+    client.queue("q", ONE_ATTEMPT).work(close, { concurrency: 2 });
+    await queue.result("started").catch(() => {});
+    await using _second = queue.work(({ attempt }) => attempt);
+    assert.is(await queue.result("unstarted"), 1);
+  }));
+
+test("a closing worker gives back a job with one attempt that runs its first step", (host) =>
+  withQueue(host, async ({ queue }) => {
+    const id = await queue.push("a", { attempts: 1 });
+    const started = withResolvers();
+    const hang = (): Promise<void> => {
+      started.resolve();
+      return sleep(60_000);
+    };
+    const worker = queue.work((job) => job.step("hang", hang));
+    await started.promise;
+    await worker.close({ timeoutMs: 0 });
+    const job = await queue.getJob(id);
+    assert.equal([job?.state, job?.attemptsMade], ["waiting", 0]);
+  }));
+
+test("a worker's `defaultJobOptions` supply `backoff` and `maxRunMs` to jobs that lack them", (host) =>
+  withQueue(host, async ({ queue, connectAs }) => {
+    const defaultJobOptions = { attempts: 2, backoff: 60_000, maxRunMs: 100 };
+    const worker = (await connectAs("worker")).queue("q", { defaultJobOptions });
+    worker.work(() => sleep(500), { backoff: () => undefined, concurrency: 3, onError() {} });
+    await queue.push("", { id: "default" });
+    await queue.push("", { id: "own backoff", backoff: 0 });
+    await queue.push("", { id: "own limit", maxRunMs: 1_000 });
+    await sleep(30_000);
+    const jobs = await Promise.all(["default", "own backoff", "own limit"].map((id) => queue.getJob(id)));
+    assert.equal(
+      jobs.map((job) => `${job?.state} ${job?.attemptsMade}`),
+      ["delayed 1", "failed 2", "completed 1"],
+    );
+  }));
+
+test("the errors for `maxAttempts` and for a misplaced `visibilityTimeoutMs` say where these options belong", (host) =>
+  withQueue(host, async ({ connectAs }) => {
+    const client = await connectAs("worker");
+    assert.throws(() => client.queue("q", { maxAttempts: 1 } as object), /"attempts".*`defaultJobOptions`/);
+    assert.throws(() => client.queue("q", OPTIONS as object), /`work` or `take`/);
   }));
 
 test("consumers that never receive a job cost it one attempt, until the first of them asks again", () => {

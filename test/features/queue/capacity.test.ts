@@ -15,8 +15,9 @@ const test = virtualSuite("queue: capacity");
 
 const QUOTA_BYTES = 4 * 1024 * 1024;
 const LARGE = "x".repeat(100_000);
-const ONE_ATTEMPT = { visibilityTimeoutMs: 1_000, defaultJobOptions: { attempts: 1 } };
-const LONG_MS = 3 * ONE_ATTEMPT.visibilityTimeoutMs;
+const ONE_ATTEMPT = { defaultJobOptions: { attempts: 1 } };
+const VISIBILITY = { visibilityTimeoutMs: 1_000 };
+const LONG_MS = 3 * VISIBILITY.visibilityTimeoutMs;
 
 const start = () => testCluster({ nodes: 1, config: { diskQuotaBytes: QUOTA_BYTES }, onEvent: () => {} });
 
@@ -69,7 +70,7 @@ for (const [name, optionsOf] of Object.entries(WORKFLOW_BACKLOGS)) {
       await job.step("after", () => "x".repeat(20_000));
       done++;
     };
-    await using _worker = queue.work(run, { concurrency: 3 });
+    await using _worker = queue.work(run, { ...VISIBILITY, concurrency: 3 });
     while (done < count) await sleep(1_000);
     assert.match(warnings.join(), "New jobs are held back");
   });
@@ -101,7 +102,7 @@ for (const name of ["parents", "children"]) {
         await job.child("child", { queue: name, data: "x".repeat(2_000) });
         return void done++;
       };
-      await using _parents = parents.work(run, { concurrency: 3 });
+      await using _parents = parents.work(run, { ...VISIBILITY, concurrency: 3 });
       await using _children = cluster.client.queue("children").work(run, { concurrency: 3 });
       while (done < count) await sleep(1_000);
     },
@@ -122,7 +123,7 @@ for (const name of ["parents", "children"]) {
         await Promise.all(Array.from({ length: 8 }, () => job.child("part", { queue: name, data: "x".repeat(2_000) })));
         return void done++;
       };
-      await using _parents = parents.work(run, { concurrency: 3 });
+      await using _parents = parents.work(run, { ...VISIBILITY, concurrency: 3 });
       await using _children = cluster.client.queue("children").work(run, { concurrency: 3 });
       while (done < count) await sleep(1_000);
     },
@@ -208,7 +209,7 @@ for (const { name, groups, limits } of BACKLOGS) {
         starts++;
         return (await job.getChildren()).length > 0 ? done++ : job.waitForChildren(children);
       };
-      await using _parents = parents.work(run, { concurrency: 3 });
+      await using _parents = parents.work(run, { ...VISIBILITY, concurrency: 3 });
       await sleep(LONG_MS);
       await using _children = cluster.client.queue("children").work(run, { concurrency: 3 });
       while (done < count) await sleep(1_000);
@@ -223,7 +224,10 @@ test.virtual.slow("small parents leave capacity for the results of children that
   const [parents, queue] = [cluster.client.queue("parents", ONE_ATTEMPT), cluster.client.queue("children")];
   const ids = await parents.pushBulk(Array.from({ length: 60 }, () => ({ data: 0 })));
   const children = Array.from({ length: 4 }, () => ({ queue, data: "x".repeat(20_000) }));
-  await using _parents = parents.work(async (job) => (await job.getChildren()).length || job.waitForChildren(children));
+  await using _parents = parents.work(
+    async (job) => (await job.getChildren()).length || job.waitForChildren(children),
+    VISIBILITY,
+  );
   await sleep(LONG_MS);
   await using _children = queue.work(() => LARGE);
   for (const id of ids) assert.is(await parents.result(id), 4);
@@ -240,8 +244,8 @@ test.virtual.slow("children do not wait for delayed children, nor for a queue th
     if (job.name === "2" || (await job.getChildren()).length > 0) return;
     await job.waitForChildren([{ queue: job.name === "0" ? b : a, data: LARGE, name: `${Number(job.name) + 1}` }]);
   };
-  await using _a = a.work(run);
-  await using _b = b.work((job) => sleep(100).then(() => run(job)));
+  await using _a = a.work(run, VISIBILITY);
+  await using _b = b.work((job) => sleep(100).then(() => run(job)), VISIBILITY);
   for (const id of ids) await a.result(id);
 });
 
@@ -330,7 +334,7 @@ test("a wait for capacity ends at maxRunMs, cancel, close, timeoutMs and a signa
     const call = calls[job.id.split(" ")[0] ?? ""]?.(job);
     await call?.catch(({ code }) => codes.push(`${job.id}: ${code}`)).then(() => call);
   };
-  const worker = queue.work(run, { concurrency: 10, onError() {} });
+  const worker = queue.work(run, { ...VISIBILITY, concurrency: 10, onError() {} });
   await sleep(LONG_MS);
   assert.equal(codes.splice(0).sort(), [
     "children maxRunMs: TIMEOUT",
@@ -397,7 +401,7 @@ test("results wait for capacity with a warning, and their jobs run once", async 
   const freeSpace = await fillCluster(cluster);
   const runs: string[] = [];
   const run = (job: Job<unknown>) => runs.push(job.id) && (job.id === "ack" ? job.ack({ result: LARGE }) : LARGE);
-  await using _worker = queue.work(run, { concurrency: 3 });
+  await using _worker = queue.work(run, { ...VISIBILITY, concurrency: 3 });
   await sleep(LONG_MS);
   assert.is((await queue.getJobCounts()).active, 3);
   assert.match(warnings[0] ?? "", /wait for capacity to store their results.*raise `diskQuotaBytes`/);
@@ -411,9 +415,9 @@ test("a worker that closes gives back a job whose result waits, and a job of tak
   await using cluster = await start();
   const warnings = collectWarnings("closed");
   const [queue, other] = [cluster.client.queue("closed", ONE_ATTEMPT), cluster.client.queue("other")];
-  const id = await queue.push(0, { removeOnComplete: false });
+  const id = await queue.push(0, { attempts: 2, removeOnComplete: false });
   await fillCluster(cluster);
-  const worker = queue.work(() => LARGE);
+  const worker = queue.work(() => LARGE, VISIBILITY);
   await eventually("the wait", () => warnings.length > 0);
   await worker.close();
   {
@@ -421,7 +425,7 @@ test("a worker that closes gives back a job whose result waits, and a job of tak
     const calls = [() => job.ack({ result: LARGE }), () => other.push(LARGE, { from: job })];
     for (const call of calls) assert.equal([job.attempt, await codeOf(call())], [1, "QUOTA_EXCEEDED"]);
   }
-  assert.is((await queue.getJob(id))?.state, "failed");
+  assert.is((await queue.getJob(id))?.attemptsMade, 1);
 });
 
 test("a function that throws for a lack of capacity has used an attempt, and onError gets the error", async () => {
@@ -482,11 +486,11 @@ for (const name of ["parents", "fast"]) {
       let starts = 0;
       const run = async (job: Job<unknown>) =>
         ++starts && (job.name === "parent" ? (await job.getChildrenValues()).length : "x".repeat(QUOTA_BYTES / 40));
-      await using _fast = fast.work(run, { concurrency: 4 });
+      await using _fast = fast.work(run, { ...VISIBILITY, concurrency: 4 });
       await sleep(10 * LONG_MS);
       assert.equal([(await fast.getJobCounts()).active, (await fast.status()).heldBackBy?.queue], [0, name]);
-      await using _slow = slow.work((job) => sleep(500).then(() => run(job)));
-      await using _parents = open("parents").work(run);
+      await using _slow = slow.work((job) => sleep(500).then(() => run(job)), VISIBILITY);
+      await using _parents = open("parents").work(run, VISIBILITY);
       assert.equal(await Promise.all(ids.map((id) => parents.result(id))), Array(60).fill(3));
       assert.is(starts, 4 * ids.length);
     },

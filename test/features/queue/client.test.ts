@@ -37,9 +37,9 @@ test("the job of a disconnected client is given to another one, after the signal
   withClients({ nodes: 3 }, async ([a], cluster) => {
     const options = { visibilityTimeoutMs: 400 };
     await a.queue("work").push("data");
-    const lost = await cluster.node("n1").client.queue("work", options).take();
+    const lost = await cluster.node("n1").client.queue("work").take(options);
     isolate(cluster, "n1");
-    const job = await a.queue("work", options).take();
+    const job = await a.queue("work").take(options);
     assert.ok(lost.signal.aborted);
     assert.is(await abortCodeOf(lost.signal), "LOST");
     assert.is(job.attempt, 2);
@@ -58,14 +58,14 @@ test("the job of a disconnected client is given to another one, after the signal
 test.virtual.slow("a job can be extended several times, also after a change of leader", () =>
   withClients({ nodes: 3 }, async ([a, b], cluster) => {
     await a.queue("work").push("data");
-    const job = await a.queue("work", { visibilityTimeoutMs: 2_000 }).take();
+    const job = await a.queue("work").take({ visibilityTimeoutMs: 2_000 });
     const other = b.queue("work").take();
     cluster.kill((await cluster.leader()).id);
     await b.put("key", "value"); // Waits for the new leader.
     for (let i = 0; i < 3; i++) {
       // Waits until a job of another queue expires, to let time pass.
       await b.queue("clock").push("tick");
-      await b.queue("clock", { visibilityTimeoutMs: 1_000, maxAttempts: 1 }).take();
+      await b.queue("clock", { defaultJobOptions: { attempts: 1 } }).take({ visibilityTimeoutMs: 1_000 });
       while ((await b.queue("clock").getJobCounts()).failed === i) await sleep(10);
       await job.extend();
     }
@@ -76,11 +76,11 @@ test.virtual.slow("a job can be extended several times, also after a change of l
 
 test("a job whose data can't be read fails, and stops no worker", () =>
   withClients({ nodes: 1 }, async ([a, b]) => {
-    const queue = a.queue<string>("work", { maxAttempts: 1 });
+    const queue = a.queue<string>("work", { defaultJobOptions: { attempts: 1 } });
     const request = { queue: "work", jobs: [{ id: "broken", data: Uint8Array.of(255, 0), delayMs: 0, priority: 0 }] };
     assert.ok(await a.machine(queues).push({ ...request, maxItems: 10, maxBytes: 1_000 }));
     await queue.push("good", { id: "good" });
-    const job = await b.queue<string>("work", { maxAttempts: 1 }).take();
+    const job = await b.queue<string>("work", { defaultJobOptions: { attempts: 1 } }).take();
     assert.is(job.data, "good");
     const failed = await queue.getJobs({ state: "failed" });
     assert.equal(
@@ -102,7 +102,7 @@ test("a queue rejects jobs above its limits, and invalid arguments", () =>
     assert.is(await codeOf(a.queue("work").push("x".repeat(1024 * 1024))), "TOO_LARGE");
     assert.is(await codeOf(queue.push(() => {})), "INVALID_ARGUMENT");
     assert.is(await codeOf(queue.push("3", { delayMs: Number.NaN })), "INVALID_ARGUMENT");
-    assert.is(await codeOf(a.queue("work", { visibilityTimeoutMs: 1 }).take()), "INVALID_ARGUMENT");
+    assert.is(await codeOf(a.queue("work").take({ visibilityTimeoutMs: 1 })), "INVALID_ARGUMENT");
   }));
 
 test("a disconnected client loses its position with its lease, and waits again when it is back", () =>

@@ -41,7 +41,7 @@ test("the stored reason says what was thrown, and neither it nor the stack has o
     [Object.create(null), "an object was thrown"],
     [new Proxy({}, { get: fail, getPrototypeOf: fail }), "an object was thrown"],
   ];
-  const queue = cluster.client.queue<number>("q", { maxAttempts: 1 });
+  const queue = cluster.client.queue<number>("q", { defaultJobOptions: { attempts: 1 } });
   await using _worker = queue.work(({ data }) => Promise.reject(cases[data]?.[0]), { onError() {} });
   for (const [i, [, reason]] of cases.entries()) {
     const job = await whenFinished(queue, await queue.push(i));
@@ -53,7 +53,7 @@ test("the stored reason says what was thrown, and neither it nor the stack has o
 test("a final `nack` causes one warning, also with `take`, by disposal, and if the function throws afterwards", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const warnings = collectWarnings("nacked");
-  const queue = cluster.client.queue("nacked", { maxAttempts: 2 });
+  const queue = cluster.client.queue("nacked", { defaultJobOptions: { attempts: 2 } });
   await queue.push(null, { id: "taken" });
   await (await queue.take()).nack();
   const job = await queue.take();
@@ -70,14 +70,14 @@ test("a final `nack` causes one warning, also with `take`, by disposal, and if t
   ]);
 });
 
-test("a job gets the lower of its `attempts` and the worker's `maxAttempts`, also if its worker is silent", async () => {
+test("a job gets its own `attempts`, or else its worker's default, also if its worker is silent", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const countAttempts = async (name: string, job: JobOptions, options: QueueOptions, isSilent = false) => {
-    const queue = cluster.client.queue(name, { ...options, visibilityTimeoutMs: 1_000 });
+    const queue = cluster.client.queue(name, options);
     const end = new AbortController();
-    const result = queue.result(await queue.push(null, job)).finally(() => end.abort());
+    const result = queue.result(await cluster.client.queue(name).push(null, job)).finally(() => end.abort());
     const take = async (): Promise<void> => {
-      const taken = await queue.take({ signal: end.signal });
+      const taken = await queue.take({ visibilityTimeoutMs: 1_000, signal: end.signal });
       if (!isSilent) await taken.nack();
       return take();
     };
@@ -87,13 +87,14 @@ test("a job gets the lower of its `attempts` and the worker's `maxAttempts`, als
   const counts = await Promise.all([
     countAttempts("neither", {}, {}),
     countAttempts("job", { attempts: 7 }, {}),
-    countAttempts("worker", {}, { maxAttempts: 8 }),
-    countAttempts("lower job", { attempts: 2 }, { maxAttempts: 8 }),
-    countAttempts("lower worker", { attempts: 7 }, { maxAttempts: 3 }),
+    countAttempts("worker", {}, { defaultJobOptions: { attempts: 8 } }),
+    countAttempts("lower job", { attempts: 2 }, { defaultJobOptions: { attempts: 8 } }),
+    countAttempts("lower worker", { attempts: 7 }, { defaultJobOptions: { attempts: 3 } }),
     countAttempts("silent", { attempts: 1 }, {}, true),
-    countAttempts("silent, at most once", { attempts: 1 }, { maxAttempts: 1 }, true),
+    countAttempts("silent twice", { attempts: 2 }, {}, true),
+    countAttempts("silent worker", {}, { defaultJobOptions: { attempts: 1 } }, true),
   ]);
-  assert.equal(counts, [5, 7, 8, 2, 3, 2, 1]);
+  assert.equal(counts, [5, 7, 8, 2, 7, 1, 2, 1]);
 });
 
 test("`backoff` of a worker is the default for jobs without that option, and is checked like it", async () => {

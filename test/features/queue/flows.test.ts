@@ -124,7 +124,7 @@ test("a child that is removed, drained or has lost its workers fails its parent"
     const ends = {
       removed: () => parts.remove("removed"),
       drained: () => parts.drain(),
-      stalled: () => client.queue("parts", { visibilityTimeoutMs: 100, maxAttempts: 1 }).take(),
+      stalled: () => client.queue("parts", { defaultJobOptions: { attempts: 1 } }).take({ visibilityTimeoutMs: 100 }),
     };
     for (const [id, end] of Object.entries(ends)) {
       await top.push(0, { id, children: [child(id, { queue: "parts" })] });

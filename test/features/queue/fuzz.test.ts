@@ -134,7 +134,14 @@ async function addDependencies(prng: Prng, send: Send): Promise<void> {
 async function runJobs(prng: Prng, send: Send): Promise<void> {
   const [queue, end] = [prng.pick(QUEUES), prng.pick(["ack", "nack", "nack", "stall"])];
   for (let round = end === "stall" ? 0 : prng.below(12); round >= 0; round--) {
-    const request = { queue, consumer: "many", first: 0, count: MAX_TAKE_COUNT, maxAttempts: 1, needsRecords: true };
+    const request = {
+      queue,
+      consumer: "many",
+      first: 0,
+      count: MAX_TAKE_COUNT,
+      defaultAttempts: 1,
+      needsRecords: true,
+    };
     const { jobs } = await send("take", { ...request, visibilityTimeoutMs: 500 });
     const attempts = jobs.map(({ id, token }, i) => ({ id, token, consumer: consumerOf(request.consumer, i) }));
     const report = round === 0 ? { progress: LARGEST_PROGRESS } : {};
@@ -148,7 +155,7 @@ async function fillJournals(prng: Prng, send: Send): Promise<void> {
   const [queue, count] = [QUEUES[0], prng.pick([1, 1, 1, 3])];
   const job = { ...pickOptions(prng), delayMs: 0, retention: DEFAULT_RETENTION };
   await send("push", { queue, ...bounds.LARGEST_QUEUE, jobs: range(count, () => ({ ...job, id: prng.pick(IDS) })) });
-  const request = { queue, consumer: "steps", first: 0, count, maxAttempts: 1, visibilityTimeoutMs: 500 };
+  const request = { queue, consumer: "steps", first: 0, count, defaultAttempts: 1, visibilityTimeoutMs: 500 };
   const isSuspended = prng.chance(0.5);
   const step = { type: "receive", name: "m", occurrence: 0, after: 0, delayMs: 300 } as const;
   for (const [i, { id, token }] of (await send("take", request)).jobs.entries()) {
@@ -185,7 +192,7 @@ async function runWorkflow(prng: Prng, send: Send): Promise<void> {
     ...bounds.LARGEST_QUEUE,
     jobs: [{ ...job, delayMs: 0, id: prng.pick(IDS), isFirst: true }],
   });
-  const options = { maxAttempts: 1, visibilityTimeoutMs: 500 };
+  const options = { defaultAttempts: 1, visibilityTimeoutMs: 500 };
   const [taken] = (await send("take", { queue, consumer: `workflow ${prefix}`, first: 0, count: 1, ...options })).jobs;
   if (taken === undefined) return;
   const { id, serial, token } = taken;

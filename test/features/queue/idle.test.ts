@@ -109,7 +109,8 @@ test("idle clients get jobs in turn, however many workers each has, and each job
     const order: number[] = [];
     for (const [i, client] of clients.entries()) {
       // Workers with different options do not share their waits.
-      for (let n = i; n < 3; n++) client.queue("q", { maxAttempts: 2 + n }).work(() => void order.push(i));
+      for (let n = i; n < 3; n++)
+        client.queue("q", { defaultJobOptions: { attempts: 2 + n } }).work(() => void order.push(i));
       await untilIdle(client, i + 1);
     }
     for (let i = 0; i < 9; i++) assert.is(await countEntries(cluster, () => runJobs(clients[0], 1)), 3);
@@ -127,7 +128,7 @@ test("a worker whose request waits for its commit is not replaced", () =>
       );
       return slow["queueContext"]
         .machine()
-        .take({ queue: "q", consumer: "t", first: 0, count: 1, maxAttempts: 5, visibilityTimeoutMs: 60_000 });
+        .take({ queue: "q", consumer: "t", first: 0, count: 1, defaultAttempts: 5, visibilityTimeoutMs: 60_000 });
     });
     await untilIdle(client, 1);
     const replaced = waitSilently(next, "next").then(() => "replaced");

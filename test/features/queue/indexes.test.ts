@@ -136,7 +136,7 @@ const workflowStep = fc.oneof(
   },
   inAttempt([], (machine, { consumer }) => machine.command("giveBack", { queue: "q", consumer, isUndone: true })),
   endAttempt((machine, job) => {
-    const options = { consumer: "late", visibilityTimeoutMs: 500, maxAttempts: 2 };
+    const options = { consumer: "late", visibilityTimeoutMs: 500, defaultAttempts: 2 };
     return machine.command("takeAgain", { ...machine.taken(job), ...options });
   }),
   step([], (machine) =>

@@ -65,7 +65,7 @@ test("a function that blocks the event loop beyond `maxRunMs` fails, and the job
   block,
 }) =>
   withClient(async (client) => {
-    const queue = client.queue<number>("q", { maxAttempts: 1 });
+    const queue = client.queue<number>("q", { defaultJobOptions: { attempts: 1 } });
     const ids = await queue.pushBulk([{ data: 500 }, { data: 0 }]);
     await using _worker = queue.work(({ data }) => block(data), { concurrency: 2, maxRunMs: 100, onError() {} });
     const ends = ids.map((id) => queue.result(id).then(() => "completed", codeIn));
@@ -74,9 +74,12 @@ test("a function that blocks the event loop beyond `maxRunMs` fails, and the job
 
 test("a huge `maxRunMs` stops no job, and no limit aborts the signal of a job that has ended", () =>
   withClient(async (client) => {
-    const queue = client.queue("q", { visibilityTimeoutMs: 500 });
+    const queue = client.queue("q");
     const signals: AbortSignal[] = [];
-    await using _worker = queue.work(({ signal }) => signals.push(signal) && sleep(50), { maxRunMs: 100 });
+    await using _worker = queue.work(({ signal }) => signals.push(signal) && sleep(50), {
+      visibilityTimeoutMs: 500,
+      maxRunMs: 100,
+    });
     for (const maxRunMs of [100, 2 ** 31, Number.POSITIVE_INFINITY])
       await queue.result(await queue.push(0, { maxRunMs }));
     await sleep(2_000);
@@ -104,7 +107,7 @@ test("a job of `take` fails at `maxRunMs`, whether the program acknowledges it l
 test("`advanceTime` no longer waits for a function that was abandoned", () =>
   withClient(async (client, cluster) => {
     collectWarnings("advanced");
-    const queue = client.queue("advanced", { maxAttempts: 1 });
+    const queue = client.queue("advanced", { defaultJobOptions: { attempts: 1 } });
     await using _worker = queue.work(hang, { maxRunMs: 100 });
     await codeOf(queue.result(await queue.push(null)));
     const startMs = performance.now();
@@ -121,8 +124,8 @@ test("a function that ignores the loss of its job frees its slot, and does not b
       return hang();
     };
     await a.queue("lost").push(null);
-    const queue = cluster.node("n2").client.queue("lost", { visibilityTimeoutMs: 1_000 });
-    const worker = queue.work(run, { onError: (error) => errors.push(error) });
+    const queue = cluster.node("n2").client.queue("lost");
+    const worker = queue.work(run, { visibilityTimeoutMs: 1_000, onError: (error) => errors.push(error) });
     await eventually("the error", () => errors.length > 0);
     await worker.close();
     assert.equal(errors.map(codeIn), ["LOST"]);
@@ -132,7 +135,7 @@ test("a function that ignores the loss of its job frees its slot, and does not b
 test("cancelled jobs cause no `onError`, and a warning only if a function ignores its signal", () =>
   withClient(async (client) => {
     const warnings = collectWarnings("cancelled");
-    const queue = client.queue("cancelled", { visibilityTimeoutMs: 3_600_000 });
+    const queue = client.queue("cancelled");
     const ends: Record<string, (job: Job<unknown>) => unknown> = {
       returns: () => "partial",
       throws: () => Promise.reject(new Error("the socket was closed")),
@@ -143,7 +146,11 @@ test("cancelled jobs cause no `onError`, and a warning only if a function ignore
     const ids = await queue.pushBulk(Object.keys(ends).map((id) => ({ id, data: null })));
     const errors: unknown[] = [];
     const run = (job: Job<unknown>) => whenAborted(job.signal).then(() => ends[job.id]?.(job));
-    const worker = queue.work(run, { concurrency: 5, onError: (error) => errors.push(error) });
+    const worker = queue.work(run, {
+      visibilityTimeoutMs: 3_600_000,
+      concurrency: 5,
+      onError: (error) => errors.push(error),
+    });
     await eventually("all jobs", async () => (await queue.getJobCounts()).active === 5);
     for (const id of ids) await queue.cancel(id);
     await worker.close();
@@ -159,7 +166,7 @@ test("cancelled jobs cause no `onError`, and a warning only if a function ignore
 test("a job that is cancelled while its start is being confirmed does not start, and causes no warning", () =>
   withClient(async (client) => {
     const warnings = collectWarnings("confirmed");
-    const queue = client.queue("confirmed", { maxAttempts: 1 });
+    const queue = client.queue("confirmed", { defaultJobOptions: { attempts: 1 } });
     await (await client.lease({ ttlMs: 5_000 })).release(); // Opens the lease of the worker.
     await queue.pushBulk(["cancelled", "other"].map((id) => ({ id, data: null })));
     const started: string[] = [];
@@ -217,7 +224,7 @@ test("a function that hangs after its own `ack` frees its slot at `maxRunMs`, an
 
 test("`nack` and `moveToDelayed` with an aborted signal leave the job with its worker", () =>
   withClient(async (client) => {
-    const queue = client.queue("keeps", { maxAttempts: 1 });
+    const queue = client.queue("keeps", { defaultJobOptions: { attempts: 1 } });
     const options = { delayMs: 0, signal: AbortSignal.abort() };
     await using _worker = queue.work(async (job) => [
       await codeOf(job.nack(options)),

@@ -125,9 +125,9 @@ test("a worker goes on whatever its function and its onError throw", () =>
 
 test("frequent progress costs few entries, and neither rejects nor stalls while the cluster has no leader", async () => {
   await using cluster = await testCluster({ nodes: 1 });
-  const queue = (await cluster.connect()).queue("work", { visibilityTimeoutMs: 60_000 });
+  const queue = (await cluster.connect()).queue("work");
   const id = await queue.push(1);
-  const job = await queue.take();
+  const job = await queue.take({ visibilityTimeoutMs: 60_000 });
   const report = async (from: number, stepMs: number): Promise<void> => {
     for (let i = from; i < from + 500; i++) await job.progress(i).then(() => sleep(stepMs));
   };

@@ -211,7 +211,7 @@ test.slow("a flow grows beyond 10,000 jobs, and its parent reads its children in
 
 test.virtual.slow("children are added once, wherever the connection or the leader fails", () =>
   withClients({ nodes: 3 }, async ([client], cluster) => {
-    const queue = client.queue("faults", { visibilityTimeoutMs: 20_000 });
+    const queue = client.queue("faults");
     const outcomes = new Set<string>();
     const cutOff = async (ms: number): Promise<void> => {
       cluster.partition(cluster.ids, ["client"]);
@@ -226,7 +226,7 @@ test.virtual.slow("children are added once, wherever the connection or the leade
     for (const fault of [() => cutOff(12_000), () => cutOff(30_000), killLeader]) {
       for (const ticks of [0, 1, 2, 4]) {
         const id = await queue.push(0);
-        const [job, leader] = [await queue.take(), await cluster.leader()];
+        const [job, leader] = [await queue.take({ visibilityTimeoutMs: 20_000 }), await cluster.leader()];
         const waiting = job.waitForChildren([{ data: 0, queue: "parts" }]).then(
           () => "waiting",
           ({ code }) => code,

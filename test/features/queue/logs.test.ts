@@ -16,7 +16,7 @@ async function withQueue(
   body: (queue: Queue<unknown>, warnings: string[], cluster: TestCluster) => Promise<void>,
 ): Promise<void> {
   await using cluster = await testCluster({ nodes: 1, config: { quotaBytes: 4 * 2 ** 20 } });
-  const queue = (await cluster.connect()).queue(name, { visibilityTimeoutMs: 60_000 });
+  const queue = (await cluster.connect()).queue(name);
   await body(queue, collectWarnings(name), cluster);
 }
 
@@ -107,7 +107,7 @@ test("in a full queue, lines are dropped with a warning, and leave the remaining
 test("without a cluster, `log` resolves soon, and warns when its line has timed out", () =>
   withQueue("outage", async (queue, warnings, cluster) => {
     await queue.push(null, { id: "a" });
-    const job = await queue.take();
+    const job = await queue.take({ visibilityTimeoutMs: 60_000 });
     cluster.partition(cluster.ids, ["client"]);
     assert.is(await Promise.race([job.log("dropped"), sleep(900).then(() => "waits")]), undefined);
     await sleep(35_000);

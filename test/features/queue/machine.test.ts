@@ -50,18 +50,14 @@ test("a job that is not acknowledged in time can be taken again, and its first c
   assert.not(machine.ack(first));
 });
 
-test("a job gets one more than its own attempts if the last is not acknowledged in time, and not if that fails", () => {
+test("a job fails if its last attempt is not acknowledged in time, unless its start was never confirmed", () => {
   const machine = new TestQueues();
-  for (const id of ["a", "b", "c"]) machine.pushWith(id, { attempts: 1 });
-  machine.nack(machine.takeReady("1"));
-  for (const consumer of ["2", "3"]) machine.takeReady(consumer);
+  for (const id of ["a", "b"]) machine.pushWith(id, { attempts: 1 });
+  assert.ok(machine.extend(machine.takeReady("1")));
+  machine.takeReady("2");
   machine.advance(VISIBILITY_TIMEOUT_MS);
-  assert.equal(machine.counts(), { ...EMPTY, waiting: 2, failed: 1 });
-  machine.nack(machine.takeReady("4"));
-  const last = machine.takeReady("5");
-  assert.equal([last.attempt, machine.extend(last)], [2, true]);
-  machine.advance(VISIBILITY_TIMEOUT_MS);
-  assert.equal(machine.counts(), { ...EMPTY, failed: 3 });
+  assert.equal([machine.job("a")?.state, machine.job("b")?.state], ["failed", "waiting"]);
+  assert.is(machine.takeReady("3").attempt, 1);
 });
 
 test("a job has failed after too many attempts, until it is retried or removed", () => {
@@ -276,7 +272,7 @@ test("a queue rejects jobs above its limits, which do not include failed jobs, a
   assert.throws(push("e", [1] as unknown as Uint8Array), /INVALID_ARGUMENT/);
   const take = { queue: "q", consumer: "t", ...TAKE_OPTIONS };
   assert.throws(() => machine.command("take", { ...take, visibilityTimeoutMs: 0 }), /INVALID_ARGUMENT/);
-  assert.throws(() => machine.command("take", { ...take, maxAttempts: 0 }), /INVALID_ARGUMENT/);
+  assert.throws(() => machine.command("take", { ...take, defaultAttempts: 0 }), /INVALID_ARGUMENT/);
   assert.throws(() => machine.ids("failed", 0), /INVALID_ARGUMENT/);
 });
 

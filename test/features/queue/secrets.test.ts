@@ -27,7 +27,7 @@ test("a producer can't take the id of a scheduled job", () =>
 
 test("a secret that may only read gets jobs with their errors, and waits for their results", () =>
   withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
-    const mail = (await start("n1")).client.queue("mail", { maxAttempts: 1 });
+    const mail = (await start("n1")).client.queue("mail", { defaultJobOptions: { attempts: 1 } });
     const reader = (await connect({ secret: secretFor({ right: "read" }) })).queue("mail");
     const [good, bad] = [await mail.push(7), await mail.push(0)];
     const early = reader.result(good);
@@ -52,17 +52,17 @@ test("a call that waits for a job fails when its secret is revoked", () =>
     assert.is(await outcome, "SECRET_EXPIRED");
   }));
 
-test("a producer chooses the attempts and the backoff of its job, but can't exceed the worker's maxAttempts", () =>
+test("a producer chooses the attempts and the backoff of its job, whatever the worker's default is", () =>
   withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
-    const mail = (await start("n1")).client.queue("mail", { maxAttempts: 3 });
+    const mail = (await start("n1")).client.queue("mail", { defaultJobOptions: { attempts: 3 } });
     const producer = (await connect({ secret: PRODUCER })).queue("mail");
     mail.work(() => Promise.reject(new Error("no")), { onError() {} });
     const ids = await Promise.all([producer.push(0, { attempts: 9, backoff: 0 }), producer.push(0, { attempts: 2 })]);
     const getAttempts = () => Promise.all(ids.map(async (id) => (await mail.getJob(id))?.attemptsMade));
     await sleep(500);
-    assert.equal(await getAttempts(), [3, 1]);
+    assert.equal(await getAttempts(), [9, 1]);
     await sleep(10_000);
-    assert.equal(await getAttempts(), [3, 2]);
+    assert.equal(await getAttempts(), [9, 2]);
   }));
 
 test.slow("a producer can raise the bounds of a queue", () =>

@@ -14,7 +14,7 @@ import type { QueueChange } from "../../../src/features/queue/transitions.ts";
 import { TestMachine } from "../test-machine.ts";
 
 export const VISIBILITY_TIMEOUT_MS = 1_000;
-export const TAKE_OPTIONS = { first: 0, count: 1, visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS, maxAttempts: 2 };
+export const TAKE_OPTIONS = { first: 0, count: 1, visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS, defaultAttempts: 2 };
 export const DEFAULTS = { retention: DEFAULT_RETENTION };
 export const LIMITS = { maxItems: 1_000, maxBytes: 1_000_000 };
 export const WITHOUT_LIMITS = { concurrency: null, rateLimit: null, group: {} };

@@ -109,11 +109,11 @@ test("a step is unknown to its undo after a timeout, even if a later attempt has
   }));
 
 test("a job that is lost in a step of its last attempt is undone", (host) =>
-  withWorkflow(async ({ cluster, queue, ran }) => {
+  withWorkflow(async ({ queue, ran }) => {
     const warnings = collectWarningsStartingWith('Job "a"');
     const run = (job: Job<unknown>) => book(job, ran, "charge", () => new Promise(() => ran.push("started")));
-    cluster.client.queue(queue.name, { maxAttempts: 1 }).work(run, { onError() {} });
-    await queue.push(null, { id: "a" });
+    queue.work(run, { onError() {} });
+    await queue.push(null, { id: "a", attempts: 1 });
     await eventually("the step", () => ran.length > 0);
     host.block(60_000);
     assert.match(await failureOf(queue), "its worker has died");

@@ -29,10 +29,10 @@ const totalOf = (warnings: readonly Warning[]): number => warnings.reduce((sum, 
 test("the cluster reports a stalled job and a failed parent once, and not again when nodes replay the log", async () => {
   const { cluster, warnings } = await startCluster(3);
   await using _cluster = cluster;
-  const queue = cluster.client.queue("payments", { maxAttempts: 1, visibilityTimeoutMs: 1_000 });
+  const queue = cluster.client.queue("payments", { defaultJobOptions: { attempts: 1 } });
   await queue.pushBulk(["declined", "killed", "cancelled"].map((id) => ({ id, data: null })));
   await (await queue.take()).nack({ reason: "a worker reports this" });
-  await queue.take();
+  await queue.take({ visibilityTimeoutMs: 1_000 });
   await queue.cancel("cancelled");
   await queue.result("killed").catch(() => {});
   await failParent(queue, "parent");

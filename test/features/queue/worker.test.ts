@@ -87,10 +87,10 @@ test("a worker keeps a job that takes longer than `visibilityTimeoutMs`, and ano
     await pushAll(a.queue<string>("work"), "long");
     const cutOff = cluster
       .node("n1")
-      .client.queue<string>("work", options)
-      .work(calls.run, { onError: () => {} });
+      .client.queue<string>("work")
+      .work(calls.run, { ...options, onError: () => {} });
     await calls.when(1);
-    const other = b.queue<string>("work", options).work(calls.run);
+    const other = b.queue<string>("work").work(calls.run, options);
     await a.queue("clock").push("more than `visibilityTimeoutMs` has passed", { delayMs: 1_500 });
     await a.queue("clock").take();
     assert.is(calls.jobs.length, 1);
@@ -147,7 +147,8 @@ test("a worker ends quietly with its client, and reports why it can't take jobs"
     await worker.close();
     assert.is((await b.queue("work").take()).attempt, 1);
     const error = await new Promise((resolve) => {
-      b.queue("work", { visibilityTimeoutMs: 1 }).work(() => {}, {
+      b.queue("work").work(() => {}, {
+        visibilityTimeoutMs: 1,
         concurrency: 3,
         onError: (reason, job) => resolve(job === null && reason),
       });
@@ -186,7 +187,7 @@ test("a worker keeps its job through two interruptions, of which the first has d
   withClients({ nodes: 3 }, async ([a], cluster) => {
     const { client } = cluster.node("n2");
     const calls = new Calls();
-    await using _worker = client.queue<string>("work", { visibilityTimeoutMs: 30_000 }).work(calls.run);
+    await using _worker = client.queue<string>("work").work(calls.run, { visibilityTimeoutMs: 30_000 });
     await pushAll(a.queue("work"), "1");
     await calls.when(1);
     const interrupt = async (afterMs: number, forMs: number): Promise<void> => {
@@ -211,7 +212,7 @@ test("`onError` gets `LOST` for a job whose function has ended too late", () =>
       await whenAborted(signal);
     };
     await pushAll(a.queue("work"), "1");
-    await using _worker = client.queue<string>("work", { visibilityTimeoutMs: 1_000 }).work(run, { onError });
+    await using _worker = client.queue<string>("work").work(run, { visibilityTimeoutMs: 1_000, onError });
     assert.is(await codeOf(reported.then((error) => Promise.reject(error))), "LOST");
   }));
 

@@ -33,7 +33,7 @@ let queueCount = 0;
 export async function withWorkflow(body: (tools: Tools) => Promise<void>, quotaBytes = 16 * 2 ** 20): Promise<void> {
   await using cluster = await testCluster({ nodes: 1, config: { quotaBytes } });
   const name = `workflow ${++queueCount};`;
-  const queue = cluster.client.queue(name, { maxAttempts: 3 });
+  const queue = cluster.client.queue(name, { defaultJobOptions: { attempts: 3 } });
   const ran: string[] = [];
   const readSteps = async () => ((await queue.getJobSteps("a")) ?? []).filter(({ type }) => type !== "message");
   const timeline = async () => (await readSteps()).map(({ name, state }) => `${name} ${state}`);

@@ -19,7 +19,6 @@ export const TAKE = {
   first: 0,
   count: 1,
   visibilityTimeoutMs: 1_000,
-  maxAttempts: Number.MAX_SAFE_INTEGER,
   defaultAttempts: DEFAULT_ATTEMPTS,
   process: "web-1, pid 7",
 };
@@ -195,6 +194,7 @@ async function work(log: ScriptedLog, prng: Prng, name: string, rounds: number):
         () => call("waitForChildren", { ...job, descendants: descendants() }),
         () => call("giveBack", { queue, consumer: job.consumer, hasStarted: true, delayMs: prng.pick([0, 200]) }),
         () => call("giveBack", { queue, consumer: job.consumer, ...some(prng, { delayMs: 200 }) }),
+        () => call("giveBack", { queue, consumer: job.consumer, hasStarted: true, isFinal: true }),
         () => call("extend", { ...job, durationMs: 200 }),
       ];
       (prng.chance(0.5) ? ack : prng.pick(actions))();

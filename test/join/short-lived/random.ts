@@ -106,7 +106,7 @@ class Run {
     const lock = await node.client.tryLock("report", { ttlMs: TTL_MS });
     if (lock !== null) this.#record({ program, thing: "lock", signal: lock.signal });
     const job = await queueOf(node)
-      .take({ signal: AbortSignal.timeout(TAKE_MS) })
+      .take({ visibilityTimeoutMs: TTL_MS, signal: AbortSignal.timeout(TAKE_MS) })
       .catch(() => null);
     if (job !== null) this.#record({ program, thing: "job", signal: job.signal });
     await node.close();
@@ -122,7 +122,10 @@ class Run {
       return new Promise((resolve) => (signal.aborted ? resolve(null) : signal.addEventListener("abort", resolve)));
     };
     const work = async (node: ClusterNode): Promise<void> => {
-      queueOf(node).work((job) => hold("job", job).then(() => job.signal.throwIfAborted()), { onError: () => {} });
+      queueOf(node).work((job) => hold("job", job).then(() => job.signal.throwIfAborted()), {
+        visibilityTimeoutMs: TTL_MS,
+        onError: () => {},
+      });
       for (;;) await hold("lock", await node.client.lock("report", { ttlMs: TTL_MS }));
     };
     program.joined.then(work).catch(() => {});
@@ -148,7 +151,7 @@ class Run {
   }
 }
 
-const queueOf = ({ client }: ClusterNode) => client.queue("jobs", { visibilityTimeoutMs: TTL_MS, maxAttempts: 1_000 });
+const queueOf = ({ client }: ClusterNode) => client.queue("jobs", { defaultJobOptions: { attempts: 1_000 } });
 
 export async function simulate(shape: Shape, prng: Prng): Promise<void> {
   Object.assign(standardRandom, { next: () => prng.next() });

@@ -136,7 +136,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/worker/taken-job.ts",
-        find: "this.#getFailures().delayMs(this, this.#assigned.backoff, thrown)",
+        find: "this.#getFailures().delayMs(this, backoff, thrown)",
         replace: "0",
       },
     ],

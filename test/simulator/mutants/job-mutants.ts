@@ -60,12 +60,26 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "stalled-job-fails",
-    rule: "A job gets one more than its own attempts if the last is not acknowledged in time.",
+    name: "stall-adds-attempt",
+    rule: "A job fails if its last attempt is not acknowledged in time.",
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/machine/attempts.ts", find: "? own + 1", replace: "? own" }],
+    edits: [
+      {
+        file: "features/queue/machine/attempts.ts",
+        find: "const isLast = !isCountedByStep &&",
+        replace: 'const isLast = cause !== "stalled" && !isCountedByStep &&',
+      },
+    ],
+  },
+  {
+    name: "close-repeats-only-attempt",
+    rule: "A job with one attempt does not start again after its worker has closed.",
+    profile: "calm",
+    features: ["queue-workers"],
+    caughtBy: ["starts-bounded"],
+    edits: [{ file: "features/queue/worker/taken-job.ts", find: "hasStarted && !this.#canRepeat", replace: "false" }],
   },
   {
     name: "debounce-retries-old-data",
@@ -109,9 +123,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [
-      { file: "features/queue/machine/attempts.ts", find: "own = job.options.attempts;", replace: "own = undefined;" },
-    ],
+    edits: [{ file: "features/queue/machine/attempts.ts", find: "job.options.attempts ?? ", replace: "" }],
   },
   {
     name: "unrecoverable-job-retried",

@@ -19,7 +19,7 @@ const ACTOR_IDS = ["a", "b", "c"];
 /** A program makes up to this number of calls of one actor at once, or adds up to this number of jobs. */
 const MAX_BURST = 32;
 const QUEUE = "jobs";
-const QUEUE_OPTIONS = { visibilityTimeoutMs: 2_000, maxAttempts: 100 };
+const QUEUE_OPTIONS = { defaultJobOptions: { attempts: 100 } };
 const MAX_JOB_MS = 200;
 
 const counter = defineActor({
@@ -165,6 +165,7 @@ export class Programs {
       },
       {
         concurrency: MAX_BURST,
+        visibilityTimeoutMs: 2_000,
         onError: (error, job) => {
           if (error !== job?.signal.reason && !hasCode(error, "RELEASED")) this.#checkError(pod, error);
         },

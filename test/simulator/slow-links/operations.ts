@@ -65,10 +65,10 @@ export const OPERATIONS: Readonly<Record<string, (context: OperationContext) => 
 
   async runJob({ client, name, values, prng, count }) {
     const data = values.create(prng.pick(SIZES));
-    const queue = client.queue<string>(name, { visibilityTimeoutMs: LONG_MS });
+    const queue = client.queue<string>(name);
     await queue.push(data);
     count("jobsAdded");
-    const job = await queue.take();
+    const job = await queue.take({ visibilityTimeoutMs: LONG_MS });
     expect(job.data === data, "the job has other data");
     await job.ack();
     count("jobsCompleted");
@@ -76,13 +76,17 @@ export const OPERATIONS: Readonly<Record<string, (context: OperationContext) => 
 
   async uploadDuringJob(context) {
     const { client, name, areNodesClose } = context;
-    const queue = client.queue(name, { visibilityTimeoutMs: areNodesClose ? SHORT_VISIBILITY_MS : LONG_MS });
+    const queue = client.queue(name);
+    const visibilityTimeoutMs = areNodesClose ? SHORT_VISIBILITY_MS : LONG_MS;
     await queue.push(null);
     const isLost = await new Promise<boolean>((resolve, reject) => {
-      const worker = queue.work(async ({ signal }) => {
-        await putBurst(context).then(() => resolve(signal.aborted), reject);
-        void worker.close();
-      });
+      const worker = queue.work(
+        async ({ signal }) => {
+          await putBurst(context).then(() => resolve(signal.aborted), reject);
+          void worker.close();
+        },
+        { visibilityTimeoutMs },
+      );
     });
     expect(!isLost, "the worker has lost its job behind its own writes");
   },

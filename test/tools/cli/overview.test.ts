@@ -23,7 +23,7 @@ test(
   "the headline names failed attempts and failed jobs for five minutes, but no cancelled jobs",
   () =>
     withPrompt(async ({ client }) => {
-      const mails = client.queue("mails", { maxAttempts: 2 });
+      const mails = client.queue("mails", { defaultJobOptions: { attempts: 2 } });
       await mails.cancel(await mails.push(null));
       assert.is(await titleOf(client), undefined);
       await mails.pushBulk([{ data: 1 }, { data: 2 }]);
@@ -45,7 +45,7 @@ test(
 
 test("the overview shows the three most frequent reasons, and the link of each selects exactly its jobs", () =>
   withPrompt(async ({ client, run }) => {
-    const mails = client.queue("mails", { maxAttempts: 1 });
+    const mails = client.queue("mails", { defaultJobOptions: { attempts: 1 } });
     const long = `${ESCAPES}${"x".repeat(900)}`;
     for (const reason of [long, long, "down", "down", "down", "down 1", "down 2", "down 3", "down 4", "rare"]) {
       await mails.push(null);
@@ -93,7 +93,7 @@ test("the overview shows idle workers, and both it and the metrics show a queue 
 test("of many queues, the overview has twelve, and first a failing queue that has no statistics of its own", () =>
   withPrompt(async ({ client }) => {
     await Promise.all(Array.from({ length: 120 }, (_, i) => client.queue(`tenant ${i}`).push(null)));
-    const last = client.queue("zoo", { maxAttempts: 1 });
+    const last = client.queue("zoo", { defaultJobOptions: { attempts: 1 } });
     await last.push(null);
     await (await last.take()).nack();
     const { queues, queueCount, others } = await read(client);
@@ -119,7 +119,7 @@ async function block(client: Client, name: string): Promise<string> {
 
 test("the headline and the metrics name blocked jobs until they end, and the headline prefers them to failures", () =>
   withPrompt(async ({ client }) => {
-    const mails = client.queue("mails", { maxAttempts: 1 });
+    const mails = client.queue("mails", { defaultJobOptions: { attempts: 1 } });
     await mails.push(null);
     await (await mails.take()).nack();
     const id = await block(client, "orders");

@@ -26,7 +26,6 @@ import {
   type Children,
   COUNTED_BY_CONSUMER,
   createdAtOf,
-  getAllowedAttempts,
   hasOpenCalls,
   hasSteps,
   type JobResult,
@@ -63,6 +62,8 @@ export interface AckRequest extends Pick<OfJob, "queue"> {
 export interface ReturnRequest extends OfConsumer, Pick<Report, "progress" | "isFirst" | "at"> {
   /** False if the program has never seen the job. */
   readonly hasStarted?: boolean | undefined;
+  /** If true, the job fails instead, because it has started and must not start again. */
+  readonly isFinal?: boolean | undefined;
   /** With a delay, even of 0, the job goes to the end of its group. Without one, it returns to its position. */
   readonly delayMs?: number | undefined;
   /** Lets the job sleep, or wait for a message. */
@@ -89,6 +90,12 @@ const STALLED = {
  */
 const LOCK_EXPIRED = { ...STALLED, reason: "its worker has died, or has not renewed its lock", isFirst: true } as const;
 
+const CLOSED = {
+  ...STALLED,
+  reason: "its worker closed while it was running, and `attempts: 1` allows no second start",
+  isUnrecoverable: true,
+} as const;
+
 export const consumerCommands = {
   /**
    * Restarts the visibility timeout of a job, and confirms its start. A cancelled job is not extended, so that it ends
@@ -103,7 +110,7 @@ export const consumerCommands = {
     return "extended";
   },
 
-  /** Gives the job of a consumer back, without counting the attempt. Returns false if the consumer has no job. */
+  /** Gives the job of a consumer back, without counting the attempt unless `isFinal`. Returns false if it has no job. */
   giveBack(state: State, request: ReturnRequest, context: Context): boolean {
     const { consumer, hasStarted, delayMs, isFirst, at } = request;
     const queue = openQueue(state, request.queue);
@@ -117,6 +124,10 @@ export const consumerCommands = {
     }
     if (job.taken.isCancelled) {
       finishCancelled(queue, job, context);
+      return true;
+    }
+    if (request.isFinal) {
+      failAttempt(queue, job, CLOSED, context);
       return true;
     }
     let next: OpenJob = { ...(hasStarted ? withUncountedStart(job) : withoutAttempt(job)), taken: undefined };
@@ -181,7 +192,7 @@ export const consumerCommands = {
       consumerCommands.giveBack(state, { queue: name, consumer: taken.consumer }, context);
     } else {
       const stall = { hasStalled: true, stalls: (job.stalls ?? 0) + 1, stalledConsumer: taken.consumer } as const;
-      const failure = taken.maxAttempts === COUNTED_BY_CONSUMER ? LOCK_EXPIRED : STALLED;
+      const failure = taken.defaultAttempts === COUNTED_BY_CONSUMER ? LOCK_EXPIRED : STALLED;
       failAttempt(queue, { ...job, taken, ...stall }, failure, context);
     }
   },
@@ -224,16 +235,13 @@ function storeProgress(queue: QueueState, job: ActiveJob, progress: Report["prog
 }
 
 /** Returns true if a job fails permanently when the attempt with this number fails. */
-function isLastAttempt(job: OpenJob, attempt: number, consumer: AttemptOptions, isStalled: boolean): boolean {
-  if (consumer.maxAttempts === COUNTED_BY_CONSUMER) return false;
-  const own = job.options.attempts;
-  // A stalled attempt gets one extra attempt. As in BullMQ, one killed worker does not fail a job with `attempts: 1`.
-  return attempt >= getAllowedAttempts(own !== undefined && isStalled ? own + 1 : own, consumer);
+function isLastAttempt(job: OpenJob, attempt: number, { defaultAttempts }: AttemptOptions): boolean {
+  return defaultAttempts !== COUNTED_BY_CONSUMER && attempt >= (job.options.attempts ?? defaultAttempts);
 }
 
 const stallRiskOf = (job: OpenJob, attempt: number, options: AttemptOptions): StallRisk => ({
   hasStalled: job.hasStalled === true,
-  isLast: isLastAttempt(job, attempt, options, true),
+  isLast: isLastAttempt(job, attempt, options),
 });
 
 /** Returns a job as if its most recent attempt had never started. */
@@ -254,11 +262,11 @@ export type Start = AttemptOptions & Dated & Pick<OpenJob, "processedBy">;
 
 /** Gives a waiting job to a consumer, which must not have a job yet. Returns the job in its active state. */
 export function assign(queue: QueueState, job: OpenJob, consumer: string, options: Start, context: Context): OpenJob {
-  const { visibilityTimeoutMs, maxAttempts, defaultAttempts, label, process } = options;
+  const { visibilityTimeoutMs, defaultAttempts, label, process } = options;
   const { processedBy = job.processedBy, at = context.loggedAt } = options;
   const [attempts, token] = [(job.attempts ?? 0) + 1, context.fencingToken()];
   const isUnconfirmed = needsConfirmation(stallRiskOf(job, attempts, options));
-  const taken = { consumer, token, visibilityTimeoutMs, maxAttempts, defaultAttempts, isUnconfirmed, label, process };
+  const taken = { consumer, token, visibilityTimeoutMs, defaultAttempts, isUnconfirmed, label, process };
   const active = { ...job, taken, attempts, processedAt: at };
   if (job.starts !== undefined) active.starts = job.starts + 1;
   if (processedBy !== undefined) active.processedBy = processedBy;
@@ -360,10 +368,10 @@ function failAttempt(
   }
   const { delayMs, reason, stack, cause, isUnrecoverable, isCountedByStep, workerKeep, isFirst, at } = failure;
   // A consumer that counts the attempts itself sends the stacks of all of them, so a stall must not delete those.
-  const isStackKept = cause === "stalled" && active.taken.maxAttempts === COUNTED_BY_CONSUMER;
+  const isStackKept = cause === "stalled" && active.taken.defaultAttempts === COUNTED_BY_CONSUMER;
   const job = { ...active, reason, stack: isStackKept ? active.stack : toStoredStack(stack, context), cause };
   if (job.journal?.isBlocked) job.journal = { ...job.journal, isBlocked: undefined };
-  const isLast = !isCountedByStep && isLastAttempt(job, job.attempts ?? 1, job.taken, cause === "stalled");
+  const isLast = !isCountedByStep && isLastAttempt(job, job.attempts ?? 1, job.taken);
   const isOutdated = job.hasSuccessor === true && job.journal?.failure === undefined;
   const hasAttempt = isUnrecoverable !== true && !isOutdated && !isLast;
   const isUncounted = isScheduleWaiting(queue, job, context);

@@ -6,11 +6,9 @@ import { type PageRequest, pageOf } from "../../shared/named-page.ts";
 import {
   byteLengthOf,
   type Child,
-  COUNTED_BY_CONSUMER,
   createdAtOf,
   dueAtOf,
   type FinishedJob,
-  getAllowedAttempts,
   type Hold,
   isCancelling,
   isFinished,
@@ -297,10 +295,7 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
     cause,
     isCancelling: open !== undefined && isCancelling(open),
     ...(job.journal && { undoState: undoStateOf(job) }),
-    maxAttempts:
-      taken === undefined || taken.maxAttempts === COUNTED_BY_CONSUMER
-        ? options.attempts
-        : getAllowedAttempts(options.attempts, taken),
+    maxAttempts: options.attempts ?? taken?.defaultAttempts ?? undefined,
     attemptsMade: taken === undefined ? attempts : attempts - 1,
     dueAt: open?.dueMs === undefined ? undefined : dueAtOf(open),
     ...{ createdAt, processedAt, finishedAt, parent },

@@ -12,14 +12,13 @@ import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { isAborted, onAbort, sleep } from "../../../platform/runtime/async/abort.ts";
 import { runSoon } from "../../../platform/runtime/clock.ts";
 import { joinNames } from "../../shared/checks.ts";
-import type { Pusher } from "../caller/push.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { TakeResponse } from "../machine/take.ts";
 import { type AssignedJob, needsConfirmation, type OfConsumer } from "../protocol.ts";
-import type { TakeOptions } from "../records.ts";
+import type { TakeTerms } from "../records.ts";
 import { type Supply, TakeRequests } from "./take-requests.ts";
-import { TakenJob } from "./taken-job.ts";
+import { TakenJob, type Taker } from "./taken-job.ts";
 
 /** The fraction of `visibilityTimeoutMs` that `#confirm` may take. The rest is left for giving the job back. */
 const CONFIRMATION_SHARE = 0.8;
@@ -27,21 +26,20 @@ const CONFIRMATION_SHARE = 0.8;
 /**
  * Returns true if the consumer should ask for no other job while this job runs. That is the case for the final attempt
  * of a job that might keep crashing its process, because the crash would cost other jobs an attempt too. One crash of a
- * job with `attempts: 1` is not enough evidence.
+ * job with `attempts: 2` is not enough evidence.
  */
 const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => hasStalled && isLast && attempt > 2;
 
 /** The queue object through which a call of `take` is made. */
-export interface Caller extends Supply {
-  readonly options: TakeOptions & Pick<OfConsumer, "queue">;
-  readonly pusher: Pusher;
+export interface Caller extends Supply, Taker {
+  readonly options: TakeTerms & Pick<OfConsumer, "queue">;
   /** The largest number of calls that have shared a consumer, which is usually the `concurrency` of a worker. */
   maxCalls: number;
 }
 
 interface Call {
   /** Each call has its own, because calls of different queue objects can share a consumer. */
-  readonly pusher: Pusher;
+  readonly taker: Taker;
   resolve(job: TakenJob<unknown>): void;
   reject(error: unknown): void;
   readonly removeListener: (() => void) | undefined;
@@ -50,10 +48,10 @@ interface Call {
 /** Waits for a job, and takes it. */
 export function takeJob<T>(client: QueueClientOptions, caller: Caller, signal?: AbortSignal): Promise<TakenJob<T>> {
   if (isAborted(signal)) return Promise.reject(abortedError(signal));
-  const { queue, visibilityTimeoutMs, maxAttempts, defaultAttempts } = caller.options;
-  const key = joinNames(queue, `${visibilityTimeoutMs} ${maxAttempts} ${defaultAttempts}`);
+  const { queue, visibilityTimeoutMs, defaultAttempts } = caller.options;
+  const key = joinNames(queue, `${visibilityTimeoutMs} ${defaultAttempts}`);
   const consumer = client.openJobs.consumers.get(key) ?? new Consumer(client, key, caller);
-  return consumer.add(caller.pusher, signal) as Promise<TakenJob<T>>;
+  return consumer.add(caller, signal) as Promise<TakenJob<T>>;
 }
 
 class Consumer {
@@ -75,10 +73,10 @@ class Consumer {
     runSoon(() => void this.#run());
   }
 
-  add(pusher: Pusher, signal: AbortSignal | undefined): Promise<TakenJob<unknown>> {
+  add(taker: Taker, signal: AbortSignal | undefined): Promise<TakenJob<unknown>> {
     return new Promise((resolve, reject) => {
       const removeListener = signal && onAbort(signal, () => this.#abort(call, signal));
-      const call: Call = { pusher, resolve, reject, removeListener };
+      const call: Call = { taker, resolve, reject, removeListener };
       this.#calls.add(call);
       this.#caller.maxCalls = Math.max(this.#caller.maxCalls, this.#calls.size);
       if (this.#calls.size === MAX_TAKE_COUNT) this.#setOpen(false);
@@ -170,7 +168,7 @@ class Consumer {
     for (const call of this.#calls) {
       const job = jobs[delivered.length];
       if (job === undefined) break;
-      const taken = new TakenJob(this.#client, this.#requests.receive(), job, request, call.pusher);
+      const taken = new TakenJob(this.#client, this.#requests.receive(), job, request, call.taker);
       delivered.push(taken);
       this.#remove(call).resolve(taken);
     }

@@ -54,6 +54,11 @@ export class JobRun {
     this.#job = job;
   }
 
+  /** True once the program has the job. */
+  get hasStarted(): boolean {
+    return this.#state !== "taken";
+  }
+
   get isAbandoned(): boolean {
     return this.#state === "abandoned";
   }

@@ -14,7 +14,7 @@ export type Interruption = (typeof INTERRUPTIONS)[number];
 export function interruptionError(code: Interruption, id: string, maxRunMs?: number): ConclaveError {
   const text = {
     LOST: "was not acknowledged in time. Another client may have it.",
-    RELEASED: "was given back to its queue, because its worker or its client was closed.",
+    RELEASED: "was interrupted, because its worker or its client was closed.",
     TIMEOUT: `was aborted after ${maxRunMs} ms. If it needs more time, raise \`maxRunMs\`.`,
     ABORTED: "was cancelled by a call of `queue.cancel`.",
   }[code];

@@ -111,9 +111,7 @@ export interface Job<T> {
   readonly data: T;
   /** 1 for the first attempt. It is reset to 1 whenever a step finishes. */
   readonly attempt: number;
-  /**
-   * The lower of the job's option `attempts` and the option `maxAttempts` of this client's queue; 5 if neither is set.
-   */
+  /** The job's option `attempts`, or else `attempts` in this client's `defaultJobOptions`, or else 5. */
   readonly maxAttempts: number;
   /** The time at which the job was added, in milliseconds since 1970, by the clock of the cluster's leader. */
   readonly createdAt: number;
@@ -129,7 +127,7 @@ export interface Job<T> {
    * - `TIMEOUT`: the job has run for `maxRunMs`.
    * - `ABORTED`: a client has called `queue.cancel`. If the job has an `undo`, its running steps finish first.
    * - `LOST`: the job was not extended in time. The signal is aborted before another client can get the job.
-   * - `RELEASED`: `worker.close({ timeoutMs })` or `client.close()` has given the job back.
+   * - `RELEASED`: `worker.close({ timeoutMs })` or `client.close()` has stopped waiting for the job.
    *
    * A worker ignores what its function returns after the abort, and waits for the function for at most one second.
    */

@@ -20,7 +20,7 @@ export class OpenJobs {
   /** Everything that `close` has to release: the taken jobs, and the consumers that wait for jobs. */
   readonly holders = new ShortLivedSet<{ release(): unknown }>();
   /** The consumers that further calls of `take` can join, by queue and options. See `consumer.ts`. */
-  readonly consumers = new Map<string, { add(pusher: object, signal: AbortSignal | undefined): Promise<unknown> }>();
+  readonly consumers = new Map<string, { add(taker: object, signal: AbortSignal | undefined): Promise<unknown> }>();
   /** The `giveBack` commands that are still in flight. */
   readonly #releases = new Set<Promise<unknown>>();
 

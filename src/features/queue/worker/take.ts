@@ -42,10 +42,11 @@ export async function takeNext<T>(
 /** Takes a job again that this client has given back. Returns null if the job has moved on. */
 export async function takeAgain<T>(
   client: QueueClientOptions,
-  { pusher, options }: Caller,
+  caller: Caller,
   { id, serial, token }: Omit<OfTakenJob, "queue" | "consumer">,
 ): Promise<TakenJob<T> | null> {
   const { environment, machine } = client;
+  const { options } = caller;
   const consumer = { queue: options.queue, consumer: environment.random.id() };
   const request = { ...consumer, ...options, id, serial, token, process: environment.processName };
   let requestedMs = 0;
@@ -54,7 +55,7 @@ export async function takeAgain<T>(
     return machine().takeAgain(request, OWN_REQUEST);
   });
   if (response === null) return null;
-  return new TakenJob(client, consumer, response.job, { ...options, requestedMs, revision: response.revision }, pusher);
+  return new TakenJob(client, consumer, response.job, { ...options, requestedMs, revision: response.revision }, caller);
 }
 
 /** Ends the back-off of a queue's blocked jobs, because a worker that starts might have corrected code. Never rejects. */

@@ -26,7 +26,7 @@ import type { Recorded, SentStep } from "../machine/journal.ts";
 import type { Descendant } from "../machine/new-jobs.ts";
 import { type CalledChild, type ChildJob, DELAY_OPTIONS, type DelayOptions, toDuration } from "../options.ts";
 import type { Ack, AssignedJob, JournalStart, OfConsumer, Report } from "../protocol.ts";
-import { getAllowedAttempts, type JobState, type PendingSchedule, type TakeOptions } from "../records.ts";
+import type { JobState, PendingSchedule, SentOptions, TakeTerms } from "../records.ts";
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
 import { Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import { ACK_OPTIONS, type AckOptions, DISPOSED, type Job, NACK_OPTIONS, type NackOptions } from "./job.ts";
@@ -63,6 +63,14 @@ type Attempt =
   | { readonly state: "completed"; readonly result: EncodedResult }
   | { readonly state: "failed"; readonly isReported: Promise<boolean> };
 
+/** The queue object that takes a job. */
+export interface Taker {
+  /** Encodes the children of the job. */
+  readonly pusher: Pick<Pusher, "toDescendants">;
+  /** These options apply if the job's producer has not set them. */
+  readonly defaults: Pick<SentOptions, "backoff" | "maxRunMs">;
+}
+
 export class TakenJob<T> implements Job<T>, Origin {
   readonly queue: string;
   readonly id: string;
@@ -80,10 +88,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   readonly fencingToken: number;
   /** The schedule that has added this job, if it waits for this client to compute its next time. */
   readonly schedule: PendingSchedule | undefined;
-  /** False with `maxAttempts: 1`, which means that the program does not want a job to start again after a crash. */
-  readonly canRepeat: boolean;
-  /** Encodes children with the options of the queue object that has taken this job. */
-  readonly #pusher: Pick<Pusher, "toDescendants">;
+  readonly #taker: Taker;
   readonly #client: QueueClientOptions;
   readonly #assigned: Omit<AssignedJob, "data">;
   readonly #reservation: Reservation;
@@ -107,8 +112,8 @@ export class TakenJob<T> implements Job<T>, Origin {
     client: QueueClientOptions,
     consumer: OfConsumer,
     assigned: AssignedJob,
-    request: TakeOptions & Delivery,
-    pusher: Pick<Pusher, "toDescendants">,
+    request: TakeTerms & Delivery,
+    taker: Taker,
   ) {
     const { data, ...rest } = assigned;
     const { id, serial, token } = rest;
@@ -121,12 +126,11 @@ export class TakenJob<T> implements Job<T>, Origin {
     this.needsProbe = assigned.needsProbe === true;
     this.createdAt = assigned.createdAt;
     this.attempt = assigned.attempt;
-    this.maxAttempts = getAllowedAttempts(assigned.attempts, request);
+    this.maxAttempts = assigned.attempts ?? request.defaultAttempts;
     this.fencingToken = token;
     this.schedule = assigned.schedule;
-    this.canRepeat = request.maxAttempts !== 1;
     this.#client = client;
-    this.#pusher = pusher;
+    this.#taker = taker;
     this.#assigned = rest;
     this.#run = new JobRun(client.environment.clock, this);
     this.#reservation = new Reservation(client, { ...consumer, id, serial, token }, request, () => this.update());
@@ -259,7 +263,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   get maxRunMs(): number | undefined {
-    return this.#assigned.maxRunMs ?? this.#worker?.failures.options.maxRunMs;
+    return this.#assigned.maxRunMs ?? this.#taker.defaults.maxRunMs ?? this.#worker?.failures.options.maxRunMs;
   }
 
   get closing(): AbortSignal | undefined {
@@ -300,7 +304,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   toDescendant(child: CalledChild): Descendant {
-    return this.#pusher.toDescendants([child], this.#assigned)[0] as Descendant;
+    return this.#taker.pusher.toDescendants([child], this.#assigned)[0] as Descendant;
   }
 
   /** Stores steps. Waits until the cluster is available, and until they fit. @throws the reason of `ended` */
@@ -419,13 +423,17 @@ export class TakenJob<T> implements Job<T>, Origin {
     return this.fail({ error, reason: error.message, cause: error.code === "TIMEOUT" ? "timeout" : undefined });
   }
 
-  /** Gives the job back to its queue, unless the attempt has ended. The attempt does not count. */
+  /** Gives the job back, unless the attempt has ended. The attempt does not count, but a job that can't repeat fails. */
   async release(): Promise<void> {
-    if (this.#client.openJobs.holders.has(this)) await this.giveBack({ hasStarted: true });
+    if (!this.#client.openJobs.holders.has(this)) return;
+    const { hasStarted } = this.#run;
+    const isFinal = hasStarted && !this.#canRepeat;
+    if (isFinal) this.#span?.end("failed", this.#error("RELEASED"));
+    await this.giveBack({ hasStarted, isFinal });
   }
 
   /** Gives the job back. If the program has never seen it, the attempt does not count even if it has timed out. */
-  giveBack(request: Pick<ReturnRequest, "hasStarted" | "delayMs"> = {}): Promise<void> {
+  giveBack(request: Pick<ReturnRequest, "hasStarted" | "isFinal" | "delayMs"> = {}): Promise<void> {
     this.#setReturned();
     this.#reservation.stop("released");
     const { queue, consumer } = this.#reservation.job;
@@ -446,7 +454,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   /** Waits until the result fits. Only the job of a worker waits, because nothing would extend a job of `take`. */
   async #sendResult<R>(send: () => Promise<R>, mayWait: boolean): Promise<R> {
     const waits = mayWait && this.#worker !== null;
-    const closing = waits && this.canRepeat ? this.closing : undefined;
+    const closing = waits && this.#canRepeat ? this.closing : undefined;
     const getStops = () => (waits && !this.isCancelled ? [this.ended, closing] : null);
     try {
       return await sendWhenItFits(this.#client.environment, this.queue, () => translateRejections(send()), getStops);
@@ -508,7 +516,7 @@ export class TakenJob<T> implements Job<T>, Origin {
 
   async #waitForChildren(children: readonly ChildJob[]): Promise<void> {
     if (!Array.isArray(children) || children.length === 0) throw invalidArgument(NO_CHILDREN);
-    const descendants = this.#pusher.toDescendants(children, this.#assigned);
+    const descendants = this.#taker.pusher.toDescendants(children, this.#assigned);
     const stops = mayWaitFor(this, descendants) ? this.stops : null;
     if (stops !== null) checkBounds(descendants);
     const send = () => this.#addChildren(descendants);
@@ -593,6 +601,11 @@ export class TakenJob<T> implements Job<T>, Origin {
     throw this.interruption ?? this.#error("LOST");
   }
 
+  /** False for a job that starts at most once. A job with steps starts many times anyway. */
+  get #canRepeat(): boolean {
+    return this.maxAttempts > 1 || this.journalStart.hasSteps || this.#journal?.hasSteps === true;
+  }
+
   get #isStoppedByCancel(): boolean {
     return this.isCancelled && this.#journal?.defersCancellation !== true;
   }
@@ -642,7 +655,8 @@ export class TakenJob<T> implements Job<T>, Origin {
     // again.
     const attempts = thrown.isUnrecoverable ? this.#journal?.failedAttempts : undefined;
     this.attempt = thrown.stepAttempt ?? Math.max(this.attempt, attempts ?? 0);
-    const delayMs = givenMs ?? this.#getFailures().delayMs(this, this.#assigned.backoff, thrown);
+    const backoff = this.#assigned.backoff ?? this.#taker.defaults.backoff;
+    const delayMs = givenMs ?? this.#getFailures().delayMs(this, backoff, thrown);
     this.#reservation.stop("finished");
     this.#signal.suspend();
     const { reason, stack, isUnrecoverable, cause } = thrown;

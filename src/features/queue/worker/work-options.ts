@@ -1,6 +1,7 @@
 /** The options of `queue.work`. */
 
 import type { OptionTypes } from "../../../platform/options.ts";
+import type { TakeOptions } from "../options.ts";
 import type { Backoff } from "../records.ts";
 import type { Job } from "./job.ts";
 
@@ -8,7 +9,7 @@ import type { Job } from "./job.ts";
 type BackoffOf<T> = { backoff(error: unknown, job: Job<T>): number | undefined }["backoff"];
 
 /** Options of `work`. */
-export interface WorkOptions<T> {
+export interface WorkOptions<T> extends Pick<TakeOptions, "visibilityTimeoutMs"> {
   /** The maximum number of jobs that this worker runs at the same time. Default 1. */
   readonly concurrency?: number;
   /**
@@ -42,6 +43,7 @@ export interface WorkOptions<T> {
 
 export const WORK_OPTIONS: OptionTypes<WorkOptions<never>> = {
   concurrency: "number?",
+  visibilityTimeoutMs: "number?",
   backoff: "number or object or function?" as "number or object?",
   maxRunMs: "number?",
   onCompleted: "function?",

@@ -12,6 +12,7 @@ import { type Resolvers, withResolvers } from "../../../platform/runtime/async/r
 import { ShortLivedMap, ShortLivedSet } from "../../../platform/runtime/collections/short-lived.ts";
 import { Turns } from "../../shared/turns.ts";
 import type { QueueClientOptions } from "../context.ts";
+import { checkMaxRunMs } from "../options.ts";
 import { batchAcks } from "./completions.ts";
 import type { Caller } from "./consumer.ts";
 import { Failures } from "./failures.ts";
@@ -21,7 +22,7 @@ import { takeAgain, takeNext, unblockJobs } from "./take.ts";
 import type { TakenJob } from "./taken-job.ts";
 import type { Outcome } from "./threads/pool.ts";
 import type { LateAttempt } from "./threads/protocol.ts";
-import { WORK_OPTIONS, type WorkOptions } from "./work-options.ts";
+import type { WorkOptions } from "./work-options.ts";
 
 /** Runs a function for each job of a queue, as returned by `queue.work`. */
 export interface QueueWorker {
@@ -40,11 +41,13 @@ export interface QueueWorker {
   resume(): void;
   /**
    * Stops taking jobs, and waits until the running jobs have ended. Jobs that are still running after `timeoutMs` go to
-   * other workers: their signals are aborted, and their attempts do not count. By default there is no time limit.
+   * other workers: their signals are aborted, and their attempts do not count. But a job that has `attempts: 1` and no
+   * steps fails then. By default there is no time limit.
    *
    * A job with steps is given back when its running steps are stored, and another worker runs its next step.
    *
    * Jobs also stop waiting for capacity: a `push` with `from` fails, and a job whose result does not fit is given back.
+   * Only a job that must not start again keeps waiting until its result fits.
    */
   close(options?: { readonly timeoutMs?: number }): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
@@ -85,14 +88,11 @@ export class FunctionWorker<T> implements QueueWorker {
   }
 
   constructor(client: QueueClientOptions, caller: Caller, run: Work<T>, options: WorkOptions<T>) {
-    checkOptions("queue.work", options, WORK_OPTIONS);
     if (typeof run !== "function" && typeof run?.href !== "string") {
       throw invalidArgument("queue.work needs a function, or the URL of a module. For a path, use `pathToFileURL`.");
     }
     const { concurrency = 1, maxRunMs } = options;
-    if (maxRunMs !== undefined && !(maxRunMs > 0)) {
-      throw invalidArgument(`maxRunMs must be more than 0, not ${maxRunMs}. For no limit, leave it out.`);
-    }
+    checkMaxRunMs(maxRunMs);
     const { environment, reloads, work } = client;
     const { queue } = caller.options;
     this.#client = client;
@@ -272,10 +272,10 @@ export class FunctionWorker<T> implements QueueWorker {
   }
 
   async #returnUnstarted(job: TakenJob<T>): Promise<null> {
-    if (!job.canRepeat && job.interruption?.code === "LOST") {
+    if (job.attempt >= job.maxAttempts && job.interruption?.code === "LOST") {
       const text = `Job "${job.id}" has not started in time, because the event loop was blocked.`;
       const remedy =
-        "With `maxAttempts: 1` it may have failed. Call `queue.retry` for it, and run blocking jobs in threads.";
+        "That was its last attempt, so it may have failed. Call `queue.retry` for it, and run blocking jobs in threads.";
       this.#failures.warn("job-lost", `${text} ${remedy}`);
     }
     await job.giveBack();

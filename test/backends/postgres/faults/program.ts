@@ -52,8 +52,8 @@ const { client } = node;
 void node.stopped.then((error) => error && print({ type: "stopped", ...describe(error) }));
 process.once("SIGTERM", () => node.close().then(() => process.exit()));
 
-const jobs = client.queue<number>("jobs", { visibilityTimeoutMs: ttlMs, maxAttempts: 1_000 });
-jobs.work(({ data }) => print({ type: "done", data }), { concurrency: 4 });
+const jobs = client.queue<number>("jobs", { defaultJobOptions: { attempts: 1_000 } });
+jobs.work(({ data }) => print({ type: "done", data }), { visibilityTimeoutMs: ttlMs, concurrency: 4 });
 
 /** Reports times at which this process has the lock, by a clock that all processes share. Then releases it. */
 async function hold(lock: Lock, isWanted: () => boolean): Promise<void> {

@@ -27,7 +27,7 @@ async function withQueue(body: (tools: Tools) => Promise<void>): Promise<void> {
   await using cluster = await testCluster({ nodes: 1 });
   const { client } = cluster;
   const errors: unknown[] = [];
-  const queue = client.queue<unknown>("pdf", { maxAttempts: 2 });
+  const queue = client.queue<unknown>("pdf", { defaultJobOptions: { attempts: 2 } });
   await body({ client, queue, errors, onError: (error) => void errors.push(error) });
 }
 
@@ -112,7 +112,7 @@ test("a job in a thread logs, and adds children whose data is stored as without 
 
 test("a thread that crashes or exits fails only its attempt, and is replaced", () =>
   withQueue(async ({ client, onError }) => {
-    const queue = client.queue("pdf", { maxAttempts: 1 });
+    const queue = client.queue("pdf", { defaultJobOptions: { attempts: 1 } });
     await using _worker = queue.work(MODULE, { onError });
     assert.match((await run(queue, "crash"))?.failedReason ?? "", /crashed: .*in a timer/);
     assert.match((await run(queue, "exit"))?.failedReason ?? "", "exited");
@@ -133,16 +133,18 @@ test("a module that can't be loaded stops the worker with an error, and uses no 
 test("`close` with a timeout aborts the signals of threads that compute, and ends those that ignore them", () =>
   withQueue(async ({ queue, errors, onError }) => {
     const worker = queue.work(MODULE, { concurrency: 2, onError });
-    for (const name of ["ignore", "follow"]) await hasStarted(queue, await queue.push(3_600_000, { name }));
+    await hasStarted(queue, await queue.push(3_600_000, { name: "ignore", attempts: 1 }));
+    await hasStarted(queue, await queue.push(3_600_000, { name: "follow" }));
     await worker.close({ timeoutMs: 0 });
     await eventually("the end of both functions", () => errors.length === 2);
     assert.ok(errors.some((error) => /was stopped/.test(String(error))));
-    assert.is((await queue.getJobCounts()).waiting, 2);
+    const { waiting, failed } = await queue.getJobCounts();
+    assert.equal([waiting, failed], [1, 1]);
   }));
 
 test("in a thread, a job that has ended keeps its signal, and each failure has a reason and one report", () =>
   withQueue(async ({ client, errors, onError }) => {
-    const queue = client.queue<unknown>("pdf", { maxAttempts: 1 });
+    const queue = client.queue<unknown>("pdf", { defaultJobOptions: { attempts: 1 } });
     const worker = queue.work(MODULE, { onError });
     const reasons: unknown[] = [];
     for (const end of ["return", "throw", "ack", "nack", "dispose", "return"]) {
@@ -169,7 +171,7 @@ test("in a thread, a job that has ended keeps its signal, and each failure has a
 test("`maxRunMs` and `cancel` abort the signal of a thread that computes, and a thread that ignores it is replaced", () =>
   withQueue(async ({ client, errors, onError }) => {
     const warnings = collectWarnings("stopped");
-    const queue = client.queue<unknown>("stopped", { maxAttempts: 1 });
+    const queue = client.queue<unknown>("stopped", { defaultJobOptions: { attempts: 1 } });
     await using _worker = queue.work(MODULE, { onError });
     const ids = await queue.pushBulk([
       { name: "stop", data: null, maxRunMs: 50 },
@@ -203,8 +205,8 @@ test.slow("a worker starts more threads for a higher concurrency, and keeps one 
 
 test.slow("a job is kept while its thread computes for longer than `visibilityTimeoutMs`", () =>
   withQueue(async ({ client }) => {
-    const queue = client.queue("pdf", { visibilityTimeoutMs: 3_000 });
-    await using _worker = queue.work(MODULE);
+    const queue = client.queue("pdf");
+    await using _worker = queue.work(MODULE, { visibilityTimeoutMs: 3_000 });
     const job = await run(queue, "ignore", 4_000);
     assert.equal([job?.state, job?.attemptsMade], ["completed", 1]);
   }),

@@ -130,7 +130,7 @@ const ARGS: Readonly<Record<string, object>> = {
       count: 2,
       token: 1,
       visibilityTimeoutMs: TTL_MS,
-      maxAttempts: 1,
+      defaultAttempts: 1,
       stack: VALUE,
       lastMs: 1,
       nextMs: 2,

@@ -13,8 +13,9 @@ import { StartCounter } from "./start-counter.ts";
 const SOURCES = "fan-outs";
 const TARGETS = "fanned out";
 const REMOVED = { removeOnComplete: true, removeOnFail: true };
+const VISIBILITY_TIMEOUT_MS = 2_000;
 /** Crashes never use up the attempts of a target, so each target has to run. */
-const OPTIONS = { visibilityTimeoutMs: 2_000, maxAttempts: 1_000, defaultJobOptions: REMOVED };
+const OPTIONS = { defaultJobOptions: { ...REMOVED, attempts: 1_000 } };
 /** A quota then holds about 15 targets. A larger ballast could leave no capacity for the first job of a queue. */
 const BALLAST = 0.78;
 const MAX_ITEMS = 8;
@@ -121,7 +122,10 @@ export class FanOutWorkload implements FeatureWorkload {
             if (!isStopped && (isFull(error) || !isExpected(error))) this.#report(`job ${job.id} fails: ${error}`);
             throw error;
           });
-    const running = this.#starts.work(worker, worker.client.queue(SOURCES, OPTIONS), run, { onError: () => {} });
+    const running = this.#starts.work(worker, worker.client.queue(SOURCES, OPTIONS), run, {
+      visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS,
+      onError: () => {},
+    });
     this.#running.set(worker.client, running);
   }
 
@@ -147,7 +151,11 @@ export class FanOutWorkload implements FeatureWorkload {
       if ((this.#ids.get(data) ?? id) !== id) this.#report(`${data.trim()} is added with two ids`);
       this.#ids.set(data, id);
     };
-    return this.#starts.work(worker, this.#getTargets(worker), run, { concurrency: MAX_ITEMS / 2, onError: () => {} });
+    return this.#starts.work(worker, this.#getTargets(worker), run, {
+      visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS,
+      concurrency: MAX_ITEMS / 2,
+      onError: () => {},
+    });
   }
 
   #getTargets({ client }: Worker): Queue<string> {

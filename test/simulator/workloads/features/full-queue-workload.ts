@@ -15,8 +15,9 @@ import { StartCounter } from "./start-counter.ts";
 
 const QUEUE = "full";
 const CHILDREN = "full children";
+const VISIBILITY_TIMEOUT_MS = 1_000;
 /** Kept jobs need capacity for their results. */
-const OPTIONS = { visibilityTimeoutMs: 1_000, defaultJobOptions: { removeOnComplete: 2, removeOnFail: true } };
+const OPTIONS = { defaultJobOptions: { removeOnComplete: 2, removeOnFail: true } };
 const DATA = "d".repeat(800);
 const RESULT = "r".repeat(1_200);
 const NAMES = ["grandparent", "parent", "pusher", "plain", "plain"];
@@ -75,8 +76,9 @@ export class FullQueueWorkload implements FeatureWorkload {
       await this.#tryToAdd(client.machine(ballast).resize(prng.pick([BALLAST.usual, BALLAST[this.#limit]])));
     // Parents run less often, so that the results of their children pile up.
     const name = prng.chance(0.25) ? QUEUE : this.#queues.at(-1);
-    await using _running = this.#startWorker(worker, name);
+    const running = this.#startWorker(worker, name);
     await worker.sleep(prng.skewed(0, 4 * WAIT_MS));
+    await running.close({ timeoutMs: 2 * WAIT_MS }); // A job with one attempt keeps waiting until its result fits.
   }
 
   async findUnreleased(worker: Worker): Promise<string | null> {
@@ -132,7 +134,7 @@ export class FullQueueWorkload implements FeatureWorkload {
       });
       return this.#usesBallast ? RESULT : "";
     };
-    return this.#starts.work(worker, queue, run, { onError: () => {} });
+    return this.#starts.work(worker, queue, run, { visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS, onError: () => {} });
   }
 
   #checkResults(event: ObservedMachineEvent): void {

@@ -17,8 +17,9 @@ import { repeatTake } from "./repeated-take.ts";
 import { StartCounter } from "./start-counter.ts";
 
 const QUEUE = "backlog";
+const VISIBILITY_TIMEOUT_MS = 1_000;
 /** Jobs never use up their attempts, so only damage lets them fail. */
-const OPTIONS = { visibilityTimeoutMs: 1_000, maxAttempts: 1_000 };
+const OPTIONS = { defaultJobOptions: { attempts: 1_000 } };
 const BACKLOGS = [10, 25, 50];
 const MAX_BULK = 4;
 const RESULT_READS = 4;
@@ -109,7 +110,10 @@ class BacklogWorkload implements FeatureWorkload {
   async findUnreleased(worker: Worker): Promise<string | null> {
     const queue = getQueue(worker);
     {
-      await using _running = this.#starts.work(worker, queue, (job) => this.#start(job), { concurrency: 2 });
+      await using _running = this.#starts.work(worker, queue, (job) => this.#start(job), {
+        visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS,
+        concurrency: 2,
+      });
       for (let before = Number.POSITIVE_INFINITY; this.#backlog > 0 && this.#backlog < before; ) {
         before = this.#backlog;
         await worker.sleep(WAIT_MS);
@@ -213,7 +217,10 @@ class BacklogWorkload implements FeatureWorkload {
   async #take(worker: Worker): Promise<void> {
     const { prng } = worker;
     try {
-      const job = await getQueue(worker).take({ signal: abortAfter(worker, WAIT_MS) });
+      const job = await getQueue(worker).take({
+        visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS,
+        signal: abortAfter(worker, WAIT_MS),
+      });
       this.#start(job);
       await this.#checkChildren(worker, job);
       if (prng.chance(0.5) && (await this.#tryToComplete(job))) return;
@@ -245,7 +252,10 @@ class BacklogWorkload implements FeatureWorkload {
       throw Object.assign(new Error("failed"), { stack: this.#create(job.id, "stack") });
     };
     const options = { concurrency: 2, backoff: WAIT_MS, onError: () => {} };
-    await using _running = this.#starts.work(worker, getQueue(worker), run, options);
+    await using _running = this.#starts.work(worker, getQueue(worker), run, {
+      ...options,
+      visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS,
+    });
     await worker.sleep(prng.skewed(0, WAIT_MS / 5));
   }
 

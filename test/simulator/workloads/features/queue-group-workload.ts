@@ -105,7 +105,7 @@ export const createQueueEditWorkload: CreateFeatureWorkload = (context) =>
     hasEdits: true,
   });
 
-const getQueue = ({ client }: Worker, name: string): Queue<unknown> => client.queue(name, OPTIONS);
+const getQueue = ({ client }: Worker, name: string): Queue<unknown> => client.queue(name);
 const pickDelay = (prng: Prng, chance: number): number => (prng.chance(chance) ? prng.between(0, MAX_DELAY_MS) : 0);
 
 function pickRetention(prng: Prng): Pick<ChildJob, "removeOnComplete" | "removeOnFail"> {
@@ -170,7 +170,7 @@ class GroupWorkload implements FeatureWorkload {
     else if (choice < 0.86) await queue.retryAll(pickGroup(prng, 0.3));
     else if (choice < 0.89) await this.#read(worker);
     else if (choice < 0.93) {
-      const job = await queue.take({ signal: abortAfter(worker, MAX_DELAY_MS) });
+      const job = await queue.take({ ...OPTIONS, signal: abortAfter(worker, MAX_DELAY_MS) });
       if (prng.chance(0.5)) await job.moveToDelayed({ delayMs: pickDelay(prng, 0.5) }); // Otherwise it stalls.
     } else if (choice < 0.96) await this.#drain(worker, queue);
     else await this.#pause(worker, queue);
@@ -235,7 +235,7 @@ class GroupWorkload implements FeatureWorkload {
       if (job === null) this.#context.report("no-unexpected-error", `a worker of ${worker.name} stops: ${error}`);
     };
     return this.#mix.queues.map((name) =>
-      this.#starts.work(worker, getQueue(worker, name), run, { concurrency, onError }),
+      this.#starts.work(worker, getQueue(worker, name), run, { ...OPTIONS, concurrency, onError }),
     );
   }
 
@@ -375,7 +375,7 @@ class GroupWorkload implements FeatureWorkload {
     await queue.pushBulk(Array.from({ length: MAX_BULK_JOBS }, toJob));
     await worker.sleep(BURST_DELAY_MS);
     for (let i = 0; i < SIMILAR_JOBS; i++) await queue.push(null, { group });
-    const take = async () => (await queue.take({ signal: abortAfter(worker, MAX_DELAY_MS) })).ack();
+    const take = async () => (await queue.take({ ...OPTIONS, signal: abortAfter(worker, MAX_DELAY_MS) })).ack();
     const stopped = queue.setLimits({ group: { concurrency: 0 } });
     await Promise.all([stopped.finally(() => queue.setLimits({})), take()]);
   }

@@ -21,7 +21,7 @@ const BULK_SHARE = 0.03;
 type Operation = (worker: Worker, queue: Queue<number>, name: string) => Promise<void>;
 
 const take = (worker: Worker, queue: Queue<number>): Promise<Job<number>> =>
-  queue.take({ signal: abortAfter(worker, WAIT_MS) });
+  queue.take({ ...OPTIONS, signal: abortAfter(worker, WAIT_MS) });
 
 export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
   const report = (detail: string): void => context.report("jobs-exact", detail);
@@ -118,7 +118,7 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
 
   const postponeAndFail: Operation = async (worker, queue) => {
     const getPassedMs = context.log.startStopwatch();
-    // Checks only within the visibility timeout. After it, the job gets one more attempt, and `nack` has no effect.
+    // Checks only within the visibility timeout. After it, the job has failed, and `nack` has no effect.
     const reportIfInTime = (detail: string): void => {
       if (getPassedMs() < OPTIONS.visibilityTimeoutMs) report(detail);
     };
@@ -131,18 +131,17 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
     if (state !== "failed") reportIfInTime(`a job without an attempt left is ${state}`);
   };
 
-  const abandon: Operation = async (worker, queue, name) => {
+  const abandon: Operation = async (worker, queue) => {
     const id = await queue.push(1, { attempts: 1, removeOnComplete: true, removeOnFail: KEEP });
-    await take(worker, worker.client.queue(name, { visibilityTimeoutMs: ABANDONED_MS }));
+    await queue.take({ visibilityTimeoutMs: ABANDONED_MS, signal: abortAfter(worker, WAIT_MS) });
     await worker.sleep(2 * ABANDONED_MS);
-    const job = await queue.getJob(id);
-    if (job?.state === "failed" && job.attemptsMade === 1) report("a job has failed because one worker was silent");
-    if (job?.state !== "failed") await (await take(worker, queue)).ack();
+    const state = (await queue.getJob(id))?.state ?? "failed";
+    if (state !== "failed" && state !== "active") report(`a job whose only attempt has stalled is ${state}`);
   };
 
   const failForGood: Operation = async (worker, queue) => {
     const id = await queue.push(1, { attempts: 5, backoff: 50, removeOnFail: KEEP });
-    await using _running = queue.work(() => Promise.reject(new UnrecoverableError("unrecoverable")));
+    await using _running = queue.work(() => Promise.reject(new UnrecoverableError("unrecoverable")), OPTIONS);
     try {
       for await (const { state, failedReason } of queue.watchJob(id, { signal: abortAfter(worker, WAIT_MS) })) {
         if (failedReason === "unrecoverable" && state !== "failed") report(`an unrecoverable job is ${state}`);
@@ -157,7 +156,7 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
       const name = `jobs ${++created}`;
       const usual = [useIdAgain, keepUnderUsedId, keepSome, debounce, throttle, postponeAndFail, abandon, failForGood];
       const operation = worker.prng.chance(BULK_SHARE) ? pushAfterBulk : worker.prng.pick(usual);
-      return operation(worker, worker.client.queue<number>(name, OPTIONS), name);
+      return operation(worker, worker.client.queue<number>(name), name);
     },
     finish: async (worker) => {
       for (const check of [checkSlowWorker, checkStoppedJobs, checkManyResults]) await check(context, worker);

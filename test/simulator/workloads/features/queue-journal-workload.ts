@@ -17,11 +17,10 @@ import { Shortage } from "./queue-model/shortage.ts";
 import type { LoggedTransition } from "./queue-model/transition-log.ts";
 
 const QUEUE = "journals";
+const VISIBILITY_TIMEOUT_MS = 1_000;
 /** Jobs never use up their attempts, so only damage lets them fail. */
 const OPTIONS = {
-  visibilityTimeoutMs: 1_000,
-  maxAttempts: 1_000,
-  defaultJobOptions: { removeOnComplete: true, removeOnFail: true },
+  defaultJobOptions: { attempts: 1_000, removeOnComplete: true, removeOnFail: true },
 };
 const MAX_OPEN_JOBS = 8;
 const SLEEPS = 2;
@@ -99,7 +98,12 @@ export class JournalWorkload implements FeatureWorkload {
         await job.sleep("pause", job.data);
       }
     };
-    return getQueue(worker).work(run, { concurrency, backoff: 0, onError: () => {} });
+    return getQueue(worker).work(run, {
+      visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS,
+      concurrency,
+      backoff: 0,
+      onError: () => {},
+    });
   }
 
   async #runStep(job: Job<number>, name: string): Promise<void> {

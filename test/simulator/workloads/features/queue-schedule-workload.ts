@@ -34,7 +34,10 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = (context) => {
   let created = 0;
 
   const take = async (worker: Worker, queue: Queue<unknown>): Promise<Job<unknown>> => {
-    const job = await queue.take({ signal: abortAfter(worker, worker.prng.between(0, MAX_WAIT_MS)) });
+    const job = await queue.take({
+      visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS,
+      signal: abortAfter(worker, worker.prng.between(0, MAX_WAIT_MS)),
+    });
     const timeMs = getTimeMs(job);
     if (timeMs % INTERVAL_MS !== 0 || timeMs > log.latestTimeMs) {
       report("schedule-exact", `the job ${job.id} is added when the leaders' clocks show at most ${log.latestTimeMs}`);
@@ -44,7 +47,7 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = (context) => {
 
   /** Checks that each time of a schedule has one job, although processes with different clocks create the schedule. */
   const useShared = async (worker: Worker): Promise<void> => {
-    const queue = worker.client.queue(SHARED, { visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS });
+    const queue = worker.client.queue(SHARED);
     if (worker.prng.chance(0.1)) await queue.unschedule("tick");
     if (worker.prng.chance(0.5)) await queue.schedule("tick", null, EVERY_TWO_SECONDS);
     const job = await take(worker, queue);

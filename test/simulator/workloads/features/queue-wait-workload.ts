@@ -7,7 +7,7 @@ import type { Queue } from "../../../../src/client.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 
-const OPTIONS = { visibilityTimeoutMs: 5_000, defaultJobOptions: { removeOnComplete: true, removeOnFail: true } };
+const OPTIONS = { defaultJobOptions: { removeOnComplete: true, removeOnFail: true } };
 const MAX_HOLD_MS = 300;
 const MAX_IDLE_MS = 1_500;
 const MAX_SILENT_WAITS = 3;
@@ -57,7 +57,7 @@ export const createQueueWaitWorkload: CreateFeatureWorkload = ({ report, transit
     const onError = (error: unknown, job: unknown): void => {
       if (job === null) report("no-unexpected-error", `a worker of ${worker.name} stops: ${error}`);
     };
-    queue.work(() => {}, { concurrency: 1 + worker.prng.below(2), onError });
+    queue.work(() => {}, { visibilityTimeoutMs: 5_000, concurrency: 1 + worker.prng.below(2), onError });
     return queue;
   };
 

@@ -7,7 +7,10 @@ import { abortAfter, type CreateFeatureWorkload, hasAllowedClock, isExpected } f
 import { StartCounter } from "./start-counter.ts";
 
 const QUEUE = "work";
-const OPTIONS = { visibilityTimeoutMs: 600, maxAttempts: 3 };
+const VISIBILITY_TIMEOUT_MS = 600;
+/** Only workers have this default. Some jobs have `attempts: 1` instead. */
+const DEFAULT_ATTEMPTS = 3;
+const WORKER_OPTIONS = { defaultJobOptions: { attempts: DEFAULT_ATTEMPTS } };
 const BACKOFF_MS = 100;
 const MAX_DELAY_MS = 500;
 const MAX_WAIT_MS = 1_200;
@@ -22,6 +25,7 @@ const MAX_BURST = 8;
 
 /** A job as its clients have observed it. Its id is its data. */
 interface ObservedJob {
+  readonly attempts: number;
   /** True once a push has succeeded, so that the job must not be lost. */
   isPushed: boolean;
   mayBeDiscarded: boolean;
@@ -32,7 +36,7 @@ interface ObservedJob {
   mayBeDue(): boolean;
 }
 
-const getQueue = ({ client }: Worker): Queue<string> => client.queue<string>(QUEUE, OPTIONS);
+const getQueue = ({ client }: Worker): Queue<string> => client.queue<string>(QUEUE);
 
 export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   const { log } = context;
@@ -66,7 +70,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
       report(id, `runs with the data ${data}, but was not added`);
       return token;
     }
-    if (attempt > OPTIONS.maxAttempts) report(id, `has attempt ${attempt}`);
+    if (attempt > job.attempts) report(id, `has attempt ${attempt}`);
     if (token > job.token && !job.mayBeDue()) context.report("timer-safety", `job ${id} runs before its delay is over`);
     if (started.has(token)) report(id, `runs twice with token ${token}`);
     started.add(token);
@@ -83,14 +87,15 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     // `visibilityTimeoutMs`, which is longer.
     const getPassedMs = log.startStopwatch();
     await taken.extend();
-    if (isBackoffChecked && !signal.aborted && token === job.token && attempt < OPTIONS.maxAttempts) {
+    if (isBackoffChecked && !signal.aborted && token === job.token && attempt < job.attempts) {
       job.mayBeDue = () => getPassedMs() >= BACKOFF_MS * 2 ** (attempt - 1);
     }
     throw new Error("failed on purpose");
   };
 
   const startWorker = (worker: Worker, runJob: (job: Job<string>) => unknown): QueueWorker =>
-    starts.work(worker, getQueue(worker), runJob, {
+    starts.work(worker, worker.client.queue<string>(QUEUE, WORKER_OPTIONS), runJob, {
+      visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS,
       concurrency: 1 + worker.prng.below(3),
       backoff: { type: "exponential", delayMs: BACKOFF_MS },
       onError: (error, job) => {
@@ -126,11 +131,13 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     const [id, delayMs] = [`${jobs.size}`, prng.chance(0.6) ? 0 : prng.between(0, MAX_DELAY_MS)];
     const getPassedMs = log.startStopwatch();
     const mayBeDue = (): boolean => getPassedMs() >= delayMs;
-    const job: ObservedJob = { isPushed: false, mayBeDiscarded: false, isDone: false, token: 0, mayBeDue };
+    const own = prng.chance(0.3) ? { attempts: 1 } : {};
+    const { attempts = DEFAULT_ATTEMPTS } = own;
+    const job: ObservedJob = { attempts, isPushed: false, mayBeDiscarded: false, isDone: false, token: 0, mayBeDue };
     jobs.set(id, job);
     const deduplication = { id, ttlMs: DEDUPLICATION_MS };
     const onDuplicate = (): void => report(id, "is rejected as a duplicate");
-    await getQueue(worker).push(id, { id, delayMs, deduplication, onDuplicate, ...KEEP_ALL });
+    await getQueue(worker).push(id, { id, delayMs, deduplication, onDuplicate, ...own, ...KEEP_ALL });
     job.isPushed = true;
     if (prng.chance(0.1)) {
       job.mayBeDiscarded = true;
@@ -150,14 +157,14 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
 
   const retryFailed = async (worker: Worker): Promise<void> => {
     for (const { id, attemptsMade } of await getQueue(worker).getJobs({ state: "failed" })) {
-      if (attemptsMade !== OPTIONS.maxAttempts) report(id, `has failed after ${attemptsMade} attempts`);
+      if (attemptsMade !== jobs.get(id)?.attempts) report(id, `has failed after ${attemptsMade} attempts`);
       await getQueue(worker).retry(id);
     }
   };
 
   const checkEvent = (event: QueueEvent): void => {
     const job = jobs.get(event.id);
-    const isLast = event.attempt === OPTIONS.maxAttempts;
+    const isLast = event.attempt === job?.attempts;
     const isWrong = event.type === "failed" ? !isLast : event.type === "attempt-failed" && isLast;
     if (job === undefined || (event.type === "completed" && job.token === 0) || isWrong)
       report(event.id, `has the event ${JSON.stringify(event)}`);

@@ -40,7 +40,8 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
 
   const take = async (worker: Worker, queue: Queue<number>): Promise<void> => {
     const { prng, sleep } = worker;
-    const job = await queue.take({ signal: abortAfter(worker, prng.between(0, MAX_WAIT_MS)) });
+    const visibilityTimeoutMs = prng.pick(VISIBILITY_TIMEOUT_MS);
+    const job = await queue.take({ visibilityTimeoutMs, signal: abortAfter(worker, prng.between(0, MAX_WAIT_MS)) });
     const grant = { name: getJobName(job.id), token: job.fencingToken, signal: job.signal };
     grants.granted(worker, grant);
     await use(worker, job, grant);
@@ -59,10 +60,7 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
   return {
     work: async (worker) => {
       const { client, prng } = worker;
-      const queue = client.queue<number>(QUEUE, {
-        visibilityTimeoutMs: prng.pick(VISIBILITY_TIMEOUT_MS),
-        maxAttempts: MAX_ATTEMPTS,
-      });
+      const queue = client.queue<number>(QUEUE, { defaultJobOptions: { attempts: MAX_ATTEMPTS } });
       if (prng.chance(0.05)) await take(worker, client.queue(EMPTY_QUEUE));
       else if (prng.chance(0.5)) await take(worker, queue);
       else {

@@ -19,7 +19,14 @@ export async function repeatTake(context: FeatureContext, worker: Worker, queue:
   const role = { ...writerRole(queue), createSecurity: () => process.environment.security };
   const sender = new Adversary(worker, role, context.report);
   const id = await client.queue(queue).push(data, { removeOnFail: true });
-  const args = { queue, consumer: "repeated", first: 0, count: 1, visibilityTimeoutMs: INTERVAL_MS, maxAttempts: 1 };
+  const args = {
+    queue,
+    consumer: "repeated",
+    first: 0,
+    count: 1,
+    visibilityTimeoutMs: INTERVAL_MS,
+    defaultAttempts: 1,
+  };
   const commands = [encodeCall(queues, { type: "command", name: "take", args })];
   try {
     const session = await sender.openSession();

@@ -35,10 +35,10 @@ export async function checkSlowWorker({ report }: FeatureContext, worker: Worker
   const id = await queue.push(null);
   const network = delayResponses(worker.process.environment, () => DELAY_MS);
   const client = connectWith(worker, { ...CLIENT_GRANT, id: name }, undefined, network);
-  const options = { visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS, maxAttempts: 1 + worker.prng.below(2) };
+  const options = { defaultJobOptions: { attempts: 1 + worker.prng.below(2) } };
   const taken = await client
     .queue(name, options)
-    .take({ signal: abortAfter(worker, WORK_MS) })
+    .take({ visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS, signal: abortAfter(worker, WORK_MS) })
     .catch(() => null);
   await worker.sleep(2 * DELAY_MS);
   await client.close();

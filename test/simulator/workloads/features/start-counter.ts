@@ -23,7 +23,6 @@ class CountedJob {
   rounds = 0;
   attempts = 0;
   failures = 0;
-  stalls = 0;
 }
 
 export class StartCounter {
@@ -34,11 +33,10 @@ export class StartCounter {
   constructor(context: FeatureContext) {
     this.#context = context;
     context.transitions.on((_, emitted) => {
-      for (const { queue, id, type, cause } of emitted) {
+      for (const { queue, id, type } of emitted) {
         const job = this.#getJob(queue, id);
         if (type === "added" || type === "replaced" || type === "retried") job.rounds++;
         if (type === "attempt-failed") job.failures++;
-        if (cause === "stalled") job.stalls++;
       }
     });
   }
@@ -70,12 +68,11 @@ export class StartCounter {
   #count(queue: string, { id, maxAttempts }: Job<unknown>, start: Start): void {
     const job = this.#getJob(queue, id);
     job.attempts = Math.max(job.attempts, maxAttempts);
-    const { starts, rounds, attempts, failures, stalls } = job;
-    // A last attempt that stalls gets one more.
-    const repeats = Math.min(failures, rounds * (attempts - 1) + Math.min(stalls, rounds));
-    const uncounted = starts.filter((one) => one.isDelayed || one.mayBeReleased()).length;
+    const { starts, rounds, attempts, failures } = job;
+    const repeats = Math.min(failures, rounds * (attempts - 1));
+    const uncounted = starts.filter((one) => one.isDelayed || (attempts > 1 && one.mayBeReleased())).length;
     if (starts.push(start) <= rounds + repeats + uncounted) return;
-    const causes = `${failures} failed attempts, ${stalls} stalls, and ${uncounted} delays or closes`;
+    const causes = `${failures} failed attempts and ${uncounted} delays or closes`;
     const detail = `job ${id} of ${queue} with ${rounds * attempts} attempts starts ${starts.length} times, after ${causes}`;
     this.#context.report("starts-bounded", detail);
   }

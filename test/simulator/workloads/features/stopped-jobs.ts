@@ -14,7 +14,7 @@ const ORDERED = { group: "a", ordered: true, backoff: 0 };
 
 /** Checks that hung jobs end, whether or not their functions obey the signal. Needs a cluster without faults. */
 export async function checkStoppedJobs({ report }: FeatureContext, { client, prng }: Worker): Promise<void> {
-  const queue = client.queue(QUEUE, { visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS });
+  const queue = client.queue(QUEUE);
   const ids = await queue.pushBulk([
     { data: "timeout", ...ORDERED, attempts: 2, maxRunMs: MAX_RUN_MS },
     { data: "cancelled", ...ORDERED, attempts: 2 },
@@ -29,7 +29,11 @@ export async function checkStoppedJobs({ report }: FeatureContext, { client, prn
     if (prng.chance(0.5)) signal.addEventListener("abort", () => hung.reject(signal.reason));
     return Promise.all([hung.promise, data === "cancelled" && queue.cancel(id)]);
   };
-  const running = queue.work(run, { concurrency: 1 + prng.below(2), onError: () => {} });
+  const running = queue.work(run, {
+    visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS,
+    concurrency: 1 + prng.below(2),
+    onError: () => {},
+  });
   const toEnd = (error: unknown): unknown => (hasCode(error, "JOB_FAILED") ? error.details["failureCause"] : error);
   const ends = await Promise.all(ids.map((id) => queue.result(id, { timeoutMs: MAX_WAIT_MS }).catch(toEnd)));
   if (ends.join() !== "timeout,cancelled,completed") report("jobs-stop", `hung jobs end with ${ends.join(", ")}`);

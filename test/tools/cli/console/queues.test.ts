@@ -203,7 +203,7 @@ test("jobs counts the reasons of failures, and --reason lists and retries only t
 
 test("counts of the newest jobs say so, and --reason retries all older jobs once, although they fail again", () =>
   withPrompt(async ({ client, run }) => {
-    const mails = client.queue<number>("mails", { maxAttempts: 1 });
+    const mails = client.queue<number>("mails", { defaultJobOptions: { attempts: 1 } });
     const fail = (data: number) => Promise.reject(new Error(`${data < 2_100 ? "old" : "new"} ${data}`));
     mails.work(({ data }) => fail(data), { concurrency: 100, onError() {} });
     await mails.pushBulk(Array.from({ length: 3_200 }, (_, data) => ({ data })));

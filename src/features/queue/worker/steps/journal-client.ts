@@ -103,6 +103,11 @@ export class JournalClient implements JournalAccess {
     this.#statusMs = this.#clock.nowMs();
   }
 
+  /** True once this run has read, started or written a step. */
+  get hasSteps(): boolean {
+    return this.#indexes.size + this.#running.size + this.#writes.length > 0;
+  }
+
   /** True while steps run that a cancellation must not interrupt, because an undo could otherwise overtake them. */
   get defersCancellation(): boolean {
     return this.#hasUndo && this.#running.size + this.#writes.length > 0;

@@ -220,7 +220,7 @@ export class ThreadPool {
     } catch (error) {
       const reached = Atomics.load(stage, 0);
       const canRestart =
-        reached === Stage.sent || (reached === Stage.interrupted && job.canRepeat && !job.signal.aborted);
+        reached === Stage.sent || (reached === Stage.interrupted && job.maxAttempts > 1 && !job.signal.aborted);
       if (idle?.ending.aborted !== true || !canRestart) throw error;
       warn(
         "job-thread-ended",

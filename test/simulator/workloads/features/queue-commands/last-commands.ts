@@ -58,7 +58,7 @@ async function runJob(send: Send, queue: string): Promise<boolean> {
     consumer: CONSUMER,
     first: 0,
     count: 1,
-    maxAttempts: null,
+    defaultAttempts: null,
     visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS,
   };
   const [job] = (await send("take", request)).jobs;

@@ -166,16 +166,16 @@ class Arguments {
         ...timeout,
         first: 0,
         count: 1 + prng.below(2),
-        maxAttempts: prng.pick([1, 2, null, null, null]),
+        defaultAttempts: prng.pick([1, 2, null, null, null]),
         ...this.#some({ labels: ["label", "label"], needsRecords: true, throttle: RATE_LIMIT }),
       }),
-      takeAgain: () => ({ ...this.#attempt(), ...timeout, maxAttempts: prng.pick([1, 2, null]) }),
+      takeAgain: () => ({ ...this.#attempt(), ...timeout, defaultAttempts: prng.pick([1, 2, null]) }),
       giveBack: () => {
         const { queue, consumer } = this.#attempt();
         const waits = this.#list(3, () => this.#forge(prng.below(2), MAX_STEPS - 1));
         const suspension = { waits, messageCount: this.#forge(0, MAX_MESSAGES) };
         const optional = this.#some({ hasStarted: true, delayMs: this.#delay(), isFirst: true }, 0.5);
-        return { queue, consumer, ...optional, ...this.#some({ suspension, isUndone: true }) };
+        return { queue, consumer, ...optional, ...this.#some({ suspension, isUndone: true, isFinal: true }) };
       },
       recordSteps: () => {
         const first = this.#forge(0, 2);

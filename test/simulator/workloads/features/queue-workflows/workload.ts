@@ -21,10 +21,9 @@ import { createProgram, MESSAGE_NAMES } from "./workflow.ts";
 const QUEUE = "workflows";
 /** Few jobs are open or kept, so that snapshots stay small. */
 const MAX_OPEN_JOBS = 8;
+const VISIBILITY_TIMEOUT_MS = 1_000;
 const OPTIONS = {
-  visibilityTimeoutMs: 1_000,
-  maxAttempts: MAX_ATTEMPTS,
-  defaultJobOptions: { removeOnComplete: 2, removeOnFail: 3 },
+  defaultJobOptions: { attempts: MAX_ATTEMPTS, removeOnComplete: 2, removeOnFail: 3 },
 };
 const BACKOFF_MS = 50;
 const MAX_WORK_MS = 1_500;
@@ -132,7 +131,13 @@ export class WorkflowWorkload implements FeatureWorkload {
     const onError = (error: unknown, job: unknown): void => {
       if (job === null) this.#context.report("no-unexpected-error", `a worker of ${worker.name} stops: ${error}`);
     };
-    return getQueue(worker).work(run, { concurrency, backoff: BACKOFF_MS, onError, ...limit });
+    return getQueue(worker).work(run, {
+      visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS,
+      concurrency,
+      backoff: BACKOFF_MS,
+      onError,
+      ...limit,
+    });
   }
 
   async #workForAWhile(worker: Worker): Promise<void> {
