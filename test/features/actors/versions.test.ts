@@ -127,4 +127,27 @@ test("a downgrade that throws fails the call, and saves nothing", async () => {
   assert.is((await cart.add()).euros, 1);
 });
 
+for (const [returned, conversion] of Object.entries<() => unknown>({
+  undefined: () => {},
+  null: () => null,
+  "a number": () => 1,
+  "a promise": () => Promise.reject(new Error("too late")),
+})) {
+  for (const option of ["upgrade", "downgrade"]) {
+    test(`if ${option} returns ${returned}, the call fails with that reason, and the state is kept`, async () => {
+      await using cluster = await testCluster({ nodes: 1 });
+      const cart = cluster.client.actor(first, "a");
+      const old = await start(cluster, first);
+      await cart.add();
+      const broken = await start(cluster, { ...second, [option]: conversion });
+      await old.close();
+      const error = await cart.add().catch((thrown) => thrown);
+      assert.match(`${error.code} ${error.message}`, new RegExp(`^ACTOR_FAILED The .${option}.*returned ${returned}`));
+      await broken.close();
+      await start(cluster, second);
+      assert.equal(await cart.add(), { version: 2, euros: 2 });
+    });
+  }
+}
+
 test.run();

@@ -107,7 +107,7 @@ export const ACTOR_EXECUTOR_MUTANTS: readonly Mutant[] = [
       {
         file: "features/actors/executor/actor-store.ts",
         find: "this.#stored = actor;",
-        replace: "this.#stored = actor && { ...actor, state: this.#savedBytes ?? actor.state };",
+        replace: "this.#stored = actor && { ...actor, state: this.#savedState?.bytes ?? actor.state };",
       },
     ],
   },

@@ -211,8 +211,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/executor/actor-store.ts",
-        find: "this.#isDestroyed = this.#savedBytes === null;",
-        replace: "this.#isDestroyed = this.#savedBytes === null || this.#revision > 0;",
+        find: "this.#isDestroyed = this.#savedState === null;",
+        replace: "this.#isDestroyed = this.#savedState === null || this.#revision > 0;",
       },
     ],
   },
@@ -225,8 +225,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/executor/actor-store.ts",
-        find: "    const state = this.#bytes;",
-        replace: "    const state = this.savedBytes;",
+        find: "const state = { bytes: this.#bytes,",
+        replace: "const state = { bytes: this.savedBytes,",
       },
     ],
   },

@@ -38,6 +38,7 @@ import type { MethodOutcome } from "./call-method.ts";
 import type { AcceptedCalls } from "./call-sequencer.ts";
 import { RowSet } from "./row-set.ts";
 import { encodeState, type LoadOptions, loadActor, writeState } from "./saved-state.ts";
+import { type EncodedState, findDeletedFields } from "./state-fields.ts";
 
 export interface ActorStoreOptions extends LoadOptions {
   /** The fencing token of the actor's slot, see `machine.ts`. */
@@ -101,6 +102,7 @@ export class ActorStore {
   /** The state after the most recent call, saved or not. Null if the next call has to decode it from `#bytes`. */
   #state: object | null = null;
   #bytes: Uint8Array = new Uint8Array();
+  #deletedFields: readonly string[] = [];
   timers: readonly ActorTimer[] = [];
   /** The rows after the most recent call, saved or not. */
   rows = RowSet.EMPTY;
@@ -118,10 +120,10 @@ export class ActorStore {
   #isReplaced = false;
   #revision = 0;
   /** The most recently saved state, which methods that interleave read. Null if the actor has no saved state. */
-  #savedBytes: Uint8Array | null = null;
+  #savedState: EncodedState | null = null;
   /**
-   * The actor as the cluster stores it. The next save is a patch to it. Its state differs from `#savedBytes` if another
-   * version of the actor's type has saved it.
+   * The actor as the cluster stores it. The next save is a patch to it. Its state differs from `#savedState` if another
+   * release has saved it.
    */
   #stored: SavedActor | null = null;
   #hasChanged = false;
@@ -155,7 +157,7 @@ export class ActorStore {
 
   /** The encoded state for a method that interleaves. */
   get savedBytes(): Uint8Array {
-    return this.#savedBytes ?? this.#encodeState(this.#options.definition.state());
+    return this.#savedState?.bytes ?? this.#encodeState(this.#options.definition.state());
   }
 
   /** Whether the unsaved changes are so large that the next call has to wait for the save. */
@@ -170,7 +172,7 @@ export class ActorStore {
       for (const user of joins) this.#joins.set(user, true);
       this.savedRows = rows;
       this.#revision = revision;
-      this.#savedBytes = state;
+      this.#savedState = state;
       this.#stored = actor;
       this.rollBack();
       return joins;
@@ -182,8 +184,9 @@ export class ActorStore {
 
   /** Drops all unsaved changes. Must not be called during a save, or while a method that can change the state runs. */
   rollBack(): void {
-    this.#isDestroyed = this.#savedBytes === null;
-    this.#bytes = this.#savedBytes ?? this.#bytes;
+    this.#isDestroyed = this.#savedState === null;
+    this.#bytes = this.#savedState?.bytes ?? this.#bytes;
+    this.#deletedFields = this.#savedState?.deletedFields ?? [];
     this.#state = null;
     this.timers = this.#stored?.timers ?? [];
     this.rows = this.savedRows;
@@ -217,6 +220,8 @@ export class ActorStore {
     const hasChanged = mustSave || hasEffects || !isSameBytes(bytes, this.#bytes);
     if (hasChanged && call.isOvertaken) throw overtakenError();
     if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, MAX_RESULT_BYTES);
+    if (effects.isDestroyed) this.#deletedFields = [];
+    else if (hasChanged) this.#deletedFields = findDeletedFields(this.#options.definition, state, this.#deletedFields);
     this.#bytes = bytes;
     this.timers = effects.timers;
     this.#commitRows(effects);
@@ -385,7 +390,7 @@ export class ActorStore {
 
   async #save(ended: readonly PositionedResponse[]): Promise<void> {
     const { definition, name, token, environment, machine } = this.#options;
-    const state = this.#bytes;
+    const state = { bytes: this.#bytes, deletedFields: this.#deletedFields };
     const { rows } = this;
     const results = ended.flatMap(({ call, response }) => {
       if (call === null || response.type !== "done" || !response.isSaved) return [];
@@ -420,7 +425,7 @@ export class ActorStore {
     for (let unknown: unknown = null; ; ) {
       try {
         this.#revision = await machine().save(request);
-        this.#savedBytes = actor === null ? null : state;
+        this.#savedState = actor === null ? null : state;
         this.savedRows = rows;
         this.savedSequence = ended.at(-1)?.sequence ?? this.savedSequence;
         this.#stored = actor && toSaved(actor, { revision: this.#revision, saveId });

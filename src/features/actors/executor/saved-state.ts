@@ -4,8 +4,9 @@
  */
 
 import type { CallOptions } from "../../../client/options.ts";
+import { isObject } from "../../../platform/codec/plain-value.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
-import { ConclaveError, messageOf } from "../../../platform/errors.ts";
+import { ConclaveError, checkSize, messageOf } from "../../../platform/errors.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
 import { formatStack } from "../../../platform/stack.ts";
@@ -15,6 +16,7 @@ import { type ActorContent, MAX_STATE_BYTES, type SavedActor } from "../machine/
 import type { ActorAccess } from "../messages.ts";
 import { encode } from "./encode.ts";
 import { RowSet } from "./row-set.ts";
+import { addNewFields, type EncodedState, packState, unpackState } from "./state-fields.ts";
 
 type SavedState = Omit<ActorContent, "timers" | "rowCount">;
 
@@ -30,7 +32,7 @@ export interface LoadedActor {
   /** Null if the actor has saved nothing. */
   readonly actor: SavedActor | null;
   /** Its encoded state for the version of this process. */
-  readonly state: Uint8Array | null;
+  readonly state: EncodedState | null;
   readonly revision: number;
   readonly rows: RowSet;
   /** The users whose joins are saved. */
@@ -46,7 +48,7 @@ export async function loadActor(options: LoadOptions): Promise<LoadedActor> {
   for (;;) {
     const { actor, revision, joinCount } = await read(options, (call) => machine().load({ name }, call));
     // Comes first, so that an actor that this process can't read does not load its rows again for each call.
-    const state = actor && readState(options.definition, name, actor);
+    const state = actor && readState(options.definition, name, actor, options.environment.warn);
     const rows = actor === null || actor.rowCount === 0 ? RowSet.EMPTY : await loadRows(options, actor);
     if (rows !== null) return { actor, state, revision, rows, joins: await loadJoins(options, joinCount) };
   }
@@ -84,13 +86,21 @@ const read = <T>({ environment, lease: signal }: LoadOptions, query: (call: Call
 /** @throws ConclaveError `TOO_LARGE` */
 export const encodeState = (name: string, state: object): Uint8Array => encode("state", state, MAX_STATE_BYTES, name);
 
-/** Returns the encoded state for the version of this process. @throws ConclaveError `MACHINE_MISSING` */
-export function readState({ version = 1, upgrade }: AnyActor, name: string, saved: SavedState): Uint8Array {
-  if (saved.version === version) return saved.state;
-  if (saved.version === version + 1 && saved.previous !== undefined) return saved.previous;
+/**
+ * Returns the state for the version of this process, with the new fields of its `state()`.
+ *
+ * @throws ConclaveError `MACHINE_MISSING`; `ACTOR_FAILED` if `upgrade` fails
+ */
+export function readState(definition: AnyActor, name: string, saved: SavedState, report = warn): EncodedState {
+  const { version = 1, upgrade } = definition;
+  if (saved.version === version) return withNewFields(definition, saved.state);
+  if (saved.version === version + 1 && saved.previous !== undefined) return withNewFields(definition, saved.previous);
   if (saved.version < version && upgrade !== undefined) {
-    const state = upgrade(decodeState(saved.state) as never, saved.version);
-    return encodeState(name, state);
+    const upgraded = convert(definition, "upgrade", report, () => {
+      const { state, deletedFields } = unpackState(saved.state);
+      return packState({ bytes: encodeConverted(name, upgrade(state as never, saved.version)), deletedFields });
+    });
+    return withNewFields(definition, upgraded);
   }
   const back = `give this code the version ${saved.version + 1} and an \`upgrade\` that converts the state back`;
   const remedy = saved.version < version ? "Add an `upgrade`" : `Start version ${saved.version} again, or ${back}`;
@@ -98,23 +108,58 @@ export function readState({ version = 1, upgrade }: AnyActor, name: string, save
   throw new ConclaveError("MACHINE_MISSING", `${why}. The state is kept. ${remedy}.`);
 }
 
+function withNewFields(definition: AnyActor, stored: Uint8Array): EncodedState {
+  const { state, bytes, deletedFields } = unpackState(stored);
+  if (!addNewFields(definition, state, deletedFields)) return { bytes, deletedFields };
+  // Has no limit, so that a method can still shrink a state that the new fields have made too large.
+  return { bytes: encode("state", state, Number.POSITIVE_INFINITY), deletedFields };
+}
+
 /**
  * Returns what a save stores: the encoded state, and its copy for the previous version if there is a `downgrade`.
  *
- * @throws ConclaveError `ACTOR_FAILED` if `downgrade` fails
+ * @throws ConclaveError `TOO_LARGE`; `ACTOR_FAILED` if `downgrade` fails
  */
-export function writeState(definition: AnyActor, name: string, state: Uint8Array, report = warn): SavedState {
+export function writeState(definition: AnyActor, name: string, encoded: EncodedState, report = warn): SavedState {
   const { version = 1, downgrade } = definition;
+  const pack = (bytes: Uint8Array): Uint8Array => {
+    const stored = packState({ ...encoded, bytes });
+    checkSize(`state of "${name}"`, stored.byteLength, MAX_STATE_BYTES);
+    return stored;
+  };
+  const state = pack(encoded.bytes);
   if (downgrade === undefined) return { version, state };
+  const previous = convert(definition, "downgrade", report, () =>
+    pack(encodeConverted(name, downgrade(decodeState(encoded.bytes) as never))),
+  );
+  return { version, state, previous };
+}
+
+/** Runs a conversion. Its failure also causes a warning, because a scheduled call has no caller that gets the error. */
+function convert(
+  { name }: AnyActor,
+  option: "upgrade" | "downgrade",
+  report: typeof warn,
+  run: () => Uint8Array,
+): Uint8Array {
   try {
-    const previous = downgrade(decodeState(state) as never);
-    if (typeof previous !== "object" || previous === null) throw new TypeError("it has to return a state");
-    return { version, state, previous: encodeState(name, previous) };
+    return run();
   } catch (cause) {
-    const message = `The \`downgrade\` of "${definition.name}" has failed, so nothing was saved: ${messageOf(cause)}`;
-    report("downgrade-failed", message, formatStack(cause));
+    const message = `The \`${option}\` of "${name}" has failed, so nothing was saved: ${messageOf(cause)}`;
+    report(`${option}-failed`, message, formatStack(cause));
     throw new ConclaveError("ACTOR_FAILED", message, { cause });
   }
+}
+
+/** Encodes the result of `upgrade` or `downgrade`. @throws TypeError if it is not a state */
+function encodeConverted(name: string, state: unknown): Uint8Array {
+  if (state instanceof Promise) {
+    state.catch(() => {}); // An unhandled rejection would end the process.
+    throw new TypeError("it returned a promise. Return the converted state, without `async`.");
+  }
+  if (isObject(state)) return encodeState(name, state);
+  const found = state === undefined || state === null ? state : `a ${typeof state}`;
+  throw new TypeError(`it returned ${found}. Return the converted state, which must be an object.`);
 }
 
 /** Warns that a new version without a `downgrade` converts its actors irreversibly, so that there is no rollback. */

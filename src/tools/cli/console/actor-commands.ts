@@ -6,6 +6,7 @@
 import { inspect } from "node:util";
 import type { ActorProcess, SetAsideCall } from "../../../features/actors/caller/status.ts";
 import type { AnyActor } from "../../../features/actors/definition.ts";
+import { unpackState } from "../../../features/actors/executor/state-fields.ts";
 import { actors, type ExecutorRequest } from "../../../features/actors/machine/machine.ts";
 import { MAX_LOADED_BYTES, unpackRows } from "../../../features/actors/machine/pages.ts";
 import { type SavedActor, SLOTS, splitName } from "../../../features/actors/machine/state.ts";
@@ -228,7 +229,7 @@ const show = listingCommand({
   read: async ({ words: [name = ""] }, context) => {
     const actor = await readActor(name, context);
     const { version, timers, rowCount } = actor;
-    const state = decodeState(actor.state);
+    const { state } = unpackState(actor.state);
     const stateText = { text: inspect(state, { depth: 8, maxStringLength: MAX_TEXT_LENGTH }), hasLines: true };
     const scheduled = timers.map(({ id, method, atMs, failures }) => ({ id, method, atMs, failures }));
     const tables: Table[] = [

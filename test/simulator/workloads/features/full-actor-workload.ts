@@ -92,7 +92,7 @@ export const createFullActorWorkload: CreateFeatureWorkload = ({ report, count }
       const name = `room/${SHARED}`;
       const { actor } = await client.machine(actors).load({ name });
       const { calls } =
-        actor === null ? room.state() : (decodeState(readState(room, name, actor)) as { calls: number[] });
+        actor === null ? room.state() : (decodeState(readState(room, name, actor).bytes) as { calls: number[] });
       if (new Set(calls).size < calls.length) report("actors-exact", `a call has taken effect twice: ${calls}`);
       for (const [call, position] of positions) {
         const found = calls.indexOf(call);
