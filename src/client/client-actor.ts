@@ -127,6 +127,7 @@ export class ClientActor implements StateMachineClient {
       environment,
       cluster: options.cluster ?? ANY_CLUSTER,
       name: CLIENT_ACTOR,
+      quotaBytes: options.offeredQuotaBytes,
       onConnectFailed: (url, closing) => {
         if (closing.code === CloseCode.secretExpired && closing.reason === REVOKED) this.leases.loseAll(REVOKED);
         this.#leaderTracker.linkFailed(url, closing);

@@ -62,7 +62,7 @@ class Command extends Request {
    * Settles the call with the cluster's response. "gap" means that earlier commands have not been applied yet. This
    * command then stays open, and is sent again after them.
    */
-  settle(outcome: Outcome): void {
+  settle(outcome: Outcome, quotaNote?: string): void {
     switch (outcome.type) {
       case "applied":
         this.#applied(outcome.result);
@@ -71,7 +71,7 @@ class Command extends Request {
         this.reject(unknownOutcome("its result is no longer kept"));
         break;
       case "over-quota":
-        this.reject(quotaExceeded(outcome));
+        this.reject(quotaExceeded(outcome, quotaNote));
         break;
       case "failed":
         this.reject(machineFailed(this.bytes));
@@ -198,14 +198,15 @@ export class Commands {
       ...traceparentsOf(batch),
     });
     try {
-      const { index, outcomes } = await attempt.ask({ type: "commands", batch: bytes, ...(isUrgent && { isUrgent }) });
+      const response = await attempt.ask({ type: "commands", batch: bytes, ...(isUrgent && { isUrgent }) });
+      const { index, outcomes, quotaNote } = response;
       if (outcomes.length !== batch.length) throw invalidResponse();
       for (const { trace } of batch) if (trace !== null) trace.index = index;
       lastSeen.advanceFromLeader(index, seenBefore);
       // Each response that shows progress resets the default timeouts. In a large burst, later commands would
       // otherwise time out with `UNKNOWN_OUTCOME` while they only wait for their turn.
       if (outcomes[0]?.type !== "gap") this.#calls.postpone();
-      for (const [i, outcome] of outcomes.entries()) batch[i]?.settle(outcome);
+      for (const [i, outcome] of outcomes.entries()) batch[i]?.settle(outcome, quotaNote);
     } catch (error) {
       if (!hasCode(error, "SESSION_EXPIRED")) throw error;
       if (!attempt.hasEnded) this.#leaveSession(attempt);

@@ -72,14 +72,15 @@ export function checkBytes(name: string, bytes: unknown): void {
   if (!(bytes instanceof Uint8Array)) throw invalidArgument(`The ${name} must be a Uint8Array.`);
 }
 
-/** The error of a command that would exceed the quota. */
-export function quotaExceeded({ machine, name, isDisk }: QuotaOwner): ConclaveError {
+/** The error of a command that would exceed the quota. @param note the leader's explanation of the memory quota */
+export function quotaExceeded({ machine, name, isDisk }: QuotaOwner, note?: string): ConclaveError {
   const message = `The ${isDisk ? "disk quota" : "quota"} of the cluster has no capacity for more data of ${describeOwner({ machine, name })}.`;
   const details = { machine, name, quota: isDisk ? "disk" : "memory" };
   const remedy =
     (isDisk ? DISK_QUOTA_REMEDY : QUOTA_REMEDY) +
     (machine === "queues" ? ` ${FOLLOW_UP_REMEDY} ${KEPT_JOBS_REMEDY}` : "");
-  return new ConclaveError("QUOTA_EXCEEDED", `${message} Nothing was changed. ${remedy}`, { details });
+  const reason = isDisk || note === undefined ? "" : ` ${note}`;
+  return new ConclaveError("QUOTA_EXCEEDED", `${message} Nothing was changed.${reason} ${remedy}`, { details });
 }
 
 /** Returns the error of a command that has thrown. Nodes do not send the reason, because it can differ between them. */

@@ -23,6 +23,8 @@ export interface ConnectOptions {
   readonly ownNode?: string;
   /** @internal The longest delay before the next attempt to connect. */
   readonly maxRedialMs?: number;
+  /** @internal The largest quota that this process can hold, if it can take a shared node over. */
+  readonly offeredQuotaBytes?: number | undefined;
   /** @internal The default timeout, whether or not the client has reached the cluster. */
   readonly defaultTimeoutMs?: number;
   /** @internal Explains a timeout, in place of the list of addresses that were tried. */

@@ -20,6 +20,7 @@ export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
   directories: "string[]?",
   ownNode: "string?",
   maxRedialMs: "number?",
+  offeredQuotaBytes: "number?",
   defaultTimeoutMs: "number?",
   explainTimeout: "function?",
   explainBusy: "function?",

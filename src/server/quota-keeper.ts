@@ -3,11 +3,16 @@
  * before that quota or the disk quota is reached. When a node connects, it names the largest quota that it can hold,
  * and the leader proposes the lowest of these values. As long as the value of any member is unknown, the leader can
  * lower the quota, but does not raise it.
+ *
+ * A shared node is the only member, but every process that has called `join` can take it over. The clients of these
+ * processes name their quotas in the same way.
  */
 
 import { WARNING_SHARE } from "../machine/index.ts";
 import { MIN_QUOTA_BYTES } from "../platform/limits.ts";
+import { hasRight } from "../platform/security/rights.ts";
 import { getConfiguration } from "../raft/index.ts";
+import type { Peer } from "../transport/mailbox/index.ts";
 import type { EntryData } from "../transport/protocol/entry.ts";
 import type { Applied, QuotaOwner } from "../transport/protocol/outcome.ts";
 import type { NodeContext } from "./context.ts";
@@ -25,6 +30,17 @@ const MEMORY_PER_QUOTA = 4;
  * `quota-nearly-used` and `quota-has-capacity` do not keep alternating.
  */
 const RELIEF_FACTOR = 0.85;
+/**
+ * A process that could run a shared node still counts for this long after it has left. Otherwise the state could
+ * outgrow that process while it restarts.
+ */
+const RETURN_MS = 60_000;
+
+/** The largest quota that a process can hold if it takes a shared node over. */
+interface ProcessOffer {
+  readonly name: string;
+  readonly bytes: number;
+}
 
 /** Returns the quota that a node can hold; undefined if its memory has no limit. */
 export function getDefaultQuota(memoryBytes = Number.POSITIVE_INFINITY): number | undefined {
@@ -41,6 +57,11 @@ export class QuotaKeeper {
    * back with the same memory.
    */
   #offers = new Map<string, number>();
+  /** The offers of the processes that are connected to a shared node, or were within `RETURN_MS`. */
+  readonly #processOffers = new Set<ProcessOffer>();
+  readonly #connected = new Map<Peer, ProcessOffer>();
+  /** True for `RETURN_MS` after a takeover, because only the previous node knew the processes that have just left. */
+  #mayLackOffers: boolean;
   /** The quota that this leader has most recently proposed. It might not be applied yet. */
   #proposed: number | null = null;
   readonly #memoryWarning = new QuotaWarning();
@@ -48,6 +69,45 @@ export class QuotaKeeper {
 
   constructor(context: NodeContext) {
     this.#context = context;
+    this.#mayLackOffers = context.isTakeover === true;
+    if (this.#mayLackOffers) this.#afterReturnTime(() => (this.#mayLackOffers = false));
+  }
+
+  /** Records the offer of a client, if its process can take this node over. */
+  handleClient(peer: Peer): void {
+    const { quotaBytes, processName: name = "without a name" } = peer.hello;
+    if (this.#context.getSharedNode === undefined || quotaBytes === undefined) return;
+    if (!hasRight(peer.identity, "node") || this.#connected.has(peer)) return;
+    const offer = { name, bytes: Math.max(quotaBytes, MIN_QUOTA_BYTES) };
+    this.#connected.set(peer, offer);
+    this.#processOffers.add(offer);
+  }
+
+  handleLinkLost(peer: Peer): void {
+    const offer = this.#connected.get(peer);
+    if (offer === undefined) return;
+    this.#connected.delete(peer);
+    this.#afterReturnTime(() => this.#processOffers.delete(offer));
+  }
+
+  #afterReturnTime(forget: () => void): void {
+    this.#context.timers.setTimer(RETURN_MS, () => {
+      forget();
+      this.#context.requestMaintenance();
+    });
+  }
+
+  /** Returns a sentence for `QUOTA_EXCEEDED` that says which process limits the quota of a shared node. */
+  explain(): string | undefined {
+    const isLimit = ({ bytes }: ProcessOffer): boolean => bytes <= this.#context.replicated.quotaBytes;
+    const connected = [...this.#connected.values()].find(isLimit);
+    if (connected !== undefined) {
+      return `The quota is the lowest of all processes that call \`join\`, which is that of the process "${connected.name}".`;
+    }
+    const left = [...this.#processOffers].find(isLimit);
+    if (left === undefined && !this.#mayLackOffers) return undefined;
+    const limiter = left === undefined ? "a process that has left" : `the process "${left.name}", which has left`;
+    return `The quota is that of ${limiter}. It rises within ${RETURN_MS / 1_000} s, unless such a process returns.`;
   }
 
   /**
@@ -74,8 +134,10 @@ export class QuotaKeeper {
   getDue(): EntryData | null {
     const { raft, replicated } = this.#context;
     const current = this.#proposed ?? replicated.quotaBytes;
-    const lowest = Math.min(...this.#offers.values());
-    const canRaise = this.#offers.size === getConfiguration(raft).members.length && Number.isFinite(lowest);
+    let lowest = Math.min(...this.#offers.values());
+    for (const { bytes } of this.#processOffers) lowest = Math.min(lowest, bytes);
+    const hasAllOffers = this.#offers.size === getConfiguration(raft).members.length && !this.#mayLackOffers;
+    const canRaise = hasAllOffers && Number.isFinite(lowest);
     if (lowest === current || (lowest > current && !canRaise)) return null;
     this.#proposed = lowest;
     return { type: "set-quota", bytes: lowest, canRaise };

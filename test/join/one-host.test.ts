@@ -515,6 +515,19 @@ test("the client of the command line runs the node only while no program does, a
   assert.equal([(await client.get("greeting", LONG_TIMEOUT))?.value, second.isLeader], ["hello", true]);
 });
 
+test("a takeover keeps the quota of the smallest process, which has just left", async () => {
+  const [dataDir, quotaBytes] = [createFolder(), 8 * 1024 * 1024];
+  await using first = await joinSeparately(dataDir);
+  await using small = await joinSeparately(dataDir, { quotaBytes });
+  await until(() => first.status().quotaBytes === quotaBytes);
+  await first.close();
+  await until(() => small.isLeader);
+  await using large = await joinSeparately(dataDir);
+  await small.close();
+  await large.client.put("greeting", "hello", LONG_TIMEOUT);
+  assert.match(JSON.stringify(await large.client.cluster.status()), `"quotaBytes":${quotaBytes},`);
+});
+
 test("the owner of a deleted folder does not release the lock of the next one", async () => {
   const folder = createFolder();
   const old = await lockFolder(folder);

@@ -7,7 +7,7 @@ import { environmentOf } from "../../join/environment.ts";
 import { gatewaySecurityOf, withoutGateway } from "../../join/gateway.ts";
 import type { EmbeddedNodeOptions } from "../../join/node-interface.ts";
 import { checkNodePort } from "../../join/node-port.ts";
-import { clientOptionsOf, type FollowOptions, type JoinOptions } from "../../join/options.ts";
+import type { FollowOptions, JoinOptions } from "../../join/options.ts";
 import type { StorageOptions } from "../../join/storage.ts";
 import { followNode } from "../../join/takeover/client.ts";
 import {
@@ -15,6 +15,7 @@ import {
   describeSharedNode,
   NODE_ID,
   noDataError,
+  sharedClientOptionsOf,
   sharedConfigOf,
   withRemedy,
 } from "../../join/takeover/node.ts";
@@ -75,9 +76,10 @@ export async function joinPostgres(
   const participant = new Participant<StorageOptions, HeldDatabaseLock>({
     lock,
     environment: { ...environment, network: lock.network },
-    clientOptions: { ...clientOptionsOf(options, config), maxRedialMs: MAX_REDIAL_MS },
+    clientOptions: { ...sharedClientOptionsOf(options, config, environment), maxRedialMs: MAX_REDIAL_MS },
     outbox: new OutboxTable(tables),
-    starterOf: () => nodeStarter({ tables, options, config: { ...config, cluster }, environment, readSecret, direct }),
+    starterOf: (_, isTakeover) =>
+      nodeStarter({ tables, options, config: { ...config, cluster }, environment, readSecret, direct, isTakeover }),
   });
   lock.getSeenIndex = () => Client.getLastSeenIndex(participant.client);
   return participant.join({ ...given, port: direct?.port }, security);
@@ -169,10 +171,19 @@ interface NodeParts {
   readonly environment: Environment;
   readonly readSecret: NonNullable<EmbeddedNodeOptions["readSecret"]>;
   readonly direct: DirectPort | null;
+  readonly isTakeover: boolean;
 }
 
 const nodeStarter =
-  ({ tables, options: given, config, environment, readSecret, direct }: NodeParts): StartNode<HeldDatabaseLock> =>
+  ({
+    tables,
+    options: given,
+    config,
+    environment,
+    readSecret,
+    direct,
+    isTakeover,
+  }: NodeParts): StartNode<HeldDatabaseLock> =>
   async (report, held) => {
     const { schema } = tables;
     const { epoch } = held;
@@ -201,7 +212,7 @@ const nodeStarter =
     const sharedNode = describeSharedNode(`${tables.driver.data.name}, schema ${schema}`, environment);
     const node = await startEmbeddedNode(shapeOf(tables), {
       options: { ...ofNode, ...ofHolder },
-      hooks: { port: direct?.port ?? 0, downtime, sharedNode },
+      hooks: { port: direct?.port ?? 0, downtime, sharedNode, isTakeover },
       config,
       environment,
       readSecret,

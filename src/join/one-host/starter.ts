@@ -21,7 +21,7 @@ const LOCK_ATTEMPTS = 50;
 const LOCK_RETRY_MS = 20;
 
 export const nodeStarter =
-  (folder: HostFolder, given: OneHostOptions): StartNode<HeldFolder> =>
+  (folder: HostFolder, given: OneHostOptions, isTakeover: boolean): StartNode<HeldFolder> =>
   async (report, { secret, sockets, onOffer }) => {
     const remedy = `Stop all processes, move ${folder.path} aside, and pass a backup as the option \`restore\` of join.`;
     const onFatal = (error: ConclaveError): void => report(withRemedy(error, remedy));
@@ -40,6 +40,7 @@ export const nodeStarter =
     const hooks = {
       downtime: { hostId: folder.id, idleMs: 0 },
       sharedNode: describeSharedNode(folder.path, environment),
+      isTakeover,
     };
     for (let attempt = 1; ; attempt++) {
       try {

@@ -55,7 +55,10 @@ export interface Hello {
   readonly clusterId: string | null;
   /** The term and the last entry with which a node has started; null for other processes. */
   readonly watermark: Watermark | null;
-  /** The largest quota that a node can hold, see `server/quota-keeper.ts`. Missing if it has no limit. */
+  /**
+   * The largest quota that a node can hold, or a client whose process can take a shared node over. Missing if it has no
+   * limit. See `server/quota-keeper.ts`.
+   */
   readonly quotaBytes?: number;
   /** Where a replica runs. Missing for all processes without the option `discover`. */
   readonly place?: Place;

@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
+import { ByteWriter, decodeAll } from "../../../src/platform/codec/bytes.ts";
 import {
   decodeClientBatch,
   decodeEntryData,
@@ -13,7 +13,7 @@ import {
   stampTimes,
   timesOf,
 } from "../../../src/transport/protocol/entry.ts";
-import { decodeOutcomes, type Outcome, writeOutcomes } from "../../../src/transport/protocol/outcome.ts";
+import { type Outcome, readOutcomes, writeOutcomes } from "../../../src/transport/protocol/outcome.ts";
 import {
   assertHandlesRandomBytes,
   assertInvalid,
@@ -25,6 +25,7 @@ import { runs, suite } from "../../support/suite.ts";
 
 const test = suite("protocol: entries");
 
+const decodeOutcomes = (bytes: Uint8Array): Outcome[] => decodeAll(bytes, readOutcomes);
 const encodeOutcomes = (outcomes: readonly Outcome[]): Uint8Array => writeOutcomes(new ByteWriter(), outcomes).finish();
 
 const bytes = fc.uint8Array({ maxLength: 30 });
