@@ -159,10 +159,12 @@ async function resetProject(): Promise<string> {
   return project;
 }
 
+const productionOf = (project: string) => ({ NODE_ENV: "production", DATA_DIR: path.join(project, ".conclave") });
+
 /** Starts a process of the guide's application. */
 async function startApplication(project: string) {
   const [port] = await freePorts(1);
-  const running = start(process.execPath, ["dist/main.js"], project, { NODE_ENV: "production", PORT: `${port}` });
+  const running = start(process.execPath, ["dist/main.js"], project, { ...productionOf(project), PORT: `${port}` });
   const url = `http://127.0.0.1:${port}`;
   const get = (route: string): Promise<Response> => fetch(`${url}/${route}`);
   await running.text(/successfully started/);
@@ -224,7 +226,7 @@ async function startAsProcessOne(main: string) {
   const project = await resetProject();
   writeFiles(project, { "main.js": main });
   const [nodePort] = await freePorts(1);
-  const env = { NODE_ENV: "production", NODE_URL: `ws://127.0.0.1:${nodePort}` };
+  const env = { ...productionOf(project), NODE_URL: `ws://127.0.0.1:${nodePort}` };
   const running = start("unshare", [...UNSHARE, process.execPath, "main.js"], project, env);
   const { pid } = running;
   return {
@@ -245,9 +247,10 @@ async function checkStop(source: string, code = 0): Promise<void> {
 const asProcessOne = (name: string, body: () => Promise<void>): void =>
   test.skipIf(NO_UNSHARE).slow(`as process 1, ${name}`, body, LONG);
 const STOPS = "NestJS finishes its job and ends at SIGTERM";
+const ONE_HOST = "join({ oneHost: true, dataDir: process.env.DATA_DIR })";
 const PEERS = 'join({ id: "a", peers: { a: url }, dataDir: ".conclave" })';
 
-asProcessOne(`${STOPS}, on one host`, () => checkStop("() => join({ oneHost: true })"));
+asProcessOne(`${STOPS}, on one host`, () => checkStop(`() => ${ONE_HOST}`));
 asProcessOne(`${STOPS}, with peers`, () => checkStop(`() => ${PEERS}`));
 asProcessOne(`${STOPS}, as a replica`, () =>
   checkStop('() => join({ discover: [url], url, dataDir: ".conclave", claim: () => true })'),
@@ -257,7 +260,7 @@ asProcessOne(`${STOPS}, with PostgreSQL`, async () => {
   await checkStop(`() => join({ storage: require("conclave/postgres").postgres("${database.url}") })`);
 });
 
-for (const joining of ["join({ oneHost: true })", PEERS]) {
+for (const joining of [ONE_HOST, PEERS]) {
   asProcessOne(`${STOPS}, although it never closes its own ${joining}`, () =>
     checkStop(`${joining}.then((node) => node.client)`, 143),
   );
@@ -265,7 +268,7 @@ for (const joining of ["join({ oneHost: true })", PEERS]) {
 
 asProcessOne("a program without a listener ignores SIGTERM, as it does without a node", async () => {
   const { running } = await startAsProcessOne(`
-    require("conclave").join({ oneHost: true }).then(async (node) => {
+    require("conclave").${ONE_HOST}.then(async (node) => {
       process.kill(1);
       await node.client.put("still", "running");
       await node.close();

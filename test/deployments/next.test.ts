@@ -84,7 +84,8 @@ async function resetProject(): Promise<string> {
 
 async function serve(project: string, args: readonly string[]) {
   const [port = 0] = await freePorts(1);
-  const running = start(process.execPath, args, project, { ...ENV, PORT: `${port}` });
+  const env = { ...ENV, PORT: `${port}`, DATA_DIR: path.join(project, ".conclave") };
+  const running = start(process.execPath, args, project, env);
   await running.text(/Ready in/);
   return { port, running };
 }

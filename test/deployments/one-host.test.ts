@@ -27,7 +27,7 @@ const APP = `
   import { setTimeout as sleep } from "node:timers/promises";
   import { join } from "conclave";
 
-  const node = await join({ oneHost: true });
+  const node = await join({ oneHost: true, dataDir: process.cwd() + "/.conclave" });
   const server = createServer(async (request, response) => {
     const [method, ...args] = await json(request);
     const call = async () => (method === "who" ? [process.pid, node.isLeader] : node.client[method](...args));

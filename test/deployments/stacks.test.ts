@@ -247,7 +247,8 @@ testInBrowser("with Next.js in production, pages connect below app/[locale]", as
   const project = await createProject(NEXT);
   const build = start(process.execPath, [binOf(project.folder, "next"), "build"], project.folder, ENV);
   assert.equal([(await build.exited).code, build.errors], [0, ""], build.output + build.errors);
-  const server = await serve(project, process.execPath, ["next-server.ts"], { NODE_ENV: "production" });
+  const env = { NODE_ENV: "production", DATA_DIR: path.join(project.folder, ".conclave") };
+  const server = await serve(project, process.execPath, ["next-server.ts"], env);
   const users = await Users.join(browser, `http://localhost:${project.port}/en`);
   await users.changeRoom();
   await users.stop(server);

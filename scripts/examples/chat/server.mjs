@@ -1,12 +1,12 @@
 /**
  * A chat with logins and private rooms, on port 7301: `npm run chat`
- * Start it again with another PORT, and both servers show the same rooms. The data is in .conclave.
+ * Start it again with another PORT, and both servers show the same rooms. The data is in DATA_DIR, or in .conclave.
  *
  * The server checks passwords and creates access tokens, in routes.mjs. With a token, a page calls the actors in room.mjs
  * and user.mjs directly. Read room.mjs first, and then page/room.mjs.
  *
  * Behind a proxy with TLS, set PROXIES to the IP address of the proxy, and HOST to an address that the proxy can reach.
- * For several hosts, replace only the option `oneHost`: see src/guides/how-to/run-behind-a-load-balancer.md.
+ * For several hosts, replace only `oneHost` and `dataDir`: see src/guides/how-to/run-behind-a-load-balancer.md.
  */
 
 import { createServer } from "node:http";
@@ -15,10 +15,10 @@ import { room } from "./room.mjs";
 import { respond } from "./routes.mjs";
 import { user } from "./user.mjs";
 
-const { PORT = "7301", HOST = "127.0.0.1", PROXIES } = process.env;
+const { PORT = "7301", HOST = "127.0.0.1", PROXIES, DATA_DIR } = process.env;
 const proxies = PROXIES?.split(",") ?? [];
 const server = createServer();
-const node = await join({ server, proxies, actors: [room, user], oneHost: true });
+const node = await join({ server, proxies, actors: [room, user], oneHost: true, dataDir: DATA_DIR });
 
 server.on("request", async (request, response) => {
   if (node.handleRequest(request, response)) return;

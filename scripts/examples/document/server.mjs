@@ -1,6 +1,6 @@
 /**
  * A text that several people edit in their browsers, with live cursors, on port 7401: `npm run document`
- * Start it again with another PORT, and both servers show the same text. The data is in .conclave.
+ * Start it again with another PORT, and both servers show the same text. The data is in DATA_DIR, or in .conclave.
  *
  * Yjs merges the edits, and Conclave stores and delivers them. Read document.mjs first, and then page/main.mjs.
  * Every visitor can edit. For logins and for a proxy, see chat/server.mjs.
@@ -24,7 +24,7 @@ const GRANT = { allow: { actors: ["document/notes"] }, expiresInMs: 600_000 };
 
 const port = Number(process.env.PORT ?? 7401);
 const server = createServer();
-const node = await join({ server, actors: [document], oneHost: true });
+const node = await join({ server, actors: [document], oneHost: true, dataDir: process.env.DATA_DIR });
 
 server.on("request", (request, response) => {
   const subject = request.socket.remoteAddress; // Limits apply per subject, so a visitor must not choose it.

@@ -35,7 +35,7 @@ import { registerProcess } from "./processes.ts";
 import { isOffered, requestSecret, type SecretOffer } from "./secret-exchange.ts";
 import { type HolderSockets, removeOldSockets, socketsOf } from "./sockets.ts";
 
-const FOLDER = "one-host";
+export const FOLDER = "one-host";
 /** The interval at which a process polls the file `address` while the holder of the lock starts its node. */
 const ADDRESS_POLL_MS = 10;
 const OTHER_USERS = 0o077;

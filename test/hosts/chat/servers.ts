@@ -76,7 +76,7 @@ export class Servers {
         .replace("../../../src/index.ts", "conclave")
         .replace("../../../src/client.ts", "conclave/client")
         .replace("../../../dist", "node_modules/conclave/dist");
-    const server = read("server.mjs").replace("oneHost: true", this.#findOptions());
+    const server = read("server.mjs").replace("oneHost: true, dataDir: DATA_DIR", this.#findOptions());
     writeFiles(folder, {
       "server.mjs": `import { postgres } from "conclave/postgres";\n${server}${PRINT_STATUS}`,
       "room.mjs": read("room.mjs"),
@@ -186,6 +186,7 @@ export class Servers {
     const host = this.#hostOf(slot);
     const env = {
       NODE_ENV: "production",
+      DATA_DIR: path.join(this.#cwdOf(slot), ".conclave"),
       CONCLAVE_SECRET: this.secret,
       PROXIES: this.#site.proxy.address,
       HOST: "0.0.0.0",
