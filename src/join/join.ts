@@ -2,16 +2,19 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { type Client, connect, type NodeStatus } from "../client.ts";
+import { connect, type NodeStatus } from "../client.ts";
+import { Client } from "../features/client.ts";
 import { nameCaller, nameCallers } from "../platform/caller.ts";
 import { type Config, portOf } from "../platform/config/index.ts";
-import type { ConclaveError } from "../platform/errors.ts";
+import { ConclaveError, hasCode } from "../platform/errors.ts";
 import { bindCallbacks, withoutContext } from "../platform/runtime/async/async-context.ts";
 import { withResolvers } from "../platform/runtime/async/resolvers.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
 import { warn } from "../platform/runtime/process/warning.ts";
 import { loadSecurityFiles } from "../platform/security/create-security.ts";
 import { ownFields } from "../platform/security/own-fields.ts";
+import type { NodeEvent } from "../server/index.ts";
+import { generationOf } from "../transport/protocol/cluster-id.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { startEmbeddedNode, startOnThisThread } from "./embedded-node.ts";
 import { environmentOf } from "./environment.ts";
@@ -20,17 +23,18 @@ import { isNextBuild, joinNothing } from "./next-build.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import { checkNodePort } from "./node-port.ts";
 import { joinOneHost } from "./one-host/join.ts";
+import { findOneHostData, warnOfEmptyStart } from "./one-host/left-behind.ts";
 import { isOneHost, type OneHostOptions } from "./one-host/options.ts";
 import { checkJoinOptions, clientOptionsOf, configOf, type JoinHooks, type JoinOptions } from "./options.ts";
 import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
 import { leaveAtStop } from "./stop.ts";
 import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
-import { throwIfUnhandled } from "./warnings.ts";
+import { throwIfUnhandled, warnOfFailures } from "./warnings.ts";
 
 /**
  * Runs a node of a cluster in this process, together with any directory (name server) that the configuration assigns to
  * the node. A process can run only one node with the same data directory or port: `join` rejects a second one with
- * `DATA_LOCKED` or `ADDRESS_IN_USE`.
+ * `DATA_LOCKED` or `ADDRESS_IN_USE`. Likewise, only one process can join with an `id`. Other processes call `connect`.
  *
  * Without `peers`, `config`, `discover` or `storage`, all processes of this host with the same data directory share one
  * node. One process runs the node, and another process takes over when the first one ends.
@@ -96,6 +100,12 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
   const security = server ? gatewaySecurityOf(given, readSecret) : null;
   const options = server ? withoutGateway(given) : given;
   const environment = environmentOf(options, readSecret);
+  const oneHostData = given.environment === undefined ? await findOneHostData(given.dataDir) : undefined;
+  let hasStartedEmpty = false;
+  const onEvent = (event: NodeEvent): unknown => {
+    hasStartedEmpty ||= event.type === "recovered" && event.lastIndex === 0;
+    return (options.onEvent ?? warnOfFailures)(event);
+  };
   let isStopped = false;
   const { promise: stopped, resolve } = withResolvers<ConclaveError | null>();
   const stop = (reason: ConclaveError | null): void => {
@@ -105,7 +115,7 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
   const starting = startEmbeddedNode(
     { threadFile: "join/thread/conclave-thread.ts", start: startOnThisThread },
     {
-      options,
+      options: oneHostData === undefined ? options : { ...options, onEvent },
       hooks,
       config,
       environment,
@@ -154,7 +164,14 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
   } catch (error) {
     await closeOnce().catch(() => {});
     checkPort(); // The server might have begun to listen after the first check.
-    throw error;
+    throw hooks.discovery === undefined ? withConnectRemedy(error, id, ownUrl) : error;
+  }
+  if (oneHostData !== undefined) {
+    void Client.getClusterId(client).then((clusterId) => {
+      // A later generation has begun with the data of a backup, or of another cluster.
+      if (!hasStartedEmpty || generationOf(clusterId) > 0) return;
+      warnOfEmptyStart(oneHostData, "move the folders of the new nodes aside");
+    });
   }
   /**
    * Reports "stopped" as soon as closing begins. The node might still be the leader, but the program must not act as
@@ -183,6 +200,14 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
     close: closeOnce,
     [Symbol.asyncDispose]: closeOnce,
   });
+}
+
+/** Adds the remedy for a second process with the same `id`, such as a worker beside a web server. */
+function withConnectRemedy(error: unknown, id: string, url = "ws://…"): unknown {
+  if (!hasCode(error, "DATA_LOCKED", "ADDRESS_IN_USE")) return error;
+  const call = `connect({ nodes: ["${url}"] })`;
+  const remedy = `Only one process can join as "${id}". In other processes of this host, call \`${call}\` instead.`;
+  return new ConclaveError(error.code, `${error.message} ${remedy}`, { details: error.details, cause: error });
 }
 
 function connectTo(

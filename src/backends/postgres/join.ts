@@ -7,7 +7,9 @@ import { environmentOf } from "../../join/environment.ts";
 import { gatewaySecurityOf, withoutGateway } from "../../join/gateway.ts";
 import type { EmbeddedNodeOptions } from "../../join/node-interface.ts";
 import { checkNodePort } from "../../join/node-port.ts";
+import { findOneHostData, warnOfEmptyStart } from "../../join/one-host/left-behind.ts";
 import type { FollowOptions, JoinOptions } from "../../join/options.ts";
+import { resolveBackup } from "../../join/start.ts";
 import type { StorageOptions } from "../../join/storage.ts";
 import { followNode } from "../../join/takeover/client.ts";
 import {
@@ -69,7 +71,9 @@ export async function joinPostgres(
     }
     await tables.checkRights();
     await tables.warnIfNotDurable();
-    return chooseClusterName(tables, config.cluster, options);
+    const stored = await peekClusterName((file) => tables.peekFile(file));
+    if (stored === null) await warnIfDataStaysBehind(options);
+    return chooseClusterName(tables, stored ?? config.cluster, config.cluster, options);
   });
   const { resolver = realResolver } = environment;
   const lock = new DatabaseLock(tables, environment, resolver.getHostName() ?? "a replica");
@@ -85,14 +89,24 @@ export async function joinPostgres(
   return participant.join({ ...given, port: direct?.port }, security);
 }
 
+/** Warns if a new cluster starts empty beside data of one host. `storage` has no `dataDir`, so that is the default. */
+async function warnIfDataStaysBehind({
+  restore,
+  command,
+  environment,
+}: StorageOptions & CommandOptions): Promise<void> {
+  if (resolveBackup(restore) !== undefined || command !== undefined || environment !== undefined) return;
+  const dataDir = await findOneHostData();
+  if (dataDir !== undefined) warnOfEmptyStart(dataDir, "choose a new `schema`");
+}
+
 /**
  * Returns the name with which this process runs the node. A `conclave` command has no name of its own, so it takes the
  * name in the data. A program with another name fails now, because it could never take over the node.
  *
  * @throws ConclaveError `DATA_FOREIGN`
  */
-async function chooseClusterName(tables: PostgresTables, given: string, { command }: CommandOptions): Promise<string> {
-  const stored = (await peekClusterName((file) => tables.peekFile(file))) ?? given;
+function chooseClusterName(tables: PostgresTables, stored: string, given: string, { command }: CommandOptions): string {
   if (stored === given || command !== undefined) return stored;
   throw otherNameError(`The schema ${tables.schema}`, "schema", stored, given);
 }

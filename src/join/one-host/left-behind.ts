@@ -1,0 +1,43 @@
+/** Warns of deployments that would leave the data of one host behind. */
+
+import * as path from "node:path";
+import { exists } from "../../platform/runtime/process/host.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
+import { DEFAULT_DATA_DIR, findSharedFolder } from "../data-dir.ts";
+import { NODE_ID } from "../takeover/node.ts";
+import { FOLDER } from "./folder.ts";
+
+/** Capistrano, Deployer and similar tools put each release into such a folder, named by a time, a number or a commit. */
+const RELEASE = /^.*[\\/]releases[\\/](?:v?\d[^\\/]*|[\da-f]{7,40})(?=[\\/])/;
+
+/** @param folder without symbolic links, because `current` is a link to a release, and a release can link to shared data */
+export function warnIfInRelease(folder: string): void {
+  const [release] = RELEASE.exec(folder) ?? [];
+  if (release === undefined) return;
+  const problem = `The data in ${folder} is inside the release ${release}, so the next release would start empty.`;
+  const remedy = "Stop all processes, move the data directory out of the release, and pass its new path as `dataDir`.";
+  warn("data-in-release", `${problem} ${remedy}`);
+}
+
+/**
+ * Returns the data directory in which `join` has stored data on one host, if there is one. A program with a relative
+ * `dataDir` might have used the default before.
+ */
+export async function findOneHostData(dataDir = DEFAULT_DATA_DIR): Promise<string | undefined> {
+  for (const candidate of new Set(path.isAbsolute(dataDir) ? [dataDir] : [dataDir, DEFAULT_DATA_DIR])) {
+    const folder = await findSharedFolder(path.join(candidate, FOLDER));
+    if (await exists(path.join(folder.path, NODE_ID))) return path.dirname(folder.path);
+  }
+  return undefined;
+}
+
+/** @param clear says how to get rid of the new cluster, because a restore never replaces data */
+export function warnOfEmptyStart(dataDir: string, clear: string): void {
+  const problem = `This cluster has started without the data that \`join\` stored on one host, in ${dataDir}.`;
+  const save = `run \`conclave backup --data-dir ${dataDir} --to backups\``;
+  const move = `stop all processes, ${clear}, ${save}, and pass the new file as the option \`restore\` of join`;
+  warn(
+    "one-host-data-unused",
+    `${problem} To move that data, ${move}. If you don't need it, delete ${path.join(dataDir, FOLDER)}.`,
+  );
+}
