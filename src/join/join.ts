@@ -16,6 +16,7 @@ import { ownFields } from "../platform/security/own-fields.ts";
 import type { NodeEvent } from "../server/index.ts";
 import { generationOf } from "../transport/protocol/cluster-id.ts";
 import type { ClusterNode } from "./cluster-node.ts";
+import { resolveDataDir } from "./data-dir.ts";
 import { startEmbeddedNode, startOnThisThread } from "./embedded-node.ts";
 import { environmentOf } from "./environment.ts";
 import { type Gateway, gatewaySecurityOf, startGateway, withoutGateway } from "./gateway.ts";
@@ -27,6 +28,7 @@ import { findOneHostData, warnOfEmptyStart } from "./one-host/left-behind.ts";
 import { isOneHost, type OneHostOptions } from "./one-host/options.ts";
 import { checkJoinOptions, clientOptionsOf, configOf, type JoinHooks, type JoinOptions } from "./options.ts";
 import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
+import { REPLICA_FOLDER } from "./start.ts";
 import { leaveAtStop } from "./stop.ts";
 import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
 import { throwIfUnhandled, warnOfFailures } from "./warnings.ts";
@@ -170,7 +172,8 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
     void Client.getClusterId(client).then((clusterId) => {
       // A later generation has begun with the data of a backup, or of another cluster.
       if (!hasStartedEmpty || generationOf(clusterId) > 0) return;
-      warnOfEmptyStart(oneHostData, "move the folders of the new nodes aside");
+      const folder = resolveDataDir(options.dataDir, hooks.discovery === undefined ? id : REPLICA_FOLDER);
+      warnOfEmptyStart(oneHostData, `move ${folder} and the folders of the other nodes aside`);
     });
   }
   /**

@@ -36,8 +36,6 @@ export function warnOfEmptyStart(dataDir: string, clear: string): void {
   const problem = `This cluster has started without the data that \`join\` stored on one host, in ${dataDir}.`;
   const save = `run \`conclave backup --data-dir ${dataDir} --to backups\``;
   const move = `stop all processes, ${clear}, ${save}, and pass the new file as the option \`restore\` of join`;
-  warn(
-    "one-host-data-unused",
-    `${problem} To move that data, ${move}. If you don't need it, delete ${path.join(dataDir, FOLDER)}.`,
-  );
+  const remove = `If you don't need the data, delete ${path.join(dataDir, FOLDER)}.`;
+  warn("one-host-data-unused", `${problem} To move it, ${move}. See the guide "Back up and restore". ${remove}`);
 }
