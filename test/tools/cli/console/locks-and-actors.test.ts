@@ -113,6 +113,18 @@ test("actor shows the saved state and the scheduled calls, also while no process
     assert.match((await run("actor room/b")).join(), /^INVALID_ARGUMENT "room\/b" has no saved state/);
   }));
 
+test("actor shows a state of which a method has deleted a field", () =>
+  withPrompt(async ({ client, run }, connect) => {
+    const shop = defineActor({
+      name: "shop",
+      state: (): { coupon?: string } => ({ coupon: "welcome" }),
+      methods: { spend: ({ state }) => delete state.coupon },
+    });
+    await connect({ actors: [shop] });
+    await client.actor(shop, "a").spend();
+    assert.equal(await run("actor shop/a"), ["version | 1", "state | {}", "rows | 0"]);
+  }));
+
 test("actor shows the first rows, and rows lists those with a prefix, page by page", () =>
   withPrompt(async ({ client, run, json }, connect) => {
     await connect({ actors: [room] });
