@@ -1,8 +1,9 @@
 /** Warns of deployments that would leave the data of one host behind. */
 
 import * as path from "node:path";
-import { exists } from "../../platform/runtime/process/host.ts";
+import { isPermitted } from "../../platform/runtime/process/permissions.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
+import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { DEFAULT_DATA_DIR, findSharedFolder } from "../data-dir.ts";
 import { NODE_ID } from "../takeover/node.ts";
 import { FOLDER } from "./folder.ts";
@@ -25,8 +26,10 @@ export function warnIfInRelease(folder: string): void {
  */
 export async function findOneHostData(dataDir = DEFAULT_DATA_DIR): Promise<string | undefined> {
   for (const candidate of new Set(path.isAbsolute(dataDir) ? [dataDir] : [dataDir, DEFAULT_DATA_DIR])) {
-    const folder = await findSharedFolder(path.join(candidate, FOLDER));
-    if (await exists(path.join(folder.path, NODE_ID))) return path.dirname(folder.path);
+    const { path: folder } = await findSharedFolder(path.join(candidate, FOLDER));
+    if (!isPermitted({ name: "read", path: folder })) continue;
+    const names = await realEnvironment.disk.list(folder).catch((): string[] => []);
+    if (names.includes(NODE_ID)) return path.dirname(folder);
   }
   return undefined;
 }
