@@ -2,8 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { connect, type NodeStatus } from "../client.ts";
-import { Client } from "../features/client.ts";
+import { type Client, connect, type NodeStatus } from "../client.ts";
 import { nameCaller, nameCallers } from "../platform/caller.ts";
 import { type Config, portOf } from "../platform/config/index.ts";
 import { ConclaveError, hasCode } from "../platform/errors.ts";
@@ -13,10 +12,7 @@ import type { Environment } from "../platform/runtime/environment.ts";
 import { warn } from "../platform/runtime/process/warning.ts";
 import { loadSecurityFiles } from "../platform/security/create-security.ts";
 import { ownFields } from "../platform/security/own-fields.ts";
-import type { NodeEvent } from "../server/index.ts";
-import { generationOf } from "../transport/protocol/cluster-id.ts";
 import type { ClusterNode } from "./cluster-node.ts";
-import { resolveDataDir } from "./data-dir.ts";
 import { startEmbeddedNode, startOnThisThread } from "./embedded-node.ts";
 import { environmentOf } from "./environment.ts";
 import { type Gateway, gatewaySecurityOf, startGateway, withoutGateway } from "./gateway.ts";
@@ -24,14 +20,14 @@ import { isNextBuild, joinNothing } from "./next-build.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import { checkNodePort } from "./node-port.ts";
 import { joinOneHost } from "./one-host/join.ts";
-import { findOneHostData, warnOfEmptyStart } from "./one-host/left-behind.ts";
+import { watchForEmptyStart } from "./one-host/left-behind.ts";
 import { isOneHost, type OneHostOptions } from "./one-host/options.ts";
 import { checkJoinOptions, clientOptionsOf, configOf, type JoinHooks, type JoinOptions } from "./options.ts";
 import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
 import { REPLICA_FOLDER } from "./start.ts";
 import { leaveAtStop } from "./stop.ts";
 import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
-import { throwIfUnhandled, warnOfFailures } from "./warnings.ts";
+import { throwIfUnhandled } from "./warnings.ts";
 
 /**
  * Runs a node of a cluster in this process, together with any directory (name server) that the configuration assigns to
@@ -102,12 +98,7 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
   const security = server ? gatewaySecurityOf(given, readSecret) : null;
   const options = server ? withoutGateway(given) : given;
   const environment = environmentOf(options, readSecret);
-  const oneHostData = given.environment === undefined ? await findOneHostData(given.dataDir) : undefined;
-  let hasStartedEmpty = false;
-  const onEvent = (event: NodeEvent): unknown => {
-    hasStartedEmpty ||= event.type === "recovered" && event.lastIndex === 0;
-    return (options.onEvent ?? warnOfFailures)(event);
-  };
+  const emptyStart = await watchForEmptyStart(options, hooks.discovery === undefined ? id : REPLICA_FOLDER);
   let isStopped = false;
   const { promise: stopped, resolve } = withResolvers<ConclaveError | null>();
   const stop = (reason: ConclaveError | null): void => {
@@ -117,7 +108,7 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
   const starting = startEmbeddedNode(
     { threadFile: "join/thread/conclave-thread.ts", start: startOnThisThread },
     {
-      options: oneHostData === undefined ? options : { ...options, onEvent },
+      options: emptyStart === null ? options : { ...options, onEvent: emptyStart.onEvent },
       hooks,
       config,
       environment,
@@ -168,14 +159,7 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
     checkPort(); // The server might have begun to listen after the first check.
     throw hooks.discovery === undefined ? withConnectRemedy(error, id, ownUrl) : error;
   }
-  if (oneHostData !== undefined) {
-    void Client.getClusterId(client).then((clusterId) => {
-      // A later generation has begun with the data of a backup, or of another cluster.
-      if (!hasStartedEmpty || generationOf(clusterId) > 0) return;
-      const folder = resolveDataDir(options.dataDir, hooks.discovery === undefined ? id : REPLICA_FOLDER);
-      warnOfEmptyStart(oneHostData, `move ${folder} and the folders of the other nodes aside`);
-    });
-  }
+  void emptyStart?.warnIfEmpty(client);
   /**
    * Reports "stopped" as soon as closing begins. The node might still be the leader, but the program must not act as
    * the leader.
@@ -210,7 +194,7 @@ function withConnectRemedy(error: unknown, id: string, url = "ws://…"): unknow
   if (!hasCode(error, "DATA_LOCKED", "ADDRESS_IN_USE")) return error;
   const call = `connect({ nodes: ["${url}"] })`;
   const remedy = `Only one process can join as "${id}". In other processes of this host, call \`${call}\` instead.`;
-  return new ConclaveError(error.code, `${error.message} ${remedy}`, { details: error.details, cause: error });
+  return new ConclaveError(error.code, `${error.message} ${remedy}`, { details: error.details, cause: error.cause });
 }
 
 function connectTo(

@@ -90,11 +90,8 @@ export async function joinPostgres(
 }
 
 /** Warns if a new cluster starts empty beside data of one host. `storage` has no `dataDir`, so that is the default. */
-async function warnIfDataStaysBehind({
-  restore,
-  command,
-  environment,
-}: StorageOptions & CommandOptions): Promise<void> {
+async function warnIfDataStaysBehind(options: StorageOptions & CommandOptions): Promise<void> {
+  const { restore, command, environment } = options;
   if (resolveBackup(restore) !== undefined || command !== undefined || environment !== undefined) return;
   const dataDir = await findOneHostData();
   if (dataDir !== undefined) warnOfEmptyStart(dataDir, "choose a new `schema`");

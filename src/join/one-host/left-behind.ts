@@ -1,11 +1,16 @@
 /** Warns of deployments that would leave the data of one host behind. */
 
 import * as path from "node:path";
+import { Client } from "../../features/client.ts";
 import { isPermitted } from "../../platform/runtime/process/permissions.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { DEFAULT_DATA_DIR, findSharedFolder } from "../data-dir.ts";
+import type { NodeEvent } from "../../server/index.ts";
+import { generationOf } from "../../transport/protocol/cluster-id.ts";
+import { DEFAULT_DATA_DIR, findSharedFolder, resolveDataDir } from "../data-dir.ts";
+import type { JoinOptions } from "../options.ts";
 import { NODE_ID } from "../takeover/node.ts";
+import { warnOfFailures } from "../warnings.ts";
 import { FOLDER } from "./folder.ts";
 
 /** Capistrano, Deployer and similar tools put each release into such a folder, named by a time, a number or a commit. */
@@ -32,6 +37,36 @@ export async function findOneHostData(dataDir = DEFAULT_DATA_DIR): Promise<strin
     if (names.includes(NODE_ID)) return path.dirname(folder);
   }
   return undefined;
+}
+
+interface EmptyStartWatch {
+  /** Replaces the option `onEvent` of the node, and calls it. */
+  onEvent(event: NodeEvent): void;
+  /** Waits for a leader. Then warns if the node had no data, and its cluster did not begin with a backup. */
+  warnIfEmpty(client: Client): Promise<void>;
+}
+
+/**
+ * Watches the start of a node with `peers`, `config` or `discover`. Returns null if no data of one host is beside it.
+ *
+ * @param subfolder the node's folder in its data directory
+ */
+export async function watchForEmptyStart(options: JoinOptions, subfolder: string): Promise<EmptyStartWatch | null> {
+  const { dataDir, environment, onEvent = warnOfFailures } = options;
+  const found = environment === undefined ? await findOneHostData(dataDir) : undefined;
+  if (found === undefined) return null;
+  const clear = `move ${resolveDataDir(dataDir, subfolder)} and the folders of the other nodes aside`;
+  let hasStartedEmpty = false;
+  return {
+    onEvent(event) {
+      hasStartedEmpty ||= event.type === "recovered" && event.lastIndex === 0;
+      return onEvent(event);
+    },
+    async warnIfEmpty(client) {
+      const clusterId = await Client.getClusterId(client);
+      if (hasStartedEmpty && generationOf(clusterId) === 0) warnOfEmptyStart(found, clear);
+    },
+  };
 }
 
 /** @param clear says how to get rid of the new cluster, because a restore never replaces data */
