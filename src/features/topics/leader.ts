@@ -11,17 +11,10 @@ import { counter, gauge, type Metric } from "../../platform/codec/prometheus.ts"
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import { checkValueSize, fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
-import { Alarm } from "../../platform/runtime/async/alarm.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
 import type { Revocation } from "../../platform/security/rights.ts";
 import type { SoftState, SoftStateHost, StartSoftState } from "../../server/soft-state.ts";
-import {
-  type ActorContext,
-  type Behaviour,
-  encodeTell,
-  type Peer,
-  type Responder,
-} from "../../transport/mailbox/index.ts";
+import type { ActorContext, Behaviour, Peer, Responder } from "../../transport/mailbox/index.ts";
 import {
   type Forwarded,
   isSending,
@@ -32,13 +25,12 @@ import {
   NO_VALUE,
   RESPONSES,
   REVOCATIONS,
-  subscriberProtocol,
   TOPICS_ACTOR,
-  type TopicNotification,
   type TopicRequest,
   topicsProtocol,
   USERS_PREFIX,
 } from "./protocol.ts";
+import { encode, type Receiver, Sender, type SenderHost, type Work } from "./sender.ts";
 
 /** One client can have this many subscriptions, and as many presence members. */
 const MAX_CLIENT_ENTRIES = 10_000;
@@ -55,24 +47,10 @@ const MEMBER_PAGE_BYTES = 256 * 1024;
 const MAX_ID_LENGTH = 64;
 /** Matches `TYPE/ID`, the name of a virtual actor. */
 const ACTOR_NAME = /^[A-Za-z][\w-]{0,62}\/./s;
-/**
- * The maximum number of links to which one turn sends. Each link costs a write to a socket, and more writes would delay
- * heartbeats.
- */
-const MAX_LINKS_PER_TURN = 200;
-/**
- * A client whose unread messages exceed this share of `maxSendBufferBytes` gets no more messages until they have fallen
- * to half of that limit.
- */
-const BUFFER_SHARE = 1 / 8;
-/** Volatile messages stop at this share of that limit, so that other messages are neither late nor dropped. */
-const VOLATILE_SHARE = 1 / 128;
-const BUFFER_CHECK_MS = 50;
 const WITHOUT_RESPONSE: readonly TopicRequest["type"][] = ["unsubscribe", "unwatch-members", "leave"];
 
 /** A client with subscriptions or presence members. */
-interface Subscriber {
-  readonly peer: Peer;
+interface Subscriber extends Receiver {
   /**
    * The address to which the processes that run virtual actors send the responses to this client's calls. No other link
    * ever gets the same address, even from a later leader.
@@ -80,8 +58,6 @@ interface Subscriber {
   readonly address: string;
   readonly topics: Set<Topic>;
   readonly members: Set<Member>;
-  /** The number of the most recent turn in which something was sent to this client. */
-  turn: number;
 }
 
 /** Each kind has its own topics. Two topics with the same name and different kinds are unrelated. */
@@ -105,21 +81,12 @@ interface Member {
   readonly joined: Uint8Array;
 }
 
-interface Host extends Pick<SoftStateHost, "clock" | "timers" | "limits" | "maxTurnMs" | "getTerm"> {
+interface Host extends SenderHost, Pick<SoftStateHost, "getTerm"> {
   readonly replicated: { readonly quotaBytes: number; readonly revocations: Pick<RevocationReader, "has"> };
 }
 
-/**
- * Work that yields when its turn is over. It is a generator and not an async function, because a link combines the
- * messages of one turn into one write, but does not combine those of different microtasks.
- */
-type Work<Result = void> = Generator<void, Result>;
-
 /** Leadership may have changed, or a secret is revoked. */
 type Internal = { readonly type: "role-changed" } | { readonly type: "revoked"; readonly revocation: Revocation };
-
-const encode = (type: TopicNotification["type"], topic = "", id = "", value = NO_VALUE): Uint8Array =>
-  encodeTell(TOPICS_ACTOR, subscriberProtocol, { type, topic, id, value });
 
 const idOf = (kind: string, name: string): string => `${kind} ${name}`;
 
@@ -127,11 +94,9 @@ export const startTopics: StartSoftState = (host) =>
   host.spawn(TOPICS_ACTOR, topicsProtocol, (actor: ActorContext<Internal>) => new Topics(actor, host));
 
 export class Topics implements SoftState {
-  /** How many messages were sent to subscribers, and how many were dropped because a subscriber reads too slowly. */
-  readonly counts = { sent: 0, dropped: 0 };
   readonly #host: Host;
   readonly #actor: Pick<ActorContext<Internal>, "watch" | "post">;
-  readonly #maxBufferedBytes: number;
+  readonly #sender: Sender;
   #subscribers = new Map<Peer, Subscriber>();
   #byAddress = new Map<string, Subscriber>();
   #lastAddress = 0;
@@ -141,16 +106,11 @@ export class Topics implements SoftState {
   /** The number of subscriptions and members of all clients. */
   #entries = 0;
   #term: number | null = null;
-  /** Clients that read too slowly. Nothing is sent to them. */
-  readonly #slow = new Set<Subscriber>();
-  readonly #slowAlarm: Alarm;
-  #turn = { number: 0, links: 0, endMs: 0 };
 
   constructor(actor: Pick<ActorContext<Internal>, "watch" | "post">, host: Host) {
     this.#actor = actor;
     this.#host = host;
-    this.#maxBufferedBytes = host.limits.maxSendBufferBytes * BUFFER_SHARE;
-    this.#slowAlarm = new Alarm(host.timers, () => this.#checkSlow());
+    this.#sender = new Sender(host);
   }
 
   /** The number of subscriptions and present members, of all clients. */
@@ -159,7 +119,7 @@ export class Topics implements SoftState {
   }
 
   metrics(): readonly Metric[] {
-    const { sent, dropped } = this.counts;
+    const { sent, dropped } = this.#sender.counts;
     return [
       gauge("topics_subscriptions", "Subscriptions and present members of topics, on the leader.", this.size),
       counter("topics_messages_sent_total", "Messages of topics that were sent to subscribers.", sent),
@@ -186,14 +146,14 @@ export class Topics implements SoftState {
    */
   readonly behaviour: Behaviour<TopicRequest, number, Internal> = (batch) => {
     const work = this.#handleAll(batch);
-    this.#startTurn();
+    this.#sender.startTurn();
     return work.next().done === true ? undefined : this.#continue(work);
   };
 
   async #continue(work: Work): Promise<void> {
     do {
       await new Promise<void>((resolve) => this.#host.clock.defer(resolve));
-      this.#startTurn();
+      this.#sender.startTurn();
     } while (work.next().done !== true);
   }
 
@@ -255,7 +215,7 @@ export class Topics implements SoftState {
         return yield* this.#forward("call", id, null, NO_VALUE, peer);
       case "response": {
         const caller = this.#byAddress.get(name);
-        return Number(caller !== undefined && this.#send(caller, encode("response", RESPONSES, "", value)));
+        return Number(caller !== undefined && this.#sender.send(caller, encode("response", RESPONSES, "", value)));
       }
       case "subscribe":
         return this.#subscribe("message", name, peer);
@@ -289,15 +249,14 @@ export class Topics implements SoftState {
 
   *#publish(kind: MessageKind, name: string, value: Uint8Array): Work<number> {
     const topic = this.#topics.get(idOf(kind, name));
-    return topic === undefined ? 0 : yield* this.#broadcast(topic, encode(kind, name, "", value));
+    return topic === undefined ? 0 : yield* this.#sender.broadcast(topic.subscribers, encode(kind, name, "", value));
   }
 
   *#publishVolatile(name: string, user: string, value: Uint8Array): Work<number> {
     const encoded = encode("volatile", name, user, value);
     for (const subscriber of this.#topics.get(idOf("broadcast", name))?.subscribers ?? []) {
-      if (subscriber.peer.bufferedBytes <= this.#maxBufferedBytes * VOLATILE_SHARE) this.#send(subscriber, encoded);
-      else this.counts.dropped++;
-      if (this.#isTurnOver) yield;
+      this.#sender.sendVolatile(subscriber, encoded);
+      if (this.#sender.isTurnOver) yield;
     }
     return 0;
   }
@@ -324,7 +283,9 @@ export class Topics implements SoftState {
       quotaBytes: this.#host.replicated.quotaBytes,
       body,
     };
-    return topic === undefined ? 0 : yield* this.#broadcast(topic, encode(type, executor, "", encodeValue(call)));
+    return topic === undefined
+      ? 0
+      : yield* this.#sender.broadcast(topic.subscribers, encode(type, executor, "", encodeValue(call)));
   }
 
   /** Subscribes a client. Returns the number of all clients with subscriptions, whatever their topics. */
@@ -359,7 +320,7 @@ export class Topics implements SoftState {
     let bytes = 0;
     for (const { serial, joined } of this.#topics.get(idOf("members", name))?.members.values() ?? []) {
       if (serial <= afterSerial) continue;
-      this.#send(subscriber, joined);
+      this.#sender.send(subscriber, joined);
       bytes += joined.length;
       if (bytes >= MEMBER_PAGE_BYTES) return serial;
     }
@@ -394,12 +355,12 @@ export class Topics implements SoftState {
     topic.members.set(id, member);
     owner.members.add(member);
     this.#entries++;
-    yield* this.#broadcast(topic, member.joined);
+    yield* this.#sender.broadcast(topic.subscribers, member.joined);
   }
 
   *#leave(member: Member): Work {
     this.#removeMember(member);
-    yield* this.#broadcast(member.topic, encode("left", member.topic.key, member.id));
+    yield* this.#sender.broadcast(member.topic.subscribers, encode("left", member.topic.key, member.id));
   }
 
   #removeMember(member: Member): void {
@@ -448,7 +409,7 @@ export class Topics implements SoftState {
     if (subscriber === undefined) return;
     this.#subscribers.delete(peer);
     this.#byAddress.delete(subscriber.address);
-    this.#slow.delete(subscriber);
+    this.#sender.slow.delete(subscriber);
     for (const topic of subscriber.topics) this.#removeSubscription(subscriber, topic);
     for (const member of subscriber.members) yield* this.#leave(member);
   }
@@ -461,58 +422,11 @@ export class Topics implements SoftState {
     this.#byAddress = new Map();
     this.#topics = new SeededMap();
     this.#entries = 0;
-    this.#slow.clear();
+    this.#sender.slow.clear();
     const steppedDown = encode("stepped-down");
     for (const subscriber of subscribers.values()) {
-      this.#sendNow(subscriber, steppedDown);
-      if (this.#isTurnOver) yield;
+      this.#sender.sendNow(subscriber, steppedDown);
+      if (this.#sender.isTurnOver) yield;
     }
-  }
-
-  /** Returns to how many clients the message was sent. */
-  *#broadcast(topic: Topic, encoded: Uint8Array): Work<number> {
-    let count = 0;
-    for (const subscriber of topic.subscribers) {
-      if (this.#send(subscriber, encoded)) count++;
-      if (this.#isTurnOver) yield;
-    }
-    return count;
-  }
-
-  #send(subscriber: Subscriber, encoded: Uint8Array): boolean {
-    if (!this.#slow.has(subscriber)) {
-      if (subscriber.peer.bufferedBytes <= this.#maxBufferedBytes) return this.#sendNow(subscriber, encoded);
-      this.#slow.add(subscriber);
-      this.#slowAlarm.setFor(this.#host.clock.nowMs() + BUFFER_CHECK_MS);
-    }
-    this.counts.dropped++;
-    return false;
-  }
-
-  #sendNow(subscriber: Subscriber, encoded: Uint8Array): boolean {
-    if (subscriber.turn !== this.#turn.number) this.#turn.links++;
-    subscriber.turn = this.#turn.number;
-    this.counts.sent++;
-    return subscriber.peer.send(encoded);
-  }
-
-  /**
-   * Resumes sending to the slow clients that have read most of their buffer, and tells them that messages were dropped.
-   */
-  #checkSlow(): void {
-    for (const subscriber of this.#slow) {
-      if (subscriber.peer.bufferedBytes > this.#maxBufferedBytes / 2) continue;
-      this.#slow.delete(subscriber);
-      this.#sendNow(subscriber, encode("messages-dropped"));
-    }
-    if (this.#slow.size > 0) this.#slowAlarm.setFor(this.#host.clock.nowMs() + BUFFER_CHECK_MS);
-  }
-
-  get #isTurnOver(): boolean {
-    return this.#turn.links >= MAX_LINKS_PER_TURN || this.#host.clock.nowMs() >= this.#turn.endMs;
-  }
-
-  #startTurn(): void {
-    this.#turn = { number: this.#turn.number + 1, links: 0, endMs: this.#host.clock.nowMs() + this.#host.maxTurnMs };
   }
 }
