@@ -28,6 +28,8 @@ export interface RequestKind {
   readonly isRepeatable: boolean;
   /** True if the request changes something. Once it might have taken effect, any failure becomes `UNKNOWN_OUTCOME`. */
   readonly isWrite: boolean;
+  /** True if an attempt waits for the response of a lost leader until the next leader is connected. */
+  readonly waitsForNextLeader?: boolean;
 }
 
 /**
@@ -300,9 +302,11 @@ export class RequestQueue<R extends Request> {
   handleLeaderChange(leader: ConnectedLeader | null): void {
     const { to } = this.#options;
     if (to === "leader" && leader === null) this.#lastErrors = [];
+    const canRecall = ({ kind }: Request): boolean =>
+      kind.isRepeatable && !(leader === null && kind.waitsForNextLeader);
     for (const attempt of to === "leader" || (to === "any" && leader !== null) ? [...this.#attempts] : []) {
       const isReplaced = attempt.leader !== null && attempt.url !== leader?.url;
-      if (isReplaced && attempt.batch.every(({ kind }) => kind.isRepeatable)) this.recall(attempt, true);
+      if (isReplaced && attempt.batch.every(canRecall)) this.recall(attempt, true);
     }
     this.schedule();
   }

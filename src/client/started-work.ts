@@ -15,6 +15,9 @@ const MIN_HANDOVER_MS = 1_000;
 /** The most functions that a warning names. */
 const MAX_NAMED = 5;
 
+/** A step of `close`. Returns null if there is nothing to wait for. */
+type Step = () => Promise<void> | null;
+
 interface Work {
   /** Names the work in a warning, such as `the singleton "mailer"`. */
   readonly what: string;
@@ -93,18 +96,19 @@ export class StartedWork {
    * Waits for the work, up to `maxCloseMs`, and warns if some of it is left. Returns null if there is nothing to wait for.
    *
    * @param handOver hands the actors of this process over to other processes, or returns null if it runs none
+   * @param flush waits for the published messages, or returns null if there are none. It can be called twice
    */
-  close(handOver: () => Promise<void> | null = () => null): Promise<void> | null {
+  close(handOver: Step = () => null, flush: Step = () => null): Promise<void> | null {
     this.#closing.abort(new ConclaveError("RELEASED", "The client is closing."));
-    if (this.#running.size > 0 && !this.#hasGivenUp) return this.#finish(handOver);
+    if (this.#running.size > 0 && !this.#hasGivenUp) return this.#finish(handOver, flush);
     const handedOver = handOver();
-    if (handedOver !== null && !this.#hasGivenUp) return this.#finish(() => handedOver);
+    if ((handedOver ?? flush()) !== null && !this.#hasGivenUp) return this.#finish(() => handedOver, flush);
     this.#canStart = false;
     this.#finished.resolve();
     return null;
   }
 
-  async #finish(handOver: () => Promise<void> | null): Promise<void> {
+  async #finish(handOver: Step, flush: Step): Promise<void> {
     const sinceMs = this.#environment.clock.nowMs();
     const wait = (limitMs: number, ended: Promise<unknown>): Promise<unknown> => {
       const endedOrGivenUp = Promise.race([ended, this.#finished.promise]);
@@ -118,6 +122,8 @@ export class StartedWork {
     await wait(this.#maxCloseMs, Promise.all([olderWork, handedOver]));
     this.#canStart = false;
     await wait(this.#maxCloseMs, this.#whenEnded());
+    const flushed = flush()?.then(this.add("published messages"));
+    if (flushed !== undefined) await wait(this.#maxCloseMs, flushed);
     if (this.#running.size > 0 && !this.#hasGivenUp) this.#warnOfRunning();
     this.#finished.resolve();
   }

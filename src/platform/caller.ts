@@ -49,19 +49,28 @@ export async function nameCaller<T>(call: Promise<T>): Promise<T> {
   }
 }
 
-/** Like `nameCaller`, for a call that must not cause an unhandled rejection if the program does not await it. */
-export function nameCallerIfAwaited<T>(call: Promise<T>): Promise<T> {
+/**
+ * Like `nameCaller`, for a call that must not cause an unhandled rejection if the program does not await it.
+ * @param isHarmless limits that to some errors
+ */
+export function nameCallerIfAwaited<T>(call: Promise<T>, isHarmless?: (error: unknown) => boolean): Promise<T> {
   const named = nameCaller(call);
   // Adds the handler only after the stack was captured, because V8 does not follow a promise that has two handlers.
-  call.catch(() => void named.catch(() => {}));
+  call.catch((error) => {
+    if (isHarmless?.(error) !== false) named.catch(() => {});
+  });
   return named;
 }
 
-/** Applies `nameCaller` to the promises and async generators that the methods of an object or prototype return. */
-export function nameCallers<T extends object>(target: T): T {
+/**
+ * Applies `nameCaller` to the promises and async generators that the methods of an object or prototype return.
+ * @param except a method that names its caller itself
+ */
+export function nameCallers<T extends object>(target: T, except?: keyof T): T {
   for (const key of Reflect.ownKeys(target)) {
     const method: unknown = Object.getOwnPropertyDescriptor(target, key)?.value;
-    if (typeof method === "function" && key !== "constructor") Reflect.set(target, key, wrap(method as Method));
+    if (typeof method !== "function" || key === "constructor" || key === except) continue;
+    Reflect.set(target, key, wrap(method as Method));
   }
   return target;
 }

@@ -266,6 +266,7 @@ function becomeLeader(raft: Raft, effects: Effects, votes: NodeId[]): void {
   raft.role = {
     name: "leader",
     noopIndex,
+    isTransfer: raft.role.name === "candidate" && raft.role.isTransfer,
     followers: new Map(getPeers(raft).map((peer) => [peer, createProgress(raft, peer, noopIndex)])),
     heartbeatDeadlineMs: raft.nowMs + raft.config.heartbeatMs,
     heartbeatSentMs: raft.nowMs,

@@ -73,6 +73,8 @@ export interface Leader {
   readonly name: "leader";
   /** The index of the no-op with which the leader started its term. */
   readonly noopIndex: LogIndex;
+  /** The previous leader requested the election, to transfer its leadership. */
+  readonly isTransfer: boolean;
   readonly followers: Map<NodeId, Progress>;
   /** When to send the next heartbeat. */
   heartbeatDeadlineMs: number;

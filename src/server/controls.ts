@@ -108,6 +108,7 @@ export class NodeControls {
     state.stepService("stop");
     this.#reports.handleStop(failure);
     for (const part of Object.values(this.#parts)) if (part !== null && "stop" in part) part.stop();
+    for (const softState of softStates) softState.handleStop?.();
     if (failure === null) return;
     // The connections stay open after a failure, so the clients need a response to try another node.
     const error = new ConclaveError("UNREACHABLE", `${raft.config.id} has stopped with ${failure.code}.`);

@@ -12,7 +12,7 @@ import type { ConclaveError } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import type { Clock } from "../platform/runtime/environment.ts";
 import type { Revocation } from "../platform/security/rights.ts";
-import type { ActorContext, Behaviour, Protocol } from "../transport/mailbox/index.ts";
+import type { ActorContext, Behaviour, Peer, Protocol } from "../transport/mailbox/index.ts";
 import type { PendingRequests } from "./requests/pending-requests.ts";
 
 /** The methods that the node calls. The machines can call further methods, see `ApplyContext.softStates`. */
@@ -21,6 +21,10 @@ export interface SoftState {
   run?(): void;
   /** Called when the node has stepped down, or has failed. `error` is the response to requests that are still open. */
   handleStepDown(error: ConclaveError): void;
+  /** Called when another node has connected. */
+  handlePeer?(peer: Peer): void;
+  /** Called when the node stops. Its links might close in the same tick. */
+  handleStop?(): void;
   /** Called when a snapshot has replaced the replicated state. */
   handleRestore?(): void;
   handleRevocation?(revocation: Revocation): void;
@@ -41,8 +45,24 @@ export interface SoftStateHost {
   >;
   /** The limit on requests that stay open until something happens. Watches share it. */
   readonly openRequests: PendingRequests;
+  /**
+   * By the name of a soft state: the bytes that it has left here at the previous stop of the node. The entries that are
+   * here after `handleStop` go to the next process with this node's data.
+   */
+  readonly handover: Map<string, Uint8Array>;
   /** Returns the term that the node leads; null if it does not lead, or has stopped. */
   getTerm(): number | null;
+  /**
+   * Describes the start of the term that the node leads. No leader of a term between `previousTerm` and this term has
+   * committed an entry. `isTransfer` is true if the previous leader has requested the election.
+   */
+  getElection(): { readonly previousTerm: number; readonly isTransfer: boolean };
+  /** Returns true if the node leads, and has committed an entry of its term. */
+  hasCommitted(): boolean;
+  /** Returns true if the node leads, or follows a leader. */
+  knowsLeader(): boolean;
+  /** Returns the other nodes that are connected. */
+  getPeers(): readonly Peer[];
   /** Returns the index of the last entry in the log. */
   getLastIndex(): number;
   /** @throws ConclaveError `NOT_LEADER`, `BUSY`, `UNREACHABLE` unless the node leads, and can respond to clients */

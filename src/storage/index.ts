@@ -11,6 +11,7 @@
  * | `payloads-0000000000000042-TAG` | data, results and stacks of jobs, which snapshots refer to. With `.part`: being received | `payload-format.ts` |
  * | `new-cluster-ID.snap` | the first snapshot of a forced new cluster | `force-new-cluster.ts` |
  * | `diverged-0000000000000042` | empty: the state of this node differed from that of the majority at entry 42, so the node does not start | `snapshot-store.ts` |
+ * | `handover` | soft state for the next process, between a stop and the next start | `handover-file.ts` |
  * | `lock`, `lock.*` | the process that uses the directory | `platform/runtime/disk/data-lock.ts` |
  * | `*.new` | a file that is being written, or that a crash has left unfinished | |
  *
@@ -35,6 +36,7 @@ export type { BackupReader } from "./backup-reader.ts";
 export { checkLock, fenceDisk, lostLockError } from "./fenced-disk.ts";
 export { DAMAGE_ADVICE, isNotFoundError, noSpaceError, REJOIN_ADVICE, readFile, toDiskError } from "./files.ts";
 export { installNewClusterSnapshot, writeNewClusterSnapshot } from "./force-new-cluster.ts";
+export { takeHandover, writeHandover } from "./handover-file.ts";
 export {
   findIdentity,
   IdentityFile,

@@ -51,7 +51,7 @@ async function connectAndKill(cluster: TestCluster, options: Parameters<TestClus
   const client = await cluster.connect(options);
   await client.put("a", "0");
   cluster.kill("n1");
-  await sleep(100); // A message that `publish` sends over the broken connection is not sent again.
+  await sleep(100); // `publish` resolves with 0 if it has sent its message over the broken connection.
   return client;
 }
 
@@ -120,7 +120,8 @@ test("close does not wait for the timeout of open calls", async () => {
   const worker = client.queue("mails").work(() => {});
   await sleep(1_000);
   cluster.kill("n1");
-  void measure(client, PROGRAM_CALLS);
+  const { publish: _, ...calls } = PROGRAM_CALLS; // `close` waits for published messages, up to `maxCloseMs`.
+  void measure(client, calls);
   const seconds = await measure(client, { close: () => worker.close().then(() => client.close()) });
   assert.ok((seconds["close"] ?? 0) <= 6, `close took ${seconds["close"]} s`);
 });

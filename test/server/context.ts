@@ -106,6 +106,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
     getDiskSpace: async () => null,
     identity,
     softStates: [],
+    handover: new Map(),
     system: {
       processId: "n1",
       spawn: () => {},

@@ -63,6 +63,7 @@ async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery
     ifLocked: (run: () => void) => run(),
     rejectSecrets: () => {},
     softStates: [],
+    handover: new Map(),
     raft: createRaft(config, { ...recovery.recovered, isAdmitted: true }, clock.nowMs(), 1),
     replicated: new ReplicatedState(new KeyValueMachine(), () => {}),
     wal,

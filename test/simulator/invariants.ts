@@ -153,7 +153,9 @@ export const INVARIANTS = {
   "schedule-exact":
     "A schedule runs once for each of its times, and never early. Missed runs are made up if its options say so.",
   "topics-exact":
-    "Subscribers get each message at most once and in the same order, and get `onGap` if they miss a message. A volatile message names its true sender, and reaches only other pages.",
+    "Subscribers get each message at most once, in the same order and in that of its publisher, and get `onGap` if they miss a message. A volatile message names its true sender, and reaches only other pages.",
+  "topics-handed-over":
+    "While nodes only shut down or transfer leadership, a subscriber of a topic gets no gap, and misses no message.",
   "presence-exact": "The joins and leaves of a member alternate, and a member sees itself in the list.",
   "backup-exact":
     "A backup holds only the live state of all machines at one moment of the call, and a restore yields exactly that state.",

@@ -85,6 +85,8 @@ class Simulation {
   readonly #liveness: LivenessChecker;
   readonly #recovery: ClusterRecovery;
   readonly #log: RunLog;
+  /** See `WorkloadContext.isOrderly`. */
+  #isOrderly = true;
   /**
    * True if the leader must never be replaced. That is so in the calm profile, unless `faultKinds` adds faults of other
    * profiles.
@@ -132,6 +134,7 @@ class Simulation {
       fastestClock,
       timeline,
       isUpgrade,
+      isOrderly: () => this.#isOrderly && !isUpgrade,
       profile,
       features: options.features ?? null,
       count,
@@ -270,6 +273,7 @@ class Simulation {
   }
 
   #faultOccurred(number: number, kind: FaultKind, detail: string): void {
+    this.#isOrderly &&= kind === "shutdown" || kind === "leadership-transfer";
     this.#liveness.disturb();
     this.#log.addFault(number, kind, detail);
   }

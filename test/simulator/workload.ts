@@ -130,6 +130,8 @@ export interface WorkloadContext {
   readonly timeline: Pick<Timeline, "find" | "renewedAt" | "onEntry">;
   /** True if this run has a rolling upgrade: the nodes start with `oldMachine`, if the workload has one. */
   readonly isUpgrade: boolean;
+  /** Returns true while all faults so far were orderly: shutdowns, and transfers of leadership. */
+  isOrderly(): boolean;
   readonly profile: FixedProfile;
   /** The option `features` of `simulate`; null if the workload picks them. */
   readonly features: readonly string[] | null;

@@ -188,13 +188,15 @@ export class ServerGroup {
       }
     };
     const onGap = (): void => {
+      warn("socket-messages-missed", SOCKET_GAP);
       this.#history?.clear();
       this.#markPosition();
     };
     const options = { signal, timeoutMs: Number.POSITIVE_INFINITY };
     await this.#client.subscribe(this.#topic, onMessage, { ...options, onGap });
     this.#markPosition();
-    await this.#client.subscribe(`${this.#topic}#${this.#id}`, onMessage, options);
+    // A request whose response is lost ends with its timeout.
+    await this.#client.subscribe(`${this.#topic}#${this.#id}`, onMessage, { ...options, onGap: () => {} });
     this.#presence = await this.#client.presence(this.#topic, {
       ...options,
       value: this.#id,
@@ -312,6 +314,10 @@ export class ServerGroup {
     warn("socket-messages-missed", `Other Socket.IO servers may have missed messages: ${messageOf(error)}`);
   }
 }
+
+const SOCKET_GAP =
+  "This Socket.IO server may have missed messages of other servers, because a process has crashed, a connection was " +
+  "lost, or this process was too slow.";
 
 const SOCKET_TOO_LARGE =
   "`fetchSockets` on other servers lists a socket without its `auth`, `data` or rooms, because they are too large or too " +

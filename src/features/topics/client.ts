@@ -17,18 +17,22 @@ import { onAbort } from "../../platform/runtime/async/abort.ts";
 import { bindCallbacks } from "../../platform/runtime/async/async-context.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
 import type { Peer } from "../../transport/mailbox/index.ts";
 import { isText } from "../shared/checks.ts";
+import { Cursor } from "./cursor.ts";
 import { MemberLists, type Presence, type PresenceOptions } from "./presence.ts";
 import {
   MAX_MEMBER_BYTES,
   MAX_REPORT_BYTES,
   type MessageKind,
+  parsePosition,
   SUBSCRIPTIONS,
   subscriberProtocol,
   TOPICS_ACTOR,
   type TopicNotification,
 } from "./protocol.ts";
+import { Publisher } from "./publisher.ts";
 import { type RequestFields, TopicRequests } from "./requests.ts";
 
 /** The options of `subscribe`. */
@@ -36,9 +40,10 @@ export interface SubscribeOptions extends CallOptions {
   /** Ends the subscription. If it is not active yet, `subscribe` fails with `ABORTED`. */
   readonly signal?: AbortSignal;
   /**
-   * Called when messages might have been lost, because the leader has changed, the connection was lost, or this client
-   * has read too slowly. The subscription is already active again by then. If you read the current state now, you
-   * therefore miss nothing that comes later.
+   * Called when messages might have been lost, because a process has crashed, the connection was lost for long, or this
+   * client has read too slowly. An actor's subscriber also gets this call when the actor moves or the leader changes.
+   * The subscription is already active again by then. If you read the current state now, you therefore miss nothing
+   * that comes later. Without `onGap`, the subscriber of a topic or a queue gets a warning.
    */
   readonly onGap?: () => void;
 }
@@ -74,9 +79,22 @@ export interface Channel {
 
 interface Listeners extends Channel {
   readonly all: Set<Listener>;
+  /** Only published messages have positions. The other kinds have a gap at each change of the leader or the link. */
+  readonly cursor: Cursor | undefined;
 }
 
 const idOf = ({ kind, topic }: Channel): string => `${kind} ${topic}`;
+
+const createListeners = ({ kind, topic }: Channel): Listeners => ({
+  kind,
+  topic,
+  all: new Set(),
+  cursor: kind === "message" ? new Cursor() : undefined,
+});
+
+const MESSAGES_MISSED =
+  "A subscriber of a topic might have missed messages, because a process has crashed, a connection was lost, or this " +
+  "process was too slow. Pass `onGap` to `subscribe`, and read the current state there.";
 
 /** The receiver of a message. */
 export type Route = Omit<RequestFields, "value">;
@@ -88,11 +106,14 @@ export class Topics {
   /** In a gateway, users choose the topics. */
   readonly #listeners = new SeededMap<Listeners>();
   readonly #memberLists: MemberLists;
+  readonly #publisher: Publisher;
   /** Cancels the requests that restore subscriptions at a leader. */
   #restoring = new AbortController();
   /** Runs while the client delays its connection to the next leader. */
   #restoreTimer: Timer | null = null;
   #hasLeader = false;
+  /** The topics that have had a gap in the current batch of notifications. One call of `onGap` covers the whole batch. */
+  readonly #reportedGaps = new Set<Listeners>();
 
   constructor(options: LeaderAccess, maxValueBytes: number) {
     this.#maxValueBytes = maxValueBytes;
@@ -100,10 +121,14 @@ export class Topics {
     this.#options = options;
     this.#requests = new TopicRequests(options);
     this.#memberLists = new MemberLists(options.environment, this.#requests);
+    this.#publisher = new Publisher(options.environment, this.#requests);
     options.system.spawn(TOPICS_ACTOR, subscriberProtocol, () => (batch) => {
       for (const delivery of batch) {
-        if (delivery.type === "message") this.#receive(delivery.message, delivery.sender.peer);
+        if (delivery.type !== "message" || delivery.sender.peer === null) continue;
+        this.#receivePublished(delivery.message, delivery.sender.peer);
+        this.#receive(delivery.message, delivery.sender.peer);
       }
+      this.#reportedGaps.clear();
     });
   }
 
@@ -114,15 +139,27 @@ export class Topics {
 
   /** See `Client.publish`. */
   publish(topic: string, message: unknown, options: OpenOptions<Request> = {}): Promise<number> {
-    return this.send({ type: "publish", topic }, message, options);
+    try {
+      checkTopic(topic);
+      return this.#publisher.publish(topic, encodeMessage(message, this.#maxValueBytes), options);
+    } catch (error) {
+      return Promise.reject(error); // An async function would make each call slower.
+    }
+  }
+
+  /** See `Publisher.flush`. */
+  flush(): Promise<void> | null {
+    return this.#publisher.flush();
   }
 
   /** See `Client.subscribe`. */
-  subscribe(topic: string, onMessage: (message: never) => void, options?: SubscribeOptions): Promise<Subscription> {
-    return this.listen({ kind: "message", topic }, onMessage, options);
+  subscribe(topic: string, onMessage: (message: never) => void, options: SubscribeOptions = {}): Promise<Subscription> {
+    const warnOfGap = (): void =>
+      (this.#options.environment.warn ?? warn)("messages-missed", MESSAGES_MISSED, `Topic: ${topic}`);
+    return this.listen({ kind: "message", topic }, onMessage, { ...options, onGap: options.onGap ?? warnOfGap });
   }
 
-  /** Like `publish`, for any kind of message. */
+  /** Sends a message about an actor. Unlike `publish`, it fails with `UNKNOWN_OUTCOME` if the link breaks. */
   async send(route: Route, message: unknown, options: OpenOptions<Request> = {}): Promise<number> {
     checkTopic(route.topic);
     const value = encodeMessage(message, this.#maxValueBytes);
@@ -139,17 +176,19 @@ export class Topics {
     checkTopic(topic);
     const { signal, onGap = () => {}, onVolatile } = options;
     const listener: Listener = bindCallbacks({ onMessage, onGap, onVolatile, isActive: false });
-    const listeners = this.#listeners.get(idOf(channel))?.all ?? new Set();
-    this.#listeners.set(idOf(channel), { kind, topic, all: listeners.add(listener) });
+    const listeners = this.#listeners.get(idOf(channel)) ?? createListeners(channel);
+    const { all, cursor } = listeners;
+    this.#listeners.set(idOf(channel), listeners);
+    all.add(listener);
     const close = async (): Promise<void> => {
       removeListener?.();
-      if (!listeners.delete(listener) || listeners.size > 0) return;
+      if (!all.delete(listener) || all.size > 0) return;
       this.#listeners.delete(idOf(channel));
       this.#requests.tell("unsubscribe", topic, kind);
     };
     let removeListener: (() => void) | undefined;
     try {
-      await this.#requests.ask({ type: SUBSCRIPTIONS[kind], topic }, options);
+      await this.#requests.ask({ type: SUBSCRIPTIONS[kind], topic, cursor }, options);
       if (signal?.aborted === true) throw abortedError(signal);
     } catch (error) {
       await close();
@@ -208,22 +247,70 @@ export class Topics {
     this.#restoring.abort();
     this.#restoring = new AbortController();
     const { signal } = this.#restoring;
-    for (const { kind, topic, all } of this.#listeners.values()) {
-      this.#requests.restore({ type: SUBSCRIPTIONS[kind], topic }, signal).then(
-        () => reportGap(all),
-        () => {}, // The client was closed, or the leader has changed again.
-      );
+    for (const listeners of this.#listeners.values()) {
+      // The client was closed, or the leader has changed again.
+      this.#subscribeAgain(listeners, signal).catch(() => {});
     }
     this.#memberLists.restore(signal);
   }
 
-  #receive(notification: TopicNotification, peer: Peer | null): void {
+  async #subscribeAgain({ kind, topic, all, cursor }: Listeners, signal: AbortSignal): Promise<void> {
+    // The previous leader's `subscribed` arrives before its response, but is handled only at the end of the tick.
+    if (cursor?.hasStarted === false)
+      await new Promise<void>((resolve) => this.#options.environment.clock.defer(resolve));
+    const hasGap = cursor === undefined || (!cursor.hasStarted && hasActive(all));
+    await this.#requests.restore({ type: SUBSCRIPTIONS[kind], topic, cursor }, signal);
+    if (hasGap) reportGap(all);
+  }
+
+  /** Handles the notifications about published messages. Each `Cursor` decides which link counts. */
+  #receivePublished({ type, topic, id, value }: TopicNotification, peer: Peer): void {
+    switch (type) {
+      case "message": {
+        const listeners = this.#listeners.get(idOf({ kind: "message", topic }));
+        if (listeners === undefined) this.#requests.tell("unsubscribe", topic, "message");
+        if (!listeners?.cursor?.advance(peer, parsePosition(id))) return;
+        if (value.byteLength === 0) this.#reportGapOnce(listeners);
+        else deliver(listeners.all, value);
+        return;
+      }
+      case "subscribed": {
+        const listeners = this.#listeners.get(idOf({ kind: "message", topic }));
+        if (listeners?.cursor === undefined) return;
+        // A former leader counts only if `subscribe` has just resolved with its response.
+        const isFirst = !listeners.cursor.hasStarted && hasActive(listeners.all);
+        if (!isFirst && peer.url !== this.#options.leaderTracker.leader?.url) return;
+        if (listeners.cursor.start(peer, parsePosition(id))) this.#reportGapOnce(listeners);
+        return;
+      }
+      case "position": {
+        const position = parsePosition(id);
+        if (topic !== "") this.#listeners.get(idOf({ kind: "message", topic }))?.cursor?.advance(peer, position);
+        else for (const { cursor } of this.#listeners.values()) cursor?.advance(peer, position);
+        return;
+      }
+      case "messages-dropped":
+        for (const listeners of this.#listeners.values()) {
+          if (listeners.cursor?.source === peer) this.#reportGapOnce(listeners);
+        }
+        return;
+      case "stepped-down":
+        for (const { cursor } of this.#listeners.values()) if (cursor?.source === peer) cursor.source = null;
+    }
+  }
+
+  #reportGapOnce(listeners: Listeners): void {
+    if (this.#reportedGaps.has(listeners)) return;
+    this.#reportedGaps.add(listeners);
+    reportGap(listeners.all);
+  }
+
+  #receive(notification: TopicNotification, peer: Peer): void {
     const { type, topic, value } = notification;
     const { leader } = this.#options.leaderTracker;
     // Ignores a former leader, which might not know yet that this client has moved on.
-    if (leader === null || peer?.url !== leader.url) return;
+    if (leader === null || peer.url !== leader.url) return;
     switch (type) {
-      case "message":
       case "call":
       case "signal":
       case "response":
@@ -231,7 +318,7 @@ export class Topics {
         const kind = type === "signal" ? "call" : type;
         const listeners = this.#listeners.get(idOf({ kind, topic }))?.all;
         if (listeners === undefined) this.#requests.tell("unsubscribe", topic, kind);
-        for (const { onMessage } of [...(listeners ?? [])]) deliver(onMessage, () => decodeUntrusted(value));
+        else deliver(listeners, value);
         return;
       }
       case "volatile":
@@ -240,7 +327,7 @@ export class Topics {
         }
         return;
       case "messages-dropped":
-        for (const { all } of this.#listeners.values()) reportGap(all);
+        for (const { all, cursor } of this.#listeners.values()) if (cursor === undefined) reportGap(all);
         this.#memberLists.reload(this.#restoring.signal);
         return;
       case "stepped-down":
@@ -266,17 +353,21 @@ function encodeMessage(message: unknown, maxBytes: number): Uint8Array {
   return bytes;
 }
 
+const hasActive = (listeners: ReadonlySet<Listener>): boolean => [...listeners].some(({ isActive }) => isActive);
+
 function reportGap(listeners: ReadonlySet<Listener>): void {
   for (const { isActive, onGap } of [...listeners]) if (isActive) callListener(onGap, undefined);
 }
 
-/** Decodes a message for one listener, so that each listener gets its own copy and may change it. */
-function deliver(onMessage: (message: never) => void, decode: () => unknown): void {
-  let message: unknown;
-  try {
-    message = decode();
-  } catch {
-    return; // Skips an invalid message. The leader passes messages on without checking them.
+/** Decodes a message for each listener, so that each listener gets its own copy and may change it. */
+function deliver(listeners: ReadonlySet<Listener>, value: Uint8Array): void {
+  for (const { onMessage } of [...listeners]) {
+    let message: unknown;
+    try {
+      message = decodeUntrusted(value);
+    } catch {
+      return; // Skips an invalid message. The leader passes messages on without checking them.
+    }
+    callListener(onMessage, message as never);
   }
-  callListener(onMessage, message as never);
 }

@@ -3,7 +3,8 @@
  * actors. It sends each message to the current subscribers of its topic. It sends each call to the executor, which is
  * the process that runs the virtual actor, and each response back to the caller.
  *
- * All of this is only in memory, and ends with the node's leadership. Clients then subscribe again at the next leader.
+ * All of this is only in memory, and ends with the node's leadership. Clients then subscribe again at the next leader,
+ * which sends them the published messages that they have missed (`replay.ts`).
  */
 
 import type { RevocationReader } from "../../machine/machine.ts";
@@ -13,16 +14,20 @@ import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors
 import { checkValueSize, fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
 import type { Revocation } from "../../platform/security/rights.ts";
-import type { SoftState, SoftStateHost, StartSoftState } from "../../server/soft-state.ts";
+import type { SoftState, StartSoftState } from "../../server/soft-state.ts";
 import type { ActorContext, Behaviour, Peer, Responder } from "../../transport/mailbox/index.ts";
 import {
   type Forwarded,
+  formatPosition,
   isSending,
   MAX_MEMBER_BYTES,
   MAX_REPORT_BYTES,
   MAX_SIGNAL_BYTES,
   type MessageKind,
   NO_VALUE,
+  type Position,
+  parsePosition,
+  parseStamp,
   RESPONSES,
   REVOCATIONS,
   TOPICS_ACTOR,
@@ -30,6 +35,7 @@ import {
   topicsProtocol,
   USERS_PREFIX,
 } from "./protocol.ts";
+import { Replay, type ReplayHost } from "./replay.ts";
 import { encode, type Receiver, Sender, type SenderHost, type Work } from "./sender.ts";
 
 /** One client can have this many subscriptions, and as many presence members. */
@@ -81,12 +87,14 @@ interface Member {
   readonly joined: Uint8Array;
 }
 
-interface Host extends SenderHost, Pick<SoftStateHost, "getTerm"> {
+interface Host extends SenderHost, ReplayHost {
   readonly replicated: { readonly quotaBytes: number; readonly revocations: Pick<RevocationReader, "has"> };
 }
 
-/** Leadership may have changed, or a secret is revoked. */
-type Internal = { readonly type: "role-changed" } | { readonly type: "revoked"; readonly revocation: Revocation };
+/** Leadership may have changed, subscribers need the current position, or a secret is revoked. */
+type Internal =
+  | { readonly type: "role-changed" | "position-due" }
+  | { readonly type: "revoked"; readonly revocation: Revocation };
 
 const idOf = (kind: string, name: string): string => `${kind} ${name}`;
 
@@ -97,6 +105,7 @@ export class Topics implements SoftState {
   readonly #host: Host;
   readonly #actor: Pick<ActorContext<Internal>, "watch" | "post">;
   readonly #sender: Sender;
+  readonly #replay: Replay;
   #subscribers = new Map<Peer, Subscriber>();
   #byAddress = new Map<string, Subscriber>();
   #lastAddress = 0;
@@ -106,11 +115,18 @@ export class Topics implements SoftState {
   /** The number of subscriptions and members of all clients. */
   #entries = 0;
   #term: number | null = null;
+  /** The position of the most recent published message. */
+  #position: Position = { term: 0, index: 0 };
+  /** The clients that have subscribed to published messages. */
+  readonly #positioned = new Set<Subscriber>();
+  /** The batch that waits for its next turn. */
+  #unfinished: Work | null = null;
 
   constructor(actor: Pick<ActorContext<Internal>, "watch" | "post">, host: Host) {
     this.#actor = actor;
     this.#host = host;
     this.#sender = new Sender(host);
+    this.#replay = new Replay(host, () => actor.post({ type: "position-due" }));
   }
 
   /** The number of subscriptions and present members, of all clients. */
@@ -123,17 +139,30 @@ export class Topics implements SoftState {
     return [
       gauge("topics_subscriptions", "Subscriptions and present members of topics, on the leader.", this.size),
       counter("topics_messages_sent_total", "Messages of topics that were sent to subscribers.", sent),
-      counter(
-        "topics_messages_dropped_total",
-        "Messages of topics that were not sent, because a subscriber reads too slowly.",
-        dropped,
-      ),
+      counter("topics_messages_dropped_total", "Messages of topics that were dropped for a slow subscriber.", dropped),
     ];
+  }
+
+  run(): void {
+    this.#replay.updateTerm();
   }
 
   /** Notifies the subscribers at once, so that they find the next leader. */
   handleStepDown(): void {
+    this.#replay.updateTerm();
     if (this.#subscribers.size > 0) this.#actor.post({ type: "role-changed" });
+  }
+
+  handlePeer(peer: Peer): void {
+    this.#replay.sendTo([peer]);
+  }
+
+  /** Completes all work without yielding, because the links are about to close. */
+  handleStop(): void {
+    this.#replay.updateTerm();
+    this.#replay.save();
+    Array.from(this.#unfinished ?? []);
+    Array.from(this.#reset(null));
   }
 
   /** Tells the gateways, which have the tokens of pages. */
@@ -151,21 +180,25 @@ export class Topics implements SoftState {
   };
 
   async #continue(work: Work): Promise<void> {
+    this.#unfinished = work;
     do {
       await new Promise<void>((resolve) => this.#host.clock.defer(resolve));
       this.#sender.startTurn();
     } while (work.next().done !== true);
+    this.#unfinished = null;
   }
 
   *#handleAll(batch: Parameters<Topics["behaviour"]>[0]): Work {
     for (const delivery of batch) {
-      const term = this.#host.getTerm();
-      if (term !== this.#term) yield* this.#reset(term);
+      while (this.#host.getTerm() !== this.#term) yield* this.#reset(this.#host.getTerm());
+      this.#replay.updateTerm();
       if (delivery.type === "link" && !delivery.up) yield* this.#removeSubscriber(delivery.peer);
       if (delivery.type === "internal" && delivery.event.type === "revoked") {
         yield* this.#publish("broadcast", REVOCATIONS, encodeValue(delivery.event.revocation));
       }
+      if (delivery.type === "internal" && delivery.event.type === "position-due") yield* this.#announcePosition();
       if (delivery.type !== "message" || delivery.sender.peer === null) continue;
+      if (delivery.message.type === "hand-over") this.#replay.inherit(delivery.message.value);
       // Ignores most requests whose sender expects no response, because only the response can slow a sender down.
       if (delivery.responder === null && !WITHOUT_RESPONSE.includes(delivery.message.type)) continue;
       // A revocation closes the link, but requests of that link may still be waiting here from earlier turns.
@@ -198,7 +231,7 @@ export class Topics implements SoftState {
     if (isSending(type)) checkValueSize("message", value.byteLength, this.#host.limits.maxValueBytes);
     switch (type) {
       case "publish":
-        return yield* this.#publish("message", name, value);
+        return yield* this.#publishInOrder(name, id, value, peer);
       case "broadcast":
         if (name === REVOCATIONS) throw new ConclaveError("FORBIDDEN", "Only the leader announces revocations.");
         return yield* this.#publish("broadcast", name, value);
@@ -218,7 +251,7 @@ export class Topics implements SoftState {
         return Number(caller !== undefined && this.#sender.send(caller, encode("response", RESPONSES, "", value)));
       }
       case "subscribe":
-        return this.#subscribe("message", name, peer);
+        return yield* this.#subscribeAfter(name, id === "" ? null : parsePosition(id), peer);
       case "subscribe-calls":
         return this.#subscribe("call", name, peer);
       case "subscribe-broadcasts":
@@ -228,6 +261,8 @@ export class Topics implements SoftState {
         return this.#subscribers.size;
       case "unsubscribe":
         this.#unsubscribe(id, name, peer);
+        return 0;
+      case "hand-over":
         return 0;
       case "watch-members":
         return this.#subscribe("members", name, peer);
@@ -247,17 +282,44 @@ export class Topics implements SoftState {
     }
   }
 
-  *#publish(kind: MessageKind, name: string, value: Uint8Array): Work<number> {
+  *#publish(kind: MessageKind, name: string, value: Uint8Array, id = ""): Work<number> {
     const topic = this.#topics.get(idOf(kind, name));
-    return topic === undefined ? 0 : yield* this.#sender.broadcast(topic.subscribers, encode(kind, name, "", value));
+    return topic === undefined ? 0 : yield* this.#sender.broadcast(topic.subscribers, encode(kind, name, id, value));
+  }
+
+  /** Publishes a message once. If a crashed leader might have sent the message, publishes a gap in its place. */
+  *#publishInOrder(name: string, stamp: string, given: Uint8Array, peer: Peer): Work<number> {
+    const verdict = this.#replay.admit(peer.hello.process, parseStamp(stamp));
+    if (verdict === "repeated") return this.#topics.get(idOf("message", name))?.subscribers.size ?? 0;
+    const value = verdict === "new" ? given : NO_VALUE;
+    this.#position = this.#replay.add(name, value);
+    const count = yield* this.#publish("message", name, value, formatPosition(this.#position));
+    return verdict === "new" ? count : 0;
+  }
+
+  /** Subscribes a client to published messages, and sends it those after its position. */
+  *#subscribeAfter(name: string, after: Position | null, peer: Peer): Work<number> {
+    const missed = this.#replay.findMissed(name, after);
+    const count = this.#subscribe("message", name, peer);
+    const subscriber = this.#subscriberOf(peer);
+    this.#positioned.add(subscriber);
+    this.#sender.sendNow(subscriber, encode("subscribed", name, formatPosition((missed && after) ?? this.#position)));
+    if (missed === null) return count;
+    for (const message of missed) {
+      if (!this.#sender.send(subscriber, encode("message", name, formatPosition(message), message.value))) break;
+      if (this.#sender.isTurnOver) yield;
+    }
+    yield* this.#announcePosition([subscriber], name);
+    return count;
+  }
+
+  #announcePosition(subscribers: Iterable<Subscriber> = this.#positioned, topic = ""): Work {
+    return this.#sender.notify(subscribers, encode("position", topic, formatPosition(this.#position)));
   }
 
   *#publishVolatile(name: string, user: string, value: Uint8Array): Work<number> {
-    const encoded = encode("volatile", name, user, value);
-    for (const subscriber of this.#topics.get(idOf("broadcast", name))?.subscribers ?? []) {
-      this.#sender.sendVolatile(subscriber, encoded);
-      if (this.#sender.isTurnOver) yield;
-    }
+    const subscribers = this.#topics.get(idOf("broadcast", name))?.subscribers ?? [];
+    yield* this.#sender.broadcastVolatile(subscribers, encode("volatile", name, user, value));
     return 0;
   }
 
@@ -410,14 +472,18 @@ export class Topics implements SoftState {
     this.#subscribers.delete(peer);
     this.#byAddress.delete(subscriber.address);
     this.#sender.slow.delete(subscriber);
+    this.#positioned.delete(subscriber);
     for (const topic of subscriber.topics) this.#removeSubscription(subscriber, topic);
     for (const member of subscriber.members) yield* this.#leave(member);
   }
 
   /** Forgets all subscriptions of the previous term, and tells their clients that this node has stepped down. */
   *#reset(term: number | null): Work {
+    yield* this.#announcePosition();
     const subscribers = this.#subscribers;
     this.#term = term;
+    this.#position = { term: term ?? 0, index: 0 };
+    this.#positioned.clear();
     this.#subscribers = new Map();
     this.#byAddress = new Map();
     this.#topics = new SeededMap();

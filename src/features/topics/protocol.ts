@@ -4,7 +4,7 @@
  *
  *     u8         type
  *     short text topic: or the name of an actor, the id of an executor, the address of a caller
- *     short text id: of a member, or of the executor that is called; "" if the type has none
+ *     short text id: of a member or of the executor that is called, a `Position`, or a `Stamp`; "" if the type has none
  *     the rest   value: a message, or the value of a member. The leader does not decode it
  */
 
@@ -40,7 +40,9 @@ interface TopicMessage<Type extends string> {
 
 /** The requests to the leader, each with the right that it requires. */
 export const TOPIC_RIGHTS = {
+  /** The `id` is a `Stamp`. An empty value tells the subscribers that a message might be lost. */
   publish: "write",
+  /** The `id` is the `Position` of a returning subscriber, which first gets the later messages. */
   subscribe: "read",
   /** Ends a subscription of the kind that `id` names, see `SUBSCRIPTIONS`. */
   unsubscribe: "read",
@@ -73,6 +75,8 @@ export const TOPIC_RIGHTS = {
   "subscribe-broadcasts": "read",
   /** Sends a message of the user in `id` to those subscribers of an actor's broadcasts whose links are not busy. */
   volatile: "write",
+  /** Passes the recent messages of a leader that has stepped down to another node, see `replay.ts`. */
+  "hand-over": "node",
 } as const satisfies Record<string, Right>;
 
 export type TopicRequestType = keyof typeof TOPIC_RIGHTS;
@@ -106,8 +110,61 @@ const SENDING_TYPES: readonly string[] = [
   "volatile",
 ];
 
-/** Whether a request sends a message, and so must not be repeated. All other requests are idempotent. */
+/** Whether a request sends a message. All other requests are idempotent, and so is a `publish` with a `Stamp`. */
 export const isSending = (type: TopicRequestType): boolean => SENDING_TYPES.includes(type);
+
+/** The place of a published message in the order of all topics. The `index` starts again in each term. */
+export interface Position {
+  readonly term: number;
+  readonly index: number;
+}
+
+/** Lets the leader recognize a message that arrives twice, or that has overtaken an earlier message of its client. */
+export interface Stamp {
+  /** Counts the messages of a client from 1. */
+  readonly serial: number;
+  /** The serial number of the client's previous message that has no response yet, or 0. */
+  readonly previous: number;
+  /** The term of the leader to which the client sends this attempt. */
+  readonly term: number;
+  /** The term of the first leader that might have got this message already, or 0. */
+  readonly sentInTerm: number;
+}
+
+const ZERO = "0".charCodeAt(0);
+const MAX_COUNTS_LENGTH = 80;
+
+export const formatPosition = ({ term, index }: Position): string => `${term} ${index}`;
+export const formatStamp = ({ serial, previous, term, sentInTerm }: Stamp): string =>
+  `${serial} ${previous} ${term} ${sentInTerm}`;
+
+export function parsePosition(id: string): Position {
+  const [term = 0, index = 0] = parseCounts(id);
+  return { term, index };
+}
+
+export function parseStamp(id: string): Stamp {
+  const [serial = 0, previous = 0, term = 0, sentInTerm = 0] = parseCounts(id);
+  return { serial, previous, term, sentInTerm };
+}
+
+/** Reads whole numbers with spaces between them, several times faster than `split`. Returns [] for any other text. */
+function parseCounts(text: string): number[] {
+  if (text.length > MAX_COUNTS_LENGTH) return [];
+  const counts: number[] = [];
+  let count = 0;
+  for (let i = 0; i <= text.length; i++) {
+    if (i === text.length || text[i] === " ") {
+      counts.push(count);
+      count = 0;
+      continue;
+    }
+    const digit = text.charCodeAt(i) - ZERO;
+    count = 10 * count + digit;
+    if (digit < 0 || digit > 9 || count > Number.MAX_SAFE_INTEGER) return [];
+  }
+  return counts;
+}
 
 /**
  * The value of a `call` as its executor gets it. The leader writes all fields except `body`, so the executor can trust
@@ -125,8 +182,10 @@ export interface Forwarded extends Principal {
 }
 
 /**
- * The notifications to a client. Besides the kinds of messages, these are:
+ * The notifications to a client. The `id` of a `message` is its `Position`. Besides the kinds of messages, these are:
  *
+ * - `subscribed`: this link sends all messages of the topic after the `Position` in `id`.
+ * - `position`: this link has sent all messages up to the `Position` in `id`, of the topic or else of all topics.
  * - `signal`: a message of the kind `call`, which the request `signal` has sent.
  * - `volatile`: a message for the subscribers of the kind `broadcast`. Its loss is not reported.
  * - `joined`, `left`: a member of the topic has joined or left.
@@ -135,7 +194,7 @@ export interface Forwarded extends Principal {
  */
 const NOTIFICATION_TYPES = [
   ...(Object.keys(SUBSCRIPTIONS) as MessageKind[]),
-  ...(["signal", "joined", "left", "messages-dropped", "stepped-down", "volatile"] as const),
+  ...(["signal", "joined", "left", "messages-dropped", "stepped-down", "volatile", "subscribed", "position"] as const),
 ];
 export type TopicNotification = TopicMessage<(typeof NOTIFICATION_TYPES)[number]>;
 
@@ -178,7 +237,8 @@ export const topicsProtocol: Protocol<TopicRequest, number> = {
   response,
   responseTrafficOf: ([kind = -1]) =>
     REQUEST_TYPES[kind] === "call" || REQUEST_TYPES[kind] === "signal" ? TrafficClass.call : TrafficClass.bulk,
-  trafficOf: ({ type }) => (type === "signal" ? TrafficClass.control : TrafficClass.call),
+  trafficOf: ({ type }) =>
+    type === "signal" ? TrafficClass.control : type === "hand-over" ? TrafficClass.bulk : TrafficClass.call,
   rightOf: ([kind = -1]) => TOPIC_RIGHTS[typeOf(REQUEST_TYPES, kind)],
 };
 

@@ -2,17 +2,25 @@
 
 import { type CallStart, Calls, type OpenOptions } from "../../client/call.ts";
 import type { LeaderAccess } from "../../client/client-actor.ts";
+import { unknownOutcome } from "../../client/errors.ts";
+import type { ConnectedLeader } from "../../client/leader-tracker.ts";
 import { type Attempt, Request, type RequestKind, type RequestQueue } from "../../client/request-queue.ts";
 import { hasCode, retryAfterMs } from "../../platform/errors.ts";
 import { MAX_CLIENT_WINDOW } from "../../platform/limits.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ActorRef } from "../../transport/mailbox/index.ts";
-import { isSending, NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "./protocol.ts";
+import type { Cursor } from "./cursor.ts";
+import { formatStamp, isSending, NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "./protocol.ts";
 
 /** Roughly the time that a leader needs to accept one connection. */
 const CONNECT_MS = 1;
-/** Publishing is not repeated, because subscribers could get the message twice. */
-const PUBLISH: RequestKind = { isRepeatable: false, isWrite: true };
+/**
+ * The leader recognizes a published message by its `Stamp`. The response of a former leader is still worth waiting for,
+ * because without that leader's history, the next leader has to drop the message.
+ */
+const PUBLISH: RequestKind = { isRepeatable: true, isWrite: true, waitsForNextLeader: true };
+/** Other messages are not repeated, because their receivers could get them twice. */
+const SEND: RequestKind = { isRepeatable: false, isWrite: true };
 /** Subscribing does not count as a write, because after a failure the caller unsubscribes in any case. */
 const SUBSCRIBE: RequestKind = { isRepeatable: true, isWrite: false };
 /** A link to the leader with more unsent bytes than this is busy. */
@@ -20,14 +28,43 @@ const MAX_IDLE_BYTES = 64 * 1024;
 const ASK_ONCE = { timeoutMs: 30_000 };
 
 /** A request, without the fields that its type does not have. */
-export type RequestFields = Partial<TopicRequest> & Pick<TopicRequest, "type" | "topic">;
+export interface RequestFields extends Partial<TopicRequest> {
+  readonly type: TopicRequest["type"];
+  readonly topic: string;
+  /** Gives each attempt of a `subscribe` the current position as its `id`. */
+  readonly cursor?: Cursor | undefined;
+}
 
 class OpenRequest extends Request<number> {
-  readonly message: TopicRequest;
+  readonly message: TopicRequest & RequestFields;
+  /** See `Stamp.serial`. It is 0 unless the request is a `publish`. */
+  readonly serial: number;
+  /** The first leader that might have got the request. */
+  firstLeader: ConnectedLeader | null = null;
 
-  constructor(start: CallStart<number>, message: TopicRequest) {
-    super(start, isSending(message.type) ? PUBLISH : SUBSCRIBE, message.value.byteLength);
+  constructor(start: CallStart<number>, message: TopicRequest, serial: number) {
+    super(start, serial > 0 ? PUBLISH : isSending(message.type) ? SEND : SUBSCRIBE, message.value.byteLength);
     this.message = message;
+    this.serial = serial;
+  }
+
+  /** See `Stamp.previous`. */
+  get #previousSerial(): number {
+    for (let node = this.entry?.before; node; node = node.before) {
+      if (node.item instanceof OpenRequest && node.item.serial > 0) return node.item.serial;
+    }
+    return 0;
+  }
+
+  /** Returns the message of an attempt. */
+  messageFor({ leader }: Attempt): TopicRequest {
+    const { message, serial, isUncertain } = this;
+    if (message.cursor !== undefined) return { ...message, id: message.cursor.format(leader?.clusterId) };
+    if (serial === 0) return message;
+    if (!isUncertain) this.firstLeader = leader;
+    const sentInTerm = isUncertain ? (this.firstLeader?.term ?? 0) : 0;
+    const stamp = { serial, previous: this.#previousSerial, term: leader?.term ?? 0, sentInTerm };
+    return { type: message.type, topic: message.topic, id: formatStamp(stamp), value: message.value };
   }
 }
 
@@ -40,6 +77,7 @@ export class TopicRequests {
   #actor: { readonly url: string; readonly ref: ActorRef<TopicRequest, number> } | null = null;
   /** The highest number of subscribed clients that a leader has reported. */
   #clients = 0;
+  #lastSerial = 0;
 
   constructor(options: LeaderAccess) {
     this.#options = options;
@@ -63,7 +101,8 @@ export class TopicRequests {
   ask(request: RequestFields, options: OpenOptions<Request>): Promise<number> {
     const message = { id: "", value: NO_VALUE, ...request };
     const queue = request.type === "signal" ? this.#signals : this.#queue;
-    return this.#calls.open(options, (start: CallStart<number>) => queue.add(new OpenRequest(start, message)));
+    const serial = request.type === "publish" ? ++this.#lastSerial : 0;
+    return this.#calls.open(options, (start: CallStart<number>) => queue.add(new OpenRequest(start, message, serial)));
   }
 
   /** Sends a request at once or not at all, so that it neither waits nor delays other requests. Never rejects. */
@@ -100,8 +139,11 @@ export class TopicRequests {
 
   async #send(attempt: Attempt, [request]: readonly OpenRequest[]): Promise<void> {
     if (request === undefined) return;
+    if (request.isUncertain && request.firstLeader?.clusterId !== attempt.leader?.clusterId) {
+      return request.reject(unknownOutcome("the cluster was restored or forced"));
+    }
     try {
-      const count = await this.#actorAt(attempt.url).ask(request.message, attempt);
+      const count = await this.#actorAt(attempt.url).ask(request.messageFor(attempt), attempt);
       const isSubscription = request.kind === SUBSCRIBE && request.message.type !== "list-members";
       if (isSubscription) this.#clients = Math.max(this.#clients, count);
       request.resolve(count);

@@ -70,26 +70,36 @@ export class Sender {
     return count;
   }
 
+  /** Like `broadcast`, for positions. The metrics count only messages. */
+  *notify(receivers: Iterable<Receiver>, encoded: Uint8Array): Work {
+    for (const receiver of receivers) {
+      if (!this.slow.has(receiver)) this.sendNow(receiver, encoded);
+      if (this.isTurnOver) yield;
+    }
+  }
+
   send(receiver: Receiver, encoded: Uint8Array): boolean {
-    if (!this.slow.has(receiver)) {
-      if (receiver.peer.bufferedBytes <= this.#maxBufferedBytes) return this.sendNow(receiver, encoded);
+    if (!this.slow.has(receiver) && receiver.peer.bufferedBytes > this.#maxBufferedBytes) {
       this.slow.add(receiver);
       this.#slowAlarm.setFor(this.#host.clock.nowMs() + BUFFER_CHECK_MS);
     }
-    this.counts.dropped++;
-    return false;
+    const isSlow = this.slow.has(receiver);
+    this.counts[isSlow ? "dropped" : "sent"]++;
+    return !isSlow && this.sendNow(receiver, encoded);
   }
 
-  sendVolatile(receiver: Receiver, encoded: Uint8Array): void {
-    if (receiver.peer.bufferedBytes <= this.#maxBufferedBytes * VOLATILE_SHARE) this.send(receiver, encoded);
-    else this.counts.dropped++;
+  *broadcastVolatile(receivers: Iterable<Receiver>, encoded: Uint8Array): Work {
+    for (const receiver of receivers) {
+      if (receiver.peer.bufferedBytes <= this.#maxBufferedBytes * VOLATILE_SHARE) this.send(receiver, encoded);
+      else this.counts.dropped++;
+      if (this.isTurnOver) yield;
+    }
   }
 
   /** Sends even to a client that reads too slowly. */
   sendNow(receiver: Receiver, encoded: Uint8Array): boolean {
     if (receiver.turn !== this.#turn.number) this.#turn.links++;
     receiver.turn = this.#turn.number;
-    this.counts.sent++;
     return receiver.peer.send(encoded);
   }
 

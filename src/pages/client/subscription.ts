@@ -52,7 +52,10 @@ export function subscribe<T>(
   onMessage: (message: T) => void,
   options: Pick<PageSubscribeOptions, "onGap" | "onError"> & VolatileOptions & RequestOptions,
 ): Promise<Subscription> {
-  const { timeoutMs, hasDefaultTimeout, signal, onGap = () => {}, onError = logError, onVolatile } = options;
+  const warnOfGap = (): void => {
+    if (!isActor) console.warn(`Conclave: messages of "${name}" might be missing. Pass onGap to subscribe.`);
+  };
+  const { timeoutMs, hasDefaultTimeout, signal, onGap = warnOfGap, onError = logError, onVolatile } = options;
   return new Promise((resolve, reject) => {
     let isActive = false;
     const close = async (): Promise<void> => {

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { Topics } from "../../../src/features/topics/leader.ts";
-import { NO_VALUE, subscriberProtocol, type TopicRequest } from "../../../src/features/topics/protocol.ts";
+import { formatStamp, NO_VALUE, subscriberProtocol, type TopicRequest } from "../../../src/features/topics/protocol.ts";
 import { ByteReader } from "../../../src/platform/codec/bytes.ts";
 import type { ConclaveError } from "../../../src/platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
@@ -18,7 +18,7 @@ const test = suite("node: topics");
 
 interface Client {
   readonly peer: Peer;
-  /** The messages from the leader, such as `message rooms/7`. */
+  /** The messages from the leader, such as `message rooms/7`, without positions. */
   readonly received: string[];
   /** The encoded messages. */
   readonly frames: Uint8Array[];
@@ -39,7 +39,12 @@ function createHub() {
     timers: clock,
     maxTurnMs: 5,
     limits: DEFAULT_LIMITS,
+    handover: new Map(),
     getTerm: () => state.term,
+    getElection: () => ({ previousTerm: (state.term ?? 1) - 1, isTransfer: false }),
+    hasCommitted: () => true,
+    knowsLeader: () => true,
+    getPeers: () => [],
     replicated: { revocations: state.revoked, quotaBytes: Number.POSITIVE_INFINITY },
   });
   const connect = (name: string, process = name): Client => {
@@ -52,8 +57,10 @@ function createHub() {
           ...createPeer(name, { process }),
           identity: { ...UNRESTRICTED, secretIds: [name] },
           send: (encoded: Uint8Array) => {
+            const text = format(encoded);
+            if (/^(subscribed|position)/.test(text)) return true;
             client.frames.push(encoded);
-            client.received.push(format(encoded));
+            client.received.push(text);
             return true;
           },
         },
@@ -79,7 +86,7 @@ function format(encoded: Uint8Array): string {
   const reader = new ByteReader(frame?.body ?? NO_VALUE);
   readEnvelope(reader);
   const { type, topic, id } = subscriberProtocol.message.decode(reader.raw(reader.remaining));
-  return [type, topic, id].filter((part) => part !== "").join(" ");
+  return [type, topic, type === "message" ? "" : id].filter((part) => part !== "").join(" ");
 }
 
 test("a message is encoded once for all subscribers", async () => {
@@ -158,6 +165,17 @@ test("a node that steps down removes all subscriptions, and notifies their clien
   assert.equal(a.received, ["stepped-down"]);
   state.term = 3;
   assert.is(await b.ask("publish", "rooms/7"), 0);
+});
+
+test("a message that arrives twice, too early, or for an earlier term is not sent to the subscribers", async () => {
+  const { state, connect } = createHub();
+  state.term = 3;
+  const client = connect("a");
+  await client.ask("subscribe", "rooms/7");
+  const publish = (serial: number, previous: number, term: number) =>
+    client.ask("publish", "rooms/7", { id: formatStamp({ serial, previous, term, sentInTerm: 0 }) });
+  const outcomes = [await publish(1, 0, 1), await publish(2, 1, 3), await publish(1, 0, 3), await publish(1, 0, 3)];
+  assert.equal([outcomes, client.received], [["BUSY", "BUSY", 1, 1], ["message rooms/7"]]);
 });
 
 test("a member keeps its id over a new link, and no other client can take it", async () => {

@@ -67,8 +67,8 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "client/request-queue.ts",
-        find: "kind.isRepeatable)) this.recall(attempt, true);",
-        replace: "kind.isRepeatable)) this.recall(attempt, false);",
+        find: "canRecall)) this.recall(attempt, true);",
+        replace: "canRecall)) this.recall(attempt, false);",
       },
     ],
   },

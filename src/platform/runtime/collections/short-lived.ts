@@ -36,6 +36,10 @@ export class List<T> implements Iterable<T> {
     return this.#first;
   }
 
+  get lastNode(): ListNode<T> | null {
+    return this.#last;
+  }
+
   add(item: T): ListNode<T> {
     const node = new ListNode(item, this.#last);
     if (this.#last === null) this.#first = node;

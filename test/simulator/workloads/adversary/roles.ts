@@ -118,7 +118,7 @@ export const writerRole = (id: string): Role => ({
   name: "the secret of a client",
   createSecurity: () => securityOf(derive({ ...CLIENT_GRANT, id, subject: ADVERSARY }, ADMIN_GRANT)),
   allowsMessage: ({ type }) => WRITING.includes(type),
-  allowsRequest: () => true,
+  allowsRequest: ({ type }) => type !== "hand-over",
   canWait: true,
 });
 

@@ -8,9 +8,14 @@ const TOPIC = "news";
 const MAX_LISTEN_MS = 600;
 /** If a client has missed messages, it calls `onGap` within this time after the next message. */
 const GAP_DELAY_MS = 10;
+const MAX_BURST = 4;
+/** A call of `publish` that takes this long might have reached its timeout, after which the subscribers get a gap. */
+export const SLOW_PUBLISH_MS = 2_000;
 
 interface Message {
   readonly number: number;
+  readonly publisher: string;
+  isAcknowledged: boolean;
   /** The term of the leader that has acknowledged the message. Null if none has, or if the term is not certain. */
   term: number | null;
   hasFailed: boolean;
@@ -27,23 +32,50 @@ interface Subscriber {
   since: { readonly number: number; readonly term: number | undefined };
 }
 
-export const createTopicWorkload: CreateFeatureWorkload = ({ report }) => {
+export const createTopicWorkload: CreateFeatureWorkload = ({ report, nowMs, isOrderly }) => {
   /** By number. */
   const messages: Message[] = [];
   const lasting: Subscriber[] = [];
+  let hadOutage = false;
+  /** True while the guarantee for handovers applies. */
+  const isSeamless = (): boolean => isOrderly() && !hadOutage;
 
-  const publish = async ({ client }: Worker): Promise<number> => {
-    const message: Message = { number: messages.length, term: null, hasFailed: false, next: new Set() };
+  const publish = async ({ client, name }: Worker): Promise<number> => {
+    const number = messages.length;
+    const message: Message = {
+      number,
+      publisher: name,
+      isAcknowledged: false,
+      term: null,
+      hasFailed: false,
+      next: new Set(),
+    };
     messages.push(message);
     const term = client.leader?.term;
+    const startMs = nowMs();
+    const isSlow = (): boolean => nowMs() - startMs >= SLOW_PUBLISH_MS;
     try {
-      await client.publish(TOPIC, BigInt(message.number)); // Messages can have types that JSON lacks.
-      if (term !== undefined && term === client.leader?.term) message.term = term;
-      return message.number;
+      const count = await client.publish(TOPIC, BigInt(number)); // Messages can have types that JSON lacks.
+      message.isAcknowledged = count > 0 || !isSlow();
+      if (message.isAcknowledged && term !== undefined && term === client.leader?.term) message.term = term;
+      return number;
     } catch (error) {
       message.hasFailed = !hasCode(error, "UNKNOWN_OUTCOME");
       throw error;
+    } finally {
+      hadOutage ||= isSlow();
     }
+  };
+
+  /** Publishes without waiting for the earlier messages, so that a change of the leader can reorder them. */
+  const publishBurst = async (worker: Worker): Promise<void> => {
+    const published: Promise<unknown>[] = [];
+    for (let left = worker.prng.below(MAX_BURST); left >= 0; left--) {
+      published.push(publish(worker));
+      published.at(-1)?.catch(() => {});
+      await worker.sleep(worker.prng.between(0, 2));
+    }
+    await Promise.all(published);
   };
 
   const subscribe = async (worker: Worker) => {
@@ -52,6 +84,7 @@ export const createTopicWorkload: CreateFeatureWorkload = ({ report }) => {
     const subscriber: Subscriber = { worker, received: new Set(), since: getPresent() };
     const { received } = subscriber;
     let last: Message | undefined;
+    const lastByPublisher = new Map<string | undefined, number>();
     let isClosed = false;
     const onMessage = (value: bigint): void => {
       const number = Number(value);
@@ -62,15 +95,18 @@ export const createTopicWorkload: CreateFeatureWorkload = ({ report }) => {
       if (isClosed) fail("after it has closed its subscription");
       if (message?.hasFailed !== false) fail("although it was not published");
       if (last !== undefined && message?.next.has(last.number)) fail(`after ${last.number}, and others before`);
+      if (number < (lastByPublisher.get(message?.publisher) ?? 0)) fail("after a later message of its publisher");
+      lastByPublisher.set(message?.publisher, number);
       last?.next.add(number);
       last = message;
       received.add(number);
     };
     const onGap = (): void => {
+      if (isSeamless()) report("topics-handed-over", `${name} gets a gap, although all handovers were orderly`);
       subscriber.since = getPresent();
     };
     const subscription = await client.subscribe(TOPIC, onMessage, { onGap });
-    onGap();
+    subscriber.since = getPresent();
     const close = (): Promise<void> => {
       isClosed = true;
       return subscription.close();
@@ -80,8 +116,10 @@ export const createTopicWorkload: CreateFeatureWorkload = ({ report }) => {
 
   /** Describes a message that was acknowledged after the subscriber's most recent gap, but that it has not received. */
   const findMissed = ({ worker, received, since }: Subscriber, candidates: readonly Message[]): string | null => {
-    const isMissed = ({ number, term }: Message): boolean =>
-      number >= since.number && term !== null && term >= (since.term ?? term + 1) && !received.has(number);
+    const isDue = ({ term, isAcknowledged }: Message): boolean =>
+      isSeamless() ? isAcknowledged : term !== null && term >= (since.term ?? term + 1);
+    const isMissed = (message: Message): boolean =>
+      message.number >= since.number && isDue(message) && !received.has(message.number);
     const missed = candidates.find(isMissed);
     return missed === undefined ? null : `${worker.name} misses message ${missed.number}, and has reported no gap`;
   };
@@ -109,7 +147,7 @@ export const createTopicWorkload: CreateFeatureWorkload = ({ report }) => {
     start: async (worker) => {
       if (worker.prng.chance(0.7)) lasting.push((await subscribe(worker)).subscriber);
     },
-    work: async (worker) => void (await (worker.prng.chance(0.2) ? listen(worker) : publish(worker))),
+    work: async (worker) => void (await (worker.prng.chance(0.2) ? listen(worker) : publishBurst(worker))),
     findUnreleased: async (worker) => {
       if (messages.at(-1)?.term !== worker.client.leader?.term) await publish(worker);
       const running = lasting.filter((subscriber) => subscriber.worker.process.isAlive);

@@ -9,6 +9,7 @@ import type { Worker } from "../../workload.ts";
 import { nameOf } from "../features/actor-journal.ts";
 import type { ActorLog } from "../features/actor-log.ts";
 import type { FeatureContext } from "../features/feature.ts";
+import { SLOW_PUBLISH_MS } from "../features/topic-workload.ts";
 import type { PageCalls } from "./calls.ts";
 import type { WebServers } from "./servers.ts";
 import type { Tab } from "./tab.ts";
@@ -58,7 +59,8 @@ export class PageSubscriptions {
     const message: Message = { name: `message ${this.#messages.size}`, room, startMs: nowMs(), acknowledged: null };
     this.#messages.set(message.name, message);
     const term = client.leader?.term;
-    await client.publish(room, message.name.padEnd(bytes));
+    const count = await client.publish(room, message.name.padEnd(bytes));
+    if (count === 0 && nowMs() - message.startMs >= SLOW_PUBLISH_MS) return;
     if (term !== undefined && term === client.leader?.term) message.acknowledged = { atMs: nowMs(), term };
   }
 

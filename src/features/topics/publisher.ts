@@ -1,0 +1,67 @@
+/** Publishes the messages of a client. Programs rarely await `publish`, so the failure of another process fails none. */
+
+import type { OpenOptions } from "../../client/call.ts";
+import { closedError } from "../../client/errors.ts";
+import type { Request } from "../../client/request-queue.ts";
+import { hasCode } from "../../platform/errors.ts";
+import { isAborted } from "../../platform/runtime/async/abort.ts";
+import { type Resolvers, withResolvers } from "../../platform/runtime/async/resolvers.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import type { TopicRequests } from "./requests.ts";
+
+export class Publisher {
+  readonly #environment: ClientEnvironment;
+  readonly #requests: TopicRequests;
+  /** The topics to which this client is publishing a gap. True if another gap has to follow. */
+  readonly #gaps = new Map<string, boolean>();
+  /** The number of messages and gaps without a response. */
+  #openCount = 0;
+  /** Null until the client closes. */
+  #flushed: Resolvers<void> | null = null;
+
+  constructor(environment: ClientEnvironment, requests: TopicRequests) {
+    this.#environment = environment;
+    this.#requests = requests;
+  }
+
+  /** See `Client.publish`. */
+  async publish(topic: string, value: Uint8Array, options: OpenOptions<Request>): Promise<number> {
+    if (this.#flushed !== null) throw closedError();
+    this.#openCount++;
+    try {
+      return await this.#requests.ask({ type: "publish", topic, value }, options);
+    } catch (error) {
+      const isCancelled = isAborted(options.signal) || isAborted(this.#environment.closed);
+      if (isCancelled || !hasCode(error, "UNKNOWN_OUTCOME")) throw error;
+      void this.#publishGap(topic);
+      return 0;
+    } finally {
+      this.#handleEnd();
+    }
+  }
+
+  /** Rejects further messages, and waits for the earlier messages. Returns null if there is nothing to wait for. */
+  flush(): Promise<void> | null {
+    this.#flushed ??= withResolvers();
+    return this.#openCount === 0 ? null : this.#flushed.promise;
+  }
+
+  /** Tells the subscribers that a message might be lost, which they can't notice by themselves. */
+  async #publishGap(topic: string): Promise<void> {
+    const isPublishing = this.#gaps.has(topic);
+    this.#gaps.set(topic, true);
+    if (isPublishing) return;
+    this.#openCount++;
+    while (this.#gaps.get(topic)) {
+      this.#gaps.set(topic, false);
+      // Fails only if the client is closed, or its secret is rejected.
+      await this.#requests.ask({ type: "publish", topic }, { timeoutMs: Number.POSITIVE_INFINITY }).catch(() => {});
+    }
+    this.#gaps.delete(topic);
+    this.#handleEnd();
+  }
+
+  #handleEnd(): void {
+    if (--this.#openCount === 0) this.#flushed?.resolve();
+  }
+}
