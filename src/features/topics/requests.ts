@@ -72,8 +72,11 @@ export class TopicRequests {
   readonly #options: LeaderAccess;
   readonly #calls: Calls;
   readonly #queue: RequestQueue<OpenRequest>;
-  /** Signals have a queue of their own, so that they do not wait for the window of the other requests. */
-  readonly #signals: RequestQueue<OpenRequest>;
+  /**
+   * Signals and returning subscribers do not wait for the window of the other requests. A backlog of this client's own
+   * messages would otherwise push the messages that its subscribers have missed out of the leader's history.
+   */
+  readonly #urgent: RequestQueue<OpenRequest>;
   #actor: { readonly url: string; readonly ref: ActorRef<TopicRequest, number> } | null = null;
   /** The highest number of subscribed clients that a leader has reported. */
   #clients = 0;
@@ -89,7 +92,7 @@ export class TopicRequests {
         send: (attempt, batch) => this.#send(attempt, batch),
       });
     this.#queue = createQueue();
-    this.#signals = createQueue();
+    this.#urgent = createQueue();
   }
 
   /** The period over which subscribed clients spread their connections to a new leader. It grows with their number. */
@@ -100,7 +103,7 @@ export class TopicRequests {
   /** Returns the response of the leader, see `topicsProtocol`. */
   ask(request: RequestFields, options: OpenOptions<Request>): Promise<number> {
     const message = { id: "", value: NO_VALUE, ...request };
-    const queue = request.type === "signal" ? this.#signals : this.#queue;
+    const queue = request.type === "signal" || request.cursor?.hasStarted ? this.#urgent : this.#queue;
     const serial = request.type === "publish" ? ++this.#lastSerial : 0;
     return this.#calls.open(options, (start: CallStart<number>) => queue.add(new OpenRequest(start, message, serial)));
   }

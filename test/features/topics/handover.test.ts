@@ -222,6 +222,22 @@ test("a message that gets no response in time resolves with 0 and causes a gap; 
     await received.when("the gap", (message) => message === "gap");
   }));
 
+test("a subscriber returns before its own client sends a backlog that is larger than the history", () =>
+  withThreeNodes(async (nodes) => {
+    const client = await nodes.connectTo(...HOSTS);
+    const [leader] = await nodes.byRole();
+    const received = new Events<number | "gap">();
+    await client.subscribe<[number]>("news", ([i]) => received.add(i), { onGap: () => received.add("gap") });
+    const stopListening = client.on("leader", (next) => {
+      if (next?.id === leader) return;
+      stopListening();
+      for (let i = 0; i < 20; i++) void client.publish("news", [i, new Uint8Array(500_000)]);
+    });
+    await nodes.stop(leader);
+    await received.first(1);
+    assert.is(received.all[0], 0);
+  }));
+
 test("close sends the earlier messages or warns, and no message causes an unhandled rejection", () =>
   withNodes({}, async (nodes) => {
     const warnings = collectWarningsStartingWith("close() waited");
