@@ -20,7 +20,7 @@ import { isNextBuild, joinNothing } from "./next-build.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import { checkNodePort } from "./node-port.ts";
 import { joinOneHost } from "./one-host/join.ts";
-import { watchForEmptyStart } from "./one-host/left-behind.ts";
+import { warnIfRelative, watchForEmptyStart } from "./one-host/left-behind.ts";
 import { isOneHost, type OneHostOptions } from "./one-host/options.ts";
 import { checkJoinOptions, clientOptionsOf, configOf, type JoinHooks, type JoinOptions } from "./options.ts";
 import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
@@ -87,7 +87,9 @@ export async function joinWithHooks(given: JoinOptions | ReplicaOptions, hooks: 
     return joinCluster(options, config, { ...hooks, discovery });
   }
   checkJoinOptions(given);
-  return joinCluster(given, await configOf(given), hooks);
+  const config = await configOf(given);
+  await warnIfRelative(given);
+  return joinCluster(given, config, hooks);
 }
 
 async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks): Promise<ClusterNode> {

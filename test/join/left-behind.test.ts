@@ -13,6 +13,7 @@ import { forgetWarnings, warningOutput } from "../../src/platform/runtime/proces
 import { connectByOptions } from "../../src/tools/cli/processes/connect.ts";
 import { sharedPostgres } from "../support/postgres.ts";
 import { afterTest, suite } from "../support/suite.ts";
+import { collectWarningsStartingWith } from "../support/warnings.ts";
 
 const test = suite("join: data that a deployment leaves behind");
 const getServer = sharedPostgres(test);
@@ -75,6 +76,30 @@ test("in production, a dataDir inside a release causes a warning, unless it is a
   assert.equal(warnings, []);
   await countStart({ oneHost: true, dataDir: path.resolve("current", "data") });
   assert.match(warnings.join(), `inside the release ${release},`);
+});
+
+test("in production, one host warns if it starts empty while the default folder has data", async () => {
+  const { project, warnings } = enterProject();
+  for (const _ of [1, 2]) await countStart({ oneHost: true });
+  process.env["NODE_ENV"] = "production";
+  const options = { oneHost: true, dataDir: path.join(project, "data") };
+  assert.is(await countStart(options), 1);
+  const [, empty = "", old = ""] =
+    /empty data in (.*), and does not use the data in (.*?)\. /.exec(warnings.splice(0).join()) ?? [];
+  fs.rmSync(empty, { recursive: true });
+  fs.renameSync(old, empty);
+  assert.equal([await countStart(options), warnings], [3, []]);
+});
+
+test("in production, a node with peers warns if it starts empty in a relative dataDir", async () => {
+  const { project } = enterProject("production");
+  const warnings = collectWarningsStartingWith("Node a starts empty");
+  const options = { id: "a", peers: { a: await createUrl() } };
+  for (const dataDir of [project, "data", "data"]) {
+    forgetWarnings();
+    await countStart({ ...options, dataDir });
+  }
+  assert.is(warnings.length, 1);
 });
 
 /** Returns the options of a new cluster. */

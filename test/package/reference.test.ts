@@ -176,7 +176,7 @@ function writeModule(folder: string, { file, line, code }: Example): string {
 function withLocalAddresses(code: string): string {
   const local = code
     .replaceAll(/peers: \{ a: "[^}]*\}/g, "peers: { a: url }")
-    .replaceAll('dataDir: "data"', "dataDir: folder");
+    .replaceAll(/dataDir: "(?:data|\/var\/lib\/shop)"/g, "dataDir: folder");
   const running = [...local.matchAll(/^const (\w+) = await (?:join|testCluster)\(/gm)].map(([, name]) => name);
   return [local, ...running.map((name) => `await ${name}.close();`)].join(" ");
 }

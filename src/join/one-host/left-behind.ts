@@ -2,9 +2,10 @@
 
 import * as path from "node:path";
 import { Client } from "../../features/client.ts";
+import { exists } from "../../platform/runtime/process/host.ts";
 import { isPermitted } from "../../platform/runtime/process/permissions.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
-import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+import { isProduction, realEnvironment } from "../../platform/runtime/real-environment.ts";
 import type { NodeEvent } from "../../server/index.ts";
 import { generationOf } from "../../transport/protocol/cluster-id.ts";
 import { DEFAULT_DATA_DIR, findSharedFolder, resolveDataDir } from "../data-dir.ts";
@@ -27,16 +28,38 @@ export function warnIfInRelease(folder: string): void {
 
 /**
  * Returns the data directory in which `join` has stored data on one host, if there is one. A program with a relative
- * `dataDir` might have used the default before.
+ * `dataDir` might have used the default before, and so might a program in production, which needs an absolute path.
  */
 export async function findOneHostData(dataDir = DEFAULT_DATA_DIR): Promise<string | undefined> {
-  for (const candidate of new Set(path.isAbsolute(dataDir) ? [dataDir] : [dataDir, DEFAULT_DATA_DIR])) {
+  const mayHaveMoved = isProduction() || !path.isAbsolute(dataDir);
+  for (const candidate of new Set(mayHaveMoved ? [dataDir, DEFAULT_DATA_DIR] : [dataDir])) {
     const { path: folder } = await findSharedFolder(path.join(candidate, FOLDER));
     if (!isPermitted({ name: "read", path: folder })) continue;
     const names = await realEnvironment.disk.list(folder).catch((): string[] => []);
     if (names.includes(NODE_ID)) return path.dirname(folder);
   }
   return undefined;
+}
+
+/** Warns if one host starts empty in production, although the project's default folder has data. */
+export async function warnIfDefaultHasData(dataDir: string): Promise<void> {
+  const folder = path.join(dataDir, FOLDER);
+  const found = (await exists(folder)) ? undefined : await findOneHostData();
+  if (found === undefined) return;
+  const old = path.join(found, FOLDER);
+  const problem = `This program has started with empty data in ${folder}, and does not use the data in ${old}.`;
+  const remedy = "To use that data, stop all processes, delete the first folder, and move the second folder there.";
+  warn("one-host-data-unused", `${problem} ${remedy}`);
+}
+
+/** Warns if a node of fixed hosts starts empty in production, at a path that depends on the folder of the release. */
+export async function warnIfRelative({ id, dataDir, environment }: JoinOptions): Promise<void> {
+  if (!isProduction() || environment !== undefined || path.isAbsolute(dataDir)) return;
+  const folder = resolveDataDir(dataDir, id);
+  if (await exists(folder)) return;
+  const problem = `Node ${id} starts empty in ${folder}. Its \`dataDir\` is relative, so each release in a new folder does that.`;
+  const remedy = "Stop the node, move its data to a folder that outlasts your releases, and pass that absolute path.";
+  warn("data-in-release", `${problem} ${remedy}`);
 }
 
 interface EmptyStartWatch {
