@@ -36,7 +36,7 @@ export class StartedWork {
   readonly #closing = new AbortController();
   /** Resolves when `close` no longer waits. */
   readonly #finished = withResolvers();
-  /** False once all work that is older than `close` has ended. Loops of `withLock` could otherwise go on forever. */
+  /** False once the work that `close` found has ended. Loops of `withLock` could otherwise go on forever. */
   #canStart = true;
   #hasGivenUp = false;
 
@@ -71,19 +71,16 @@ export class StartedWork {
    * @throws any error of the function; ConclaveError `CLOSED`
    */
   async run<T>(what: string, run: () => Promise<T>): Promise<T> {
-    if (!this.#canStart) return this.reject();
+    if (!this.#canStart) {
+      await this.#finished.promise; // The error might end the process, so the running work goes first.
+      throw closedError();
+    }
     const end = this.add(what);
     try {
       return await run();
     } finally {
       end();
     }
-  }
-
-  /** Rejects a call with `CLOSED`. Waits for the running work first, because the error might end the process. */
-  async reject(): Promise<never> {
-    await this.#finished.promise;
-    throw closedError();
   }
 
   /** Makes `close` wait for nothing, as in a process that is killed. */
@@ -116,7 +113,8 @@ export class StartedWork {
       const leftMs = sinceMs + limitMs - this.#environment.clock.nowMs();
       return waitAtMost(this.#environment, Math.max(0, leftMs), endedOrGivenUp);
     };
-    const olderWork = this.#whenEnded();
+    // Also waits for the functions that start meanwhile, such as `onCompleted` of a job.
+    const olderWork = this.#whenEnded().then(() => this.#whenEnded());
     await wait(this.#maxCloseMs - Math.min(MIN_HANDOVER_MS, this.#maxCloseMs / 2), olderWork);
     const handedOver = handOver()?.then(this.add("the methods of actors"));
     await wait(this.#maxCloseMs, Promise.all([olderWork, handedOver]));
@@ -137,7 +135,7 @@ export class StartedWork {
     const names = [...new Set(Array.from(this.#running, ({ what }) => what))].slice(0, MAX_NAMED);
     const problem = `close() waited ${this.#maxCloseMs} ms, and now aborts work that another process might repeat.`;
     const remedy =
-      "If the cluster was reachable, raise `maxCloseMs`, or let the work stop sooner. " +
+      "If the cluster was reachable, raise the option `maxCloseMs` of join or connect, or let the work stop sooner. " +
       "A function that closes its own client must not await `close()`.";
     (this.#environment.warn ?? warn)("close-aborts-work", `${problem} ${remedy}`, `Unfinished: ${names.join(", ")}.`);
   }

@@ -172,6 +172,7 @@ export function suggestName(
 /** The advice for unknown options whose remedy is in another call. */
 const ADVICE = new Map([
   ["maxAttempts", 'Jobs have the option "attempts". Pass it to `push`, or in `defaultJobOptions` of `client.queue`.'],
+  ["maxCloseMs", "Pass it to `join` or `connect`."],
   ["visibilityTimeoutMs", "Pass it to `work` or `take` of a queue."],
 ]);
 

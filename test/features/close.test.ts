@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { ScheduledJob, type ScheduledJobOptions } from "../../src/features/schedule/client.ts";
-import { type Client, defineActor } from "../../src/index.ts";
+import { type Client, defineActor, type Job } from "../../src/index.ts";
 import { withResolvers } from "../../src/platform/runtime/async/resolvers.ts";
 import { standardClock } from "../../src/platform/runtime/clock.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
@@ -116,6 +116,31 @@ test("a job can call an actor of its own process, and take a lock, while the pro
   assert.equal([await timeClose(client), await cluster.client.queue("mails").result(id)], [3, 1]);
 });
 
+test("close waits for onCompleted and onError, which can add jobs", () =>
+  withClients({ nodes: 1 }, async ([first, second]) => {
+    const [mails, reports] = [first.queue<boolean>("mails"), first.queue("reports")];
+    const report = () => sleep(100).then(() => reports.push(null));
+    let started = 0;
+    const send = async ({ data: fails }: Job<boolean>): Promise<void> => {
+      await sleep(1_000 * ++started);
+      if (fails) throw new Error("rejected");
+    };
+    mails.work(send, { concurrency: 2, onCompleted: report, onError: report });
+    await mails.pushBulk([{ data: false }, { data: true }]);
+    await eventually("both jobs", () => started === 2);
+    await first.close();
+    assert.is((await second.queue("reports").getJobCounts()).waiting, 2);
+  }));
+
+test("a function that starts during close can take further locks, and runSingleton returns without running", () =>
+  withClients({ nodes: 1 }, async ([client]) => {
+    await startAndWait((run) => startJob(client, run), 1_000);
+    const closing = timeClose(client);
+    const nested = client.withLock("a", () => sleep(WORK_MS).then(() => client.withLock("b", () => "done")));
+    assert.equal([await client.runSingleton("c", () => "ran"), await nested, await closing], [undefined, "done", 3]);
+    assert.is(await codeOf(client.runSingleton("c", () => "ran")), "CLOSED");
+  }));
+
 test("withLock returns the result or throws the error of its function, and releases the lock", () =>
   withClients({ nodes: 1 }, async ([first, second]) => {
     const error = new Error("declined");
@@ -142,7 +167,7 @@ test("overlapping loops of withLock do not prolong close, and none of their func
     // An error that reaches the top of a program ends the process, so it must not come while a function runs.
     const ends = [0, 300, 600].map((delayMs) => codeOf(loop(`${delayMs}`, delayMs)).then((code) => [code, running]));
     await sleep(1_800);
-    assert.ok((await timeClose(client)) <= 2);
+    assert.ok((await timeClose(client)) <= 3);
     assert.equal([await Promise.all(ends), warnings], [Array(3).fill(["CLOSED", 0]), []]);
   }));
 

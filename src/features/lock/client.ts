@@ -3,7 +3,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { SHORT_TIMEOUT_MS } from "../../client/call.ts";
-import { abortedError } from "../../client/errors.ts";
+import { abortedError, closedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
 import { CALL_OPTIONS, type CallOptions, LEASE_OPTIONS } from "../../client/options.ts";
@@ -12,7 +12,7 @@ import { keepIdentity, nameCaller } from "../../platform/caller.ts";
 import { encodeProgramValue } from "../../platform/codec/program-values.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import { type OptionTypes, rejectInvalid } from "../../platform/options.ts";
-import { isAborted, linkAbort, onAbort } from "../../platform/runtime/async/abort.ts";
+import { isAborted, linkAbort, onAbort, sleep } from "../../platform/runtime/async/abort.ts";
 import { withResolvers } from "../../platform/runtime/async/resolvers.ts";
 import type { ClientEnvironment, Clock } from "../../platform/runtime/environment.ts";
 import { type TracingChannel, tracing } from "../../platform/runtime/process/tracing.ts";
@@ -243,7 +243,9 @@ export class Locks {
     options: ElectOptions,
   ): Promise<T | undefined> {
     const { closing } = this.#work;
-    if (closing.aborted) return this.#work.reject();
+    if (this.#leases.isClosing) throw closedError();
+    // A loop around this call would otherwise block the event loop, and `close` could never end.
+    if (closing.aborted) await sleep(this.#clock, 1);
     const ended = new AbortController();
     try {
       return await this.#runWhenElected(name, run, options, linkAbort(ended, options.signal, closing));

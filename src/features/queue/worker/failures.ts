@@ -1,9 +1,10 @@
 /** Decides the back-off of failed attempts, and reports failures: to `onError`, or else as warnings. */
 
+import type { StartedWork } from "../../../client/started-work.ts";
 import { ConclaveError, messageOf } from "../../../platform/errors.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { describeThrown, formatStack } from "../../../platform/stack.ts";
-import { warnOfQueue } from "../context.ts";
+import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_REASON_LENGTH } from "../machine/arguments.ts";
 import { toBackoff } from "../options.ts";
 import type { Failure } from "../protocol.ts";
@@ -35,12 +36,14 @@ export const toReason = (text: string): string => text.slice(0, MAX_REASON_LENGT
 export class Failures<T> {
   readonly options: WorkOptions<T>;
   readonly #environment: ClientEnvironment;
+  readonly #work: StartedWork;
   readonly #queue: string;
   readonly #defaultBackoff: Backoff;
 
   /** @param options the worker's options. A job of `take` has no worker */
-  constructor(environment: ClientEnvironment, queue: string, options: WorkOptions<T> = { backoff: 0 }) {
+  constructor({ environment, work }: QueueClientOptions, queue: string, options: WorkOptions<T> = { backoff: 0 }) {
     this.#environment = environment;
+    this.#work = work;
     this.#queue = queue;
     this.options = options;
     const { backoff } = options;
@@ -98,12 +101,22 @@ export class Failures<T> {
   /** Calls `onError`. Returns false if that option is missing, or has thrown. Never rejects. */
   async report(error: unknown, job: Job<T> | null): Promise<boolean> {
     try {
-      await this.options.onError?.(error, job);
+      await this.runCallback("onError", () => this.options.onError?.(error, job));
       return this.hasOnError;
     } catch (bug) {
       const text = `onError of a queue's worker has failed: ${messageOf(bug)}`;
       this.warn("on-error-failed", text, `It was called with: ${messageOf(error)}`);
       return false;
+    }
+  }
+
+  /** Makes `close` of the client wait for a callback, because the callback might add the next job. */
+  async runCallback(name: "onCompleted" | "onError", callback: () => unknown): Promise<void> {
+    const endWork = this.#work.add(`${name} of the queue "${this.#queue}"`);
+    try {
+      await callback();
+    } finally {
+      endWork();
     }
   }
 

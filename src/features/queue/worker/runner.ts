@@ -142,9 +142,10 @@ export class Runner<T> {
 
   async #reportCompleted(job: TakenJob<T>): Promise<void> {
     const { onCompleted } = this.#failures.options;
-    if (onCompleted === undefined || job.completion === null) return;
+    const { completion } = job;
+    if (onCompleted === undefined || completion === null) return;
     try {
-      await onCompleted(job, decodeData("result", job.completion.result));
+      await this.#failures.runCallback("onCompleted", () => onCompleted(job, decodeData("result", completion.result)));
     } catch (bug) {
       this.#failures.warn("on-completed-failed", `onCompleted of a queue's worker has failed: ${messageOf(bug)}`);
     }

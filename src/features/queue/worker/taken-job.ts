@@ -681,7 +681,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   #getFailures(): Failures<T> {
-    return this.#worker?.failures ?? new Failures(this.#client.environment, this.queue);
+    return this.#worker?.failures ?? new Failures(this.#client, this.queue);
   }
 
   #error(code: Interruption): ConclaveError {

@@ -97,7 +97,7 @@ export class FunctionWorker<T> implements QueueWorker {
     const { queue } = caller.options;
     this.#client = client;
     this.#caller = caller;
-    this.#failures = new Failures(environment, queue, bindCallbacks(options));
+    this.#failures = new Failures(client, queue, bindCallbacks(options));
     const sendAck = batchAcks(client, queue, caller);
     this.#runner = new Runner(environment, sendAck, run, this.#failures, (...late) => void this.#endLate(...late));
     this.#turns = new Turns(environment.clock);
