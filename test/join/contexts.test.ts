@@ -60,6 +60,7 @@ const OF_CLIENT: Readonly<Record<string, (client: Client, probe: () => undefined
   "Client.subscribe(onGap)": (client, onGap) => client.subscribe("news", ignore, { onGap }),
   "Client.presence(onChange)": (client, onChange) => client.presence("hall", { onChange }),
   "Client.runSingleton(run)": (client, probe) => client.runSingleton("single", probe),
+  "Client.withLock(run)": (client, probe) => client.withLock("door", probe),
   "Client.runOnce(run)": (client, probe) => client.runOnce("once", probe),
   "ActorClient.subscribe(onMessage)": (client, probe) => client.actor(room, "1").subscribe(probe),
   "ActorClient.subscribe(onGap)": (client, onGap) => client.actor(room, "1").subscribe(ignore, { onGap }),

@@ -38,7 +38,7 @@ export const topics: Feature = {
       assert.equal(other.all, []);
     });
 
-    test("after a change of leader, subscribers learn of the gap, and receive later messages", async (clients, {
+    test("after a change of leader, subscribers miss no message without a gap, and receive later messages", async (clients, {
       killLeader,
     }) => {
       const subscribers = await Promise.all(clients.map((client) => record(client, "rooms/7")));
@@ -46,12 +46,13 @@ export const topics: Feature = {
       await clients[0].publish("rooms/7", "before");
       await allReceive(1);
       await killLeader();
+      await clients[0].publish("rooms/7", "during");
       await allReceive(2);
-      assert.is(await clients[0].publish("rooms/7", "after"), 3);
+      await eventually("all subscribers", async () => (await clients[0].publish("rooms/7", "after")) === 3);
       for (const received of subscribers) {
         while (!received.all.includes("after")) await received.first(received.all.length + 1);
-        // A client reports a gap each time that it connects again, which can happen twice during a takeover.
-        assert.match(received.all.join(), /^before(,gap)+,after$/);
+        // With PostgreSQL, the leader closes. After a crash, a client reports a gap each time that it connects again.
+        assert.match(received.all.join(), /^before(,gap|,during)+,after/);
       }
     });
   },
