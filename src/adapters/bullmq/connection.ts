@@ -181,6 +181,12 @@ export class QueueLink {
     const command = translateRejections(sending);
     const isOfSchedule = subjects.some((subject) => subject.startsWith("schedule "));
     this.#lastCommand = command;
+    const { work } = this.queues;
+    if (work.closing.aborted) {
+      // A listener of the worker's last jobs might add further jobs.
+      const endWork = work.add(`commands of the queue "${this.queue}"`);
+      command.then(endWork, endWork);
+    }
     return this.#commands.track(isOfSchedule ? [...subjects, "schedules"] : subjects, command);
   }
 }

@@ -108,7 +108,7 @@ test("an idle worker sends no commands, and is notified of the next job", async 
   await Promise.all([once(worker, "completed"), queue.add("a", {})]);
 });
 
-test("close of the client lets the running jobs of a worker finish, and starts no further job", async () => {
+test("close of the client lets the running jobs of a worker and their listeners finish, and starts no further job", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const client = await cluster.connect();
   const warnings = collectWarningsStartingWith("close()");
@@ -120,7 +120,10 @@ test("close of the client lets the running jobs of a worker finish, and starts n
     return gate.promise;
   };
   const worker = new Worker("work", run, { ...OPTIONS, concurrency: 3 }, createBackend(client));
-  worker.on("completed", () => events.push("completed")).on("error", () => {});
+  const reports = new Queue("reports", OPTIONS, createBackend(client));
+  // A large job takes longer than the check whether the worker's jobs have ended.
+  const report = () => reports.addBulk(Array(500).fill({ name: "a", data: "x".repeat(1_000) }));
+  worker.on("completed", () => report().then(() => events.push("completed"))).on("error", () => {});
   afterTest(() => worker.close(true));
   await eventually("both jobs", () => events.length === 2);
   const closing = client.close().then(() => events.push("closed"));
