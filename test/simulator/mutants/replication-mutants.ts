@@ -76,6 +76,12 @@ export const REPLICATION_MUTANTS: readonly Mutant[] = [
         replace: "index > log.base.index && term > 0);",
       },
       { file: "raft/replication.ts", find: "if (firstNew.index <= raft.commitIndex) return;", replace: "" },
+      // Otherwise the removal of a committed configuration would loop forever.
+      {
+        file: "raft/membership.ts",
+        find: "last.index > lastKept;",
+        replace: "raft.configurations.length > 1 && last.index > lastKept;",
+      },
       RESEND,
     ],
   },
