@@ -315,8 +315,10 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
 }
 
 const summarize = ({ steps, messages, failure }: Journal, { elapsedMs }: Context): JournalStatus & JournalStart => ({
-  ...{ elapsedMs, messageCount: messages.count },
-  ...{ hasSteps: steps.count > 0, isUndoing: failure !== undefined },
+  elapsedMs,
+  messageCount: messages.count,
+  hasSteps: steps.count > 0,
+  isUndoing: failure !== undefined,
 });
 
 /**
