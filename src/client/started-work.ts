@@ -113,7 +113,7 @@ export class StartedWork {
       const leftMs = sinceMs + limitMs - this.#environment.clock.nowMs();
       return waitAtMost(this.#environment, Math.max(0, leftMs), endedOrGivenUp);
     };
-    // Also waits for the functions that start meanwhile, such as `onCompleted` of a job.
+    // Also waits for the functions that start during that wait, such as `onCompleted` of a job.
     const olderWork = this.#whenEnded().then(() => this.#whenEnded());
     await wait(this.#maxCloseMs - Math.min(MIN_HANDOVER_MS, this.#maxCloseMs / 2), olderWork);
     const handedOver = handOver()?.then(this.add("the methods of actors"));

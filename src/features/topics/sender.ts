@@ -11,8 +11,8 @@ import { NO_VALUE, subscriberProtocol, TOPICS_ACTOR, type TopicNotification } fr
  */
 const MAX_LINKS_PER_TURN = 200;
 /**
- * A client whose unread messages exceed this share of `maxSendBufferBytes` gets no more messages until they have fallen
- * to half of that limit.
+ * A client whose unread messages exceed this share of `maxSendBufferBytes` gets no messages until the unread
+ * messages have fallen to half of that limit.
  */
 const BUFFER_SHARE = 1 / 8;
 /** Volatile messages stop at this share of that limit, so that other messages are neither late nor dropped. */
