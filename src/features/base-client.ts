@@ -41,7 +41,6 @@ import {
   RUN_SINGLETON_OPTIONS,
   SEMAPHORE_OPTIONS,
   type SemaphoreOptions,
-  TRY_LOCK_OPTIONS,
 } from "./lock/client.ts";
 import { ONCE_OPTIONS, type OnceOptions, runOnce } from "./once/client.ts";
 import { RATE_LIMIT_OPTIONS, type RateLimiter, rateLimiter } from "./rate-limit/client.ts";
@@ -317,12 +316,8 @@ export abstract class BaseClient implements KeyValueStore {
    *
    * @throws any error of the function; the errors of `lock`
    */
-  withLock<T>(
-    name: string,
-    run: (lock: Lock) => Promise<T> | T,
-    options: Omit<LockOptions, "reentrant"> = {},
-  ): Promise<T> {
-    return rejectInvalid("withLock", options, TRY_LOCK_OPTIONS) ?? this.#locks.withLock(name, run, options);
+  withLock<T>(name: string, run: (lock: Lock) => Promise<T> | T, options: LockOptions = {}): Promise<T> {
+    return rejectInvalid("withLock", options, LOCK_OPTIONS) ?? this.#locks.withLock(name, run, options);
   }
 
   /**
@@ -335,8 +330,8 @@ export abstract class BaseClient implements KeyValueStore {
    * else await lock.release();
    * ```
    */
-  tryLock(name: string, options: Omit<LockOptions, "reentrant"> = {}): Promise<Lock | null> {
-    return rejectInvalid("tryLock", options, TRY_LOCK_OPTIONS) ?? this.#locks.tryLock(name, options);
+  tryLock(name: string, options: LockOptions = {}): Promise<Lock | null> {
+    return rejectInvalid("tryLock", options, LOCK_OPTIONS) ?? this.#locks.tryLock(name, options);
   }
 
   /**

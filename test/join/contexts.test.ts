@@ -87,10 +87,6 @@ const OF_CLIENT: Readonly<Record<string, (client: Client, probe: () => undefined
   "Redlock.using(routine)": (client, probe) => new Redlock(client).using(["a"], 60_000, async () => probe()),
   "the loop of a watch": (client, probe) => void client.watch("key", { fromRevision: 1 }).next().then(probe),
   "the signal of a lease": async (client, probe) => (await client.lease()).signal.addEventListener("abort", probe),
-  "the signal of a shared lock": async (client, probe) => {
-    await asOtherTenant(async () => (await client.lock("shared", { reentrant: true })).signal);
-    (await client.lock("shared", { reentrant: true })).signal.addEventListener("abort", probe);
-  },
   "the signal of a job": async (client, probe) =>
     (await client.queue("twice").take()).signal.addEventListener("abort", probe),
 };

@@ -163,8 +163,7 @@ test.virtual("calls that time out, or that one close ends, name their callers", 
   const callsOf = (one: conclave.Client, timeoutMs: number) => ({
     put: () => one.put("a", "1", { timeoutMs }),
     get: () => one.get("a", { timeoutMs }),
-    lock: () => one.lock("a", { timeoutMs, reentrant: true }),
-    sameLock: () => one.lock("a", { timeoutMs, reentrant: true }),
+    lock: () => one.lock("a", { timeoutMs }),
     push: () => one.queue("a").push(1, { timeoutMs }),
     result: () => one.queue("a").result("a", { timeoutMs }),
   });

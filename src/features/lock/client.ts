@@ -3,7 +3,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { SHORT_TIMEOUT_MS } from "../../client/call.ts";
-import { abortedError, closedError } from "../../client/errors.ts";
+import { closedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
 import { CALL_OPTIONS, type CallOptions, LEASE_OPTIONS } from "../../client/options.ts";
@@ -24,7 +24,7 @@ import { translateRejections } from "../shared/rejections.ts";
 import { rejectOnAbort, withTimeout } from "../shared/waiting.ts";
 import type { ElectedLeader, GrantedLock, LockBackend } from "./backend.ts";
 
-/** Options of `lock` and `tryLock`. */
+/** Options of `lock`, `withLock` and `tryLock`. */
 export interface LockOptions {
   /**
    * If this client dies or is disconnected, the next client gets the lock after this time. A live client renews the
@@ -36,26 +36,17 @@ export interface LockOptions {
   readonly timeoutMs?: number;
   /** Stops waiting, with `ABORTED`. */
   readonly signal?: AbortSignal;
-  /**
-   * If true, all calls of this client with this option share the lock, instead of waiting for each other. The lock is
-   * released when the last of them calls `release`.
-   */
-  readonly reentrant?: boolean;
 }
 
-export const TRY_LOCK_OPTIONS: OptionTypes<Omit<LockOptions, "reentrant">> = {
-  ttlMs: "number?",
-  ...CALL_OPTIONS,
-};
-export const LOCK_OPTIONS: OptionTypes<LockOptions> = { ...TRY_LOCK_OPTIONS, reentrant: "boolean?" };
+export const LOCK_OPTIONS: OptionTypes<LockOptions> = { ttlMs: "number?", ...CALL_OPTIONS };
 
 /** Options of `semaphore`. */
-export interface SemaphoreOptions extends Omit<LockOptions, "reentrant"> {
+export interface SemaphoreOptions extends LockOptions {
   /** The maximum number of holders at the same time, up to 1,000,000. All clients must pass the same number. */
   readonly permits: number;
 }
 
-export const SEMAPHORE_OPTIONS: OptionTypes<SemaphoreOptions> = { permits: "number", ...TRY_LOCK_OPTIONS };
+export const SEMAPHORE_OPTIONS: OptionTypes<SemaphoreOptions> = { permits: "number", ...LOCK_OPTIONS };
 
 /**
  * A lock, a permit of a semaphore, or the leadership of an election, while this client holds it. It is renewed until it
@@ -135,15 +126,6 @@ interface AcquireOptions {
   readonly isRepeated?: boolean;
 }
 
-/** A lock that several reentrant calls of this client share. Only the first call asks the cluster. */
-interface ReentrantLock {
-  readonly acquired: Promise<HeldLock>;
-  /** Stops waiting for the lock. */
-  readonly controller: AbortController;
-  /** The number of calls that hold the lock or wait for it. */
-  count: number;
-}
-
 /** A granted lock, which is held until its lease ends. Its `name` is the backend's key, see `keyOf`. */
 interface HeldLock extends GrantedLock {
   readonly lease: LeaseHandle;
@@ -155,7 +137,6 @@ export class Locks {
   readonly #leases: Leases;
   readonly #backend: LockBackend;
   readonly #work: StartedWork;
-  readonly #reentrant = new Map<string, ReentrantLock>();
 
   constructor(environment: ClientEnvironment, leases: Leases, backend: LockBackend, work: StartedWork) {
     this.#environment = environment;
@@ -165,19 +146,13 @@ export class Locks {
     this.#work = work;
   }
 
-  lock(name: string, options: LockOptions): Promise<Lock> {
-    const { ttlMs, reentrant } = options;
-    return withTimeout(this.#clock, options, `the lock "${name}"`, async (signal) => {
-      if (reentrant === true) return this.#lockReentrant(name, { ttlMs, signal });
-      return new AcquiredLock(await this.#acquire(keyOf("lock", name), 1, { ttlMs, signal }), name);
-    });
+  async lock(name: string, options: LockOptions): Promise<Lock> {
+    return new AcquiredLock(await this.#waitForLock(name, options), name);
   }
 
   async withLock<T>(name: string, run: (lock: Lock) => Promise<T> | T, options: LockOptions): Promise<T> {
     if (typeof run !== "function") throw invalidArgument("The second argument of withLock must be a function.");
-    const held = await withTimeout(this.#clock, options, `the lock "${name}"`, async (signal) =>
-      this.#acquire(keyOf("lock", name), 1, { ttlMs: options.ttlMs, signal }),
-    );
+    const held = await this.#waitForLock(name, options);
     // Only the end of the function, or its own call of `release`, passes the lock on. The limit of `close` does not.
     const released = withResolvers();
     void held.lease.run(() => released.promise);
@@ -192,6 +167,11 @@ export class Locks {
     } finally {
       await lock.release();
     }
+  }
+
+  #waitForLock(name: string, options: LockOptions): Promise<HeldLock> {
+    const acquire = (signal?: AbortSignal) => this.#acquire(keyOf("lock", name), 1, { ttlMs: options.ttlMs, signal });
+    return withTimeout(this.#clock, options, `the lock "${name}"`, acquire);
   }
 
   async tryLock(name: string, options: LockOptions): Promise<Lock | null> {
@@ -321,53 +301,6 @@ export class Locks {
     if (result === null) void lease.release();
     else traceUntilAborted(tracing.lock, { phase: "hold", name: key }, lease);
     return result && { ...result, lease };
-  }
-
-  async #lockReentrant(name: string, options: AcquireOptions): Promise<Lock> {
-    const { signal } = options;
-    if (isAborted(signal)) throw abortedError(signal);
-    let shared = this.#reentrant.get(name);
-    if (shared === undefined) {
-      const controller = new AbortController();
-      const acquired = this.#acquire(keyOf("lock", name), 1, { ...options, signal: controller.signal });
-      shared = { acquired, controller, count: 0 };
-      this.#reentrant.set(name, shared);
-    }
-    const own = shared;
-    own.count++;
-    const forget = (): void => {
-      if (this.#reentrant.get(name) === own) this.#reentrant.delete(name);
-    };
-    /** Removes this call from `count`. Returns true if no other call shares the lock. */
-    const leave = (): boolean => {
-      own.count--;
-      if (own.count === 0) forget();
-      return own.count === 0;
-    };
-    let held: HeldLock;
-    try {
-      held = await rejectOnAbort(own.acquired, signal);
-    } catch (error) {
-      if (!isAborted(signal)) forget();
-      if (leave()) {
-        own.controller.abort();
-        own.acquired.then(
-          (late) => late.lease.release(), // The lock was granted just before the abort.
-          () => {},
-        );
-      }
-      throw error;
-    }
-    if (!held.lease.isHeld) {
-      forget();
-      return this.#lockReentrant(name, options);
-    }
-    let isReleased = false;
-    return new AcquiredLock(held, name, async () => {
-      if (isReleased) return;
-      isReleased = true;
-      if (leave()) await held.lease.release();
-    });
   }
 }
 

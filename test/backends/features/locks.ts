@@ -81,7 +81,6 @@ export const locks: Feature = {
       await started.promise;
       const waits = [
         b.lock("door", options),
-        b.lock("door", { ...options, reentrant: true }),
         b.semaphore("door", { ...options, permits: 1 }),
         b.elect("door", options),
         b.runOnce("door", () => {}, options),
@@ -102,20 +101,6 @@ export const locks: Feature = {
       await a.close();
       assert.ok(lock.signal.aborted);
       assert.ok((await next).fencingToken > lock.fencingToken);
-    });
-
-    test("a client can acquire a reentrant lock again, and releases it with the last release", async ([a, b]) => {
-      const [outer, inner] = await Promise.all([
-        a.lock("door", { reentrant: true }),
-        a.lock("door", { reentrant: true }),
-      ]);
-      assert.is(outer.fencingToken, inner.fencingToken);
-      await inner.release();
-      await inner.release();
-      assert.ok(outer.isHeld);
-      assert.is(await b.tryLock("door"), null);
-      await outer.release();
-      assert.ok(await b.tryLock("door"));
     });
 
     test("the error for an argument that is out of range has its name and its limits", async ([a]) => {

@@ -153,35 +153,6 @@ test("a client that is closed while it waits leaves the queue of the lock", () =
     assert.ok((await next).fencingToken > lock.fencingToken);
   }));
 
-test("aborting one of several reentrant requests does not affect the others, until the last one is aborted", () =>
-  withClients({ nodes: 1 }, async ([a, b], cluster) => {
-    const lock = await b.lock("door");
-    const controllers = [1, 2, 3].map(() => new AbortController());
-    const requests = controllers.map(({ signal }) => a.lock("door", { reentrant: true, signal }));
-    while ((await inspect(cluster.client, "door:lock")).waiting < 1) await sleep(10);
-    for (const i of [0, 2]) {
-      controllers[i]?.abort();
-      assert.is(await codeOf(requests[i] ?? Promise.resolve()), "ABORTED");
-    }
-    assert.is(await codeOf(a.lock("door", { reentrant: true, signal: aborted() })), "ABORTED");
-    await lock.release();
-    const held = await requests[1];
-    controllers[1]?.abort();
-    assert.ok(held?.isHeld);
-    assert.is(await codeOf(a.lock("door", { reentrant: true, signal: aborted() })), "ABORTED");
-    await held?.release();
-    const second = await b.lock("door");
-    const last = new AbortController();
-    const lastRequest = codeOf(a.lock("door", { reentrant: true, signal: last.signal }));
-    while ((await inspect(cluster.client, "door:lock")).waiting < 1) await sleep(10);
-    last.abort();
-    assert.is(await lastRequest, "ABORTED");
-    while ((await inspect(cluster.client, "door:lock")).waiting > 0) await sleep(10);
-    const next = a.lock("door", { reentrant: true });
-    await second.release();
-    assert.ok((await next).fencingToken > second.fencingToken);
-  }));
-
 test("invalid names of locks are rejected without a request, and with the same code as those of queues", () =>
   withClients({ nodes: 1 }, async ([a], cluster) => {
     const expected = await errorOf(a.queue("").push(1));
@@ -189,7 +160,6 @@ test("invalid names of locks are rejected without a request, and with the same c
     for (const name of ["", "a\0", 5 as unknown as string, "x".repeat(513)]) {
       const calls = [
         a.lock(name),
-        a.lock(name, { reentrant: true }),
         a.tryLock(name),
         a.semaphore(name, { permits: 1 }),
         a.elect(name),
@@ -286,8 +256,6 @@ test("runSingleton warns if its function returns nothing before the signal has f
       ["early"],
     );
   }));
-
-const aborted = (): AbortSignal => AbortSignal.abort();
 
 /** Returns the properties of the error with which a call rejects. */
 const errorOf = async (call: Promise<unknown>): Promise<object> => {

@@ -73,7 +73,7 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
     'Unknown option "ttlMs" of delete. The known names are timeoutMs, signal.',
   ],
   [(client) => client.put("a", "1", wrong({ signal: new AbortController() })), "type AbortSignal, not object."],
-  [(client) => client.lock("a", wrong(new AbortController().signal)), "reentrant }, not AbortSignal."],
+  [(client) => client.lock("a", wrong(new AbortController().signal)), "signal }, not AbortSignal."],
   [
     (client) => client.get("a", wrong({ consistency: "stal" })),
     `"consistency" of get can't be "stal". Did you mean "stale"?`,

@@ -18,20 +18,6 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "reentrant-lock-released-early",
-    rule: "A reentrant lock is released after its last `release`.",
-    profile: "calm",
-    features: ["locks"],
-    caughtBy: ["mutual-exclusion"],
-    edits: [
-      {
-        file: "features/lock/client.ts",
-        find: "if (leave()) await held.lease.release();",
-        replace: "leave();\n      await held.lease.release();",
-      },
-    ],
-  },
-  {
     name: "counter-read-is-stale",
     rule: "A read of a counter sees every addition before it.",
     profile: "faulty",

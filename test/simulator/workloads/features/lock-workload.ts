@@ -1,7 +1,7 @@
 /** Clients that use locks, semaphores and elections, and observers of an election. */
 
 import { RENEWALS_PER_TTL } from "../../../../src/client/lease.ts";
-import type { ElectedLeader, Lock, LockOptions } from "../../../../src/client.ts";
+import type { ElectedLeader, Lock } from "../../../../src/client.ts";
 import type { LeaderContext } from "../../../../src/features/lock/client.ts";
 import { lockKey } from "../../../../src/features/lock/client.ts";
 import { locks } from "../../../../src/features/lock/machine.ts";
@@ -16,7 +16,6 @@ const SEMAPHORE = "s";
 const PERMITS = 2;
 const ELECTION = "e";
 const SINGLETON = "r";
-const REENTRANT = "n";
 const TIMED = "t";
 const ORDERED_TTL_MS = 3_000;
 /** Short enough that some locks expire before a new leader is elected. */
@@ -52,27 +51,6 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     const release = held.release();
     grants.released(worker, grant);
     await release;
-  };
-
-  /** Checks that a client keeps a reentrant lock until its last release. */
-  const reenter = async (worker: Worker, options: LockOptions): Promise<void> => {
-    const lock = (): Promise<Lock> => worker.client.lock(REENTRANT, { ...options, reentrant: true });
-    const outer = await lock();
-    const grant = { name: `${REENTRANT}:lock`, token: outer.fencingToken, signal: outer.signal };
-    grants.granted(worker, grant);
-    try {
-      const inner = await lock();
-      const wasHeld = outer.isHeld;
-      const released = inner.release();
-      const isKept = inner.fencingToken === outer.fencingToken && outer.isHeld;
-      await released;
-      if (wasHeld && !isKept) {
-        context.report("mutual-exclusion", `${worker.name} has lost its reentrant lock by entering it again`);
-      }
-      await use(worker, grant);
-    } finally {
-      await outer.release();
-    }
   };
 
   /**
@@ -131,7 +109,7 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     const options = signal === undefined ? { ttlMs } : { ttlMs, signal };
     const choice = prng.next();
     if (choice < 0.05) await checkOrder(worker, name);
-    else if (choice < 0.15) await reenter(worker, options);
+    else if (choice < 0.15) await client.withLock(name, (held) => hold(worker, `${name}:lock`, held), options);
     else if (choice < 0.2) {
       await hold(worker, `${name}:lock`, await client.lock(name, { ttlMs, timeoutMs: prng.between(0, MAX_WAIT_MS) }));
     } else if (choice < 0.35) await hold(worker, `${name}:lock`, await client.lock(name, options));
