@@ -12,7 +12,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { ConclaveError, hasCode } from "../platform/errors.ts";
+import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
 import { exposeSignal, linkAbort } from "../platform/runtime/async/abort.ts";
 import { ShortLivedSet } from "../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment, Timer } from "../platform/runtime/environment.ts";
@@ -34,6 +34,9 @@ const SLOW_COMMITS =
   "Leases expire before the cluster has confirmed them, because its commits take longer than `ttlMs`. This process " +
   "gets no new lock, singleton or actor while that lasts. Raise `ttlMs` above the time of the slowest write, write " +
   "less data at once, or give the nodes faster links and disks.";
+const UNNOTICED_LOSS =
+  "The program has never checked its `signal`, so it might continue while another process takes over. Stop the work, " +
+  "or acquire it again, when `signal` is aborted.";
 
 /** Shortens a time to live by the allowed clock drift. The client relies only on this shorter time. */
 export const safeTtlMs = (ttlMs: number): number => ttlMs * (1 - MAX_CLOCK_DRIFT);
@@ -271,6 +274,8 @@ const MAX_RELEASE_MS = 5_000;
 export class LeaseHandle implements Lease {
   /** Set by `Leases.grant`. */
   fencingToken = 0;
+  /** Called when the handle is released or lost. */
+  onEnd: (() => void) | null = null;
   readonly number: number;
   readonly #lease: SharedLease;
   readonly #what: string;
@@ -279,6 +284,8 @@ export class LeaseHandle implements Lease {
   /** The number of calls that might have attached something. While it is 0, `release` needs no command. */
   #attachingCalls = 0;
   #isForgotten = false;
+  /** True from `giveToProgram` until the next read of `signal` or `isHeld`. */
+  #isUnchecked = false;
   #work: Promise<unknown> | null = null;
   #released: Promise<void> | null = null;
 
@@ -290,6 +297,7 @@ export class LeaseHandle implements Lease {
 
   /** Created on first use, because creating a signal takes a quarter of the client's CPU time for a lock. */
   get signal(): AbortSignal {
+    this.#isUnchecked = false;
     if (this.#controller === null) {
       this.#controller = new AbortController();
       if (this.#abortReason !== null) this.#controller.abort(this.#abortReason(this.#what));
@@ -299,6 +307,17 @@ export class LeaseHandle implements Lease {
   }
 
   get isHeld(): boolean {
+    this.#isUnchecked = false;
+    return this.#checkHeld();
+  }
+
+  /** From now on, a loss causes a warning, unless the program reads `signal` or `isHeld` first. */
+  giveToProgram(): void {
+    this.#isUnchecked = true;
+  }
+
+  /** Like `isHeld`, but does not count as a check by the program. */
+  #checkHeld(): boolean {
     const reason = this.#abortReason ?? this.#lease.endReason;
     if (reason !== null) this.abort(reason);
     return reason === null;
@@ -329,9 +348,9 @@ export class LeaseHandle implements Lease {
    */
   async use<T>(send: (id: string, isEmpty: () => void) => Promise<T>): Promise<T> {
     const lease = this.#lease;
-    const opened = this.isHeld ? lease.open() : null;
+    const opened = this.#checkHeld() ? lease.open() : null;
     if (!lease.context.backend.guarantees.isOrdered) await opened;
-    if (!this.isHeld) throw this.#endError();
+    if (!this.#checkHeld()) throw this.#endError();
     this.#attachingCalls++;
     let isEmpty = false;
     try {
@@ -388,12 +407,17 @@ export class LeaseHandle implements Lease {
     if (this.#abortReason !== null) return;
     // Set first, because some runtimes read `signal.aborted` during the abort, which calls this again.
     this.#abortReason = reason;
+    this.onEnd?.();
+    if (this.#isUnchecked && reason !== released) {
+      const { warn: report = warn } = this.#lease.context.environment;
+      report("lease-lost", `${messageOf(reason(this.#what))} ${UNNOTICED_LOSS}`);
+    }
     this.#controller?.abort(reason(this.#what));
   }
 
   async #release(): Promise<void> {
     const lease = this.#lease;
-    if (this.isHeld) this.abort(released);
+    if (this.#checkHeld()) this.abort(released);
     if (this.#work !== null) await this.#work;
     const removed = lease.remove(this, this.#attachingCalls > 0 && !this.#isForgotten);
     await waitAtMost(lease.context.environment, Math.min(lease.ttlMs, MAX_RELEASE_MS), removed);

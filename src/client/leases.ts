@@ -124,6 +124,7 @@ export class Leases {
       }),
     );
     lease.fencingToken = result;
+    lease.giveToProgram();
     return lease;
   }
 

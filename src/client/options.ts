@@ -122,7 +122,8 @@ export interface Lease {
   /**
    * Aborted before the cluster removes what is attached to the lease. The reason is `LOST` if the lease could not be
    * renewed in time, or `RELEASED`. `signal.aborted` reads the clock, so it is right even just after a pause of the
-   * process, when the `abort` event has not fired yet.
+   * process, when the `abort` event has not fired yet. A lost lease causes a warning if the program has read neither
+   * this property nor `isHeld`.
    */
   readonly signal: AbortSignal;
   /** False as soon as the lease might have ended. */

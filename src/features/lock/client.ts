@@ -10,6 +10,7 @@ import { CALL_OPTIONS, type CallOptions, LEASE_OPTIONS } from "../../client/opti
 import type { StartedWork } from "../../client/started-work.ts";
 import { keepIdentity, nameCaller } from "../../platform/caller.ts";
 import { encodeProgramValue } from "../../platform/codec/program-values.ts";
+import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import { type OptionTypes, rejectInvalid } from "../../platform/options.ts";
 import { isAborted, linkAbort, onAbort, sleep } from "../../platform/runtime/async/abort.ts";
@@ -23,6 +24,7 @@ import { warnOfLateError } from "../shared/late-error.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { rejectOnAbort, withTimeout } from "../shared/waiting.ts";
 import type { ElectedLeader, GrantedLock, LockBackend } from "./backend.ts";
+import { OwnHolders } from "./own-holders.ts";
 
 /** Options of `lock`, `withLock` and `tryLock`. */
 export interface LockOptions {
@@ -64,7 +66,8 @@ export interface Lock {
    * lock.
    *
    * Check `signal.aborted` before each step of your work. That property reads the clock, so it is right even just after
-   * a pause of the process, when the `abort` event has not fired yet.
+   * a pause of the process, when the `abort` event has not fired yet. A lost lock causes a warning if the program has
+   * read neither this property nor `isHeld`.
    */
   readonly signal: AbortSignal;
   /** False as soon as another client might hold the lock. */
@@ -137,6 +140,7 @@ export class Locks {
   readonly #leases: Leases;
   readonly #backend: LockBackend;
   readonly #work: StartedWork;
+  readonly #ownHolders: OwnHolders;
 
   constructor(environment: ClientEnvironment, leases: Leases, backend: LockBackend, work: StartedWork) {
     this.#environment = environment;
@@ -144,6 +148,7 @@ export class Locks {
     this.#leases = leases;
     this.#backend = backend;
     this.#work = work;
+    this.#ownHolders = new OwnHolders(environment);
   }
 
   async lock(name: string, options: LockOptions): Promise<Lock> {
@@ -169,9 +174,18 @@ export class Locks {
     }
   }
 
-  #waitForLock(name: string, options: LockOptions): Promise<HeldLock> {
-    const acquire = (signal?: AbortSignal) => this.#acquire(keyOf("lock", name), 1, { ttlMs: options.ttlMs, signal });
-    return withTimeout(this.#clock, options, `the lock "${name}"`, acquire);
+  async #waitForLock(name: string, options: LockOptions): Promise<HeldLock> {
+    const key = keyOf("lock", name);
+    const acquire = (signal?: AbortSignal) => this.#acquire(key, 1, { ttlMs: options.ttlMs, signal });
+    let held: HeldLock;
+    this.#ownHolders.countWaiting(name, 1);
+    try {
+      held = await withTimeout(this.#clock, options, `the lock "${name}"`, acquire);
+    } finally {
+      this.#ownHolders.countWaiting(name, -1);
+    }
+    this.#ownHolders.hold(name, held.lease);
+    return held;
   }
 
   async tryLock(name: string, options: LockOptions): Promise<Lock | null> {
@@ -180,7 +194,9 @@ export class Locks {
     const held = await withTimeout(this.#clock, options, `the lock "${name}"`, async (signal) =>
       this.#request(keyOf("lock", name), 1, { ttlMs, signal, isRepeated }, null, false),
     );
-    return held === null ? null : new AcquiredLock(held, name);
+    if (held === null) return null;
+    this.#ownHolders.hold(name, held.lease);
+    return new AcquiredLock(held, name);
   }
 
   async semaphore(name: string, { permits, ttlMs, ...options }: SemaphoreOptions): Promise<Lock> {
@@ -247,20 +263,21 @@ export class Locks {
     const what = `The singleton "${name}"`;
     for (;;) {
       const { token, lease } = await this.#elect(name, options, stopped, what);
-      const signal = linkExpiringSignal(lease.signal, stopped);
+      const context = createLeaderContext(lease, token, stopped);
       const endWork = this.#work.add(`the singleton "${name}"`);
       try {
-        const result = await lease.run(() => run({ signal, fencingToken: token }));
-        if (result === undefined && !signal.aborted) {
+        const result = await lease.run(() => run(context));
+        if (!context.signal.aborted && !isFinalResult(result)) {
           const problem = `${what} has returned before its signal has fired, so another process can run it too.`;
-          const remedy = "Await its work until the signal fires. To end it on purpose, return a value.";
+          const remedy =
+            "Await its work until the signal fires. To end it on purpose, return a plain value, such as true.";
           (this.#environment.warn ?? warn)("singleton-returned", `${problem} ${remedy}`);
         }
         // After the leadership was lost, another process might run the function, so this result does not count.
         if (lease.isHeld && !this.#work.closing.aborted) return result;
       } catch (error) {
-        if (!signal.aborted) throw keepIdentity(error);
-        warnOfLateError(this.#environment, what, error, signal);
+        if (!context.signal.aborted) throw keepIdentity(error);
+        warnOfLateError(this.#environment, what, error, context.signal);
       } finally {
         endWork();
         await lease.release();
@@ -316,6 +333,7 @@ class AcquiredLock implements Lock {
     this.fencingToken = token;
     this.release = release;
     this.#lease = lease;
+    lease.giveToProgram();
   }
 
   get signal(): AbortSignal {
@@ -328,6 +346,34 @@ class AcquiredLock implements Lock {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.release();
+  }
+}
+
+/**
+ * Returns the argument for a function that runs under a lease. The signal is created on first use, so that the lease
+ * knows whether the function can notice its loss.
+ *
+ * @param stopped aborts the function's signal too
+ */
+export function createLeaderContext(lease: LeaseHandle, fencingToken: number, stopped?: AbortSignal): LeaderContext {
+  let signal: AbortSignal | undefined;
+  lease.giveToProgram();
+  return {
+    fencingToken,
+    get signal() {
+      signal ??= linkExpiringSignal(lease.signal, stopped);
+      return signal;
+    },
+  };
+}
+
+/** Returns false for undefined, and for a result such as a timer or a server, which shows that the work still runs. */
+function isFinalResult(result: unknown): boolean {
+  try {
+    encodeValue(result);
+    return result !== undefined;
+  } catch {
+    return false;
   }
 }
 

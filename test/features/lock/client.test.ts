@@ -248,12 +248,14 @@ test("runSingleton warns if its function returns nothing before the signal has f
   withClients({ nodes: 1 }, async ([a]) => {
     const warnings = collectWarningsStartingWith("The singleton");
     await a.runSingleton("early", async () => {});
-    await a.runSingleton("with a result", () => true);
+    await a.runSingleton("with a result", () => ({ sent: [1, 2] }));
+    await a.runSingleton("with a server", async () => new EventTarget());
+    await a.runSingleton("with a cleanup", () => ({ stop: () => {} }));
     const stop = new AbortController();
     await a.runSingleton("stopped", () => stop.abort(), { signal: stop.signal });
     assert.equal(
       warnings.map((text) => text.split('"')[1]),
-      ["early"],
+      ["early", "with a server", "with a cleanup"],
     );
   }));
 
