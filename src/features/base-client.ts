@@ -42,7 +42,7 @@ import {
   SEMAPHORE_OPTIONS,
   type SemaphoreOptions,
 } from "./lock/client.ts";
-import { ONCE_OPTIONS, type OnceOptions, runOnce } from "./once/client.ts";
+import { type OnceOptions, runOnce } from "./once/client.ts";
 import { RATE_LIMIT_OPTIONS, type RateLimiter, rateLimiter } from "./rate-limit/client.ts";
 import type { RateLimit } from "./rate-limit/machine.ts";
 import type { Reloads } from "./reloads.ts";
@@ -285,7 +285,7 @@ export abstract class BaseClient implements KeyValueStore {
   /**
    * Waits for a lock, and holds it until it is released. Clients get the lock in the order of their requests. The
    * client renews the lock automatically. If the holder dies or is disconnected, the next client gets the lock after at
-   * most `ttlMs`.
+   * most `ttlMs`. A lock is not reentrant: after 10 s behind one holder in the same client, a call causes a warning.
    *
    * @example
    * ```ts
@@ -396,8 +396,8 @@ export abstract class BaseClient implements KeyValueStore {
    * a process warning.
    *
    * If the function returns or throws before the abort, the call ends with that result or error. Another process is
-   * then elected, and runs the function too. Returning undefined causes a warning, because such a function has often only
-   * started its work, for example with `setInterval`.
+   * then elected, and runs the function too. To end on purpose, return a plain value, such as true. Any other result
+   * causes a warning, because such a function has often only started its work, for example with `setInterval`.
    *
    * `close` aborts the signal, and waits for the function. The call then returns undefined, and another process takes
    * over. If the function outlasts `maxCloseMs`, the other process waits for `ttlMs`, as after a crash.
@@ -438,15 +438,14 @@ export abstract class BaseClient implements KeyValueStore {
    * ```ts
    * const today = new Date().toISOString().slice(0, 10);
    * const job = () => console.log("sending the statistics");
-   * await client.runOnce(`statistics ${today}`, job); // In one process,
-   * await client.runOnce(`statistics ${today}`, job); // and in another.
+   * await client.runOnce(`statistics ${today}`, job, { rememberMs: 48 * 3_600_000 }); // In each process.
    * ```
    *
    * @throws any error of the job; ConclaveError `TIMEOUT`, `ABORTED`, `CLOSED`, `INVALID_ARGUMENT`
    */
-  runOnce(name: string, run: (context: LeaderContext) => unknown, options: OnceOptions = {}): Promise<boolean> {
+  runOnce(name: string, run: (context: LeaderContext) => unknown, options: OnceOptions): Promise<boolean> {
     const client = { environment: this.#environment, leases: this.leases, work: this.work, store: this.space(ONCE) };
-    return rejectInvalid("runOnce", options, ONCE_OPTIONS) ?? runOnce(client, name, run, options);
+    return runOnce(client, name, run, options);
   }
 
   /**

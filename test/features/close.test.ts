@@ -44,7 +44,7 @@ const startAndWait = (start: (run: () => Promise<void>) => Promise<unknown>, dur
 /** The ways to start a function. If two clients start it in the same way, it must run in only one of them. */
 const STARTS: Record<string, (client: Client, run: () => Promise<void>) => Promise<unknown>> = {
   "a job": startJob,
-  runOnce: (client, run) => client.runOnce("migration", run),
+  runOnce: (client, run) => client.runOnce("migration", run, { rememberMs: 86_400_000 }),
   "a cron job": (client, run) => cronJob(client, run).runDue(1_000),
   "a cron job that is repeated after a crash": (client, run) => cronJob(client, run, { repeat: true }).runDue(1_000),
   "a job with an interval": (client, run) => cronJob(client, run).runInterval(60_000),
@@ -179,7 +179,11 @@ test("at maxCloseMs, close warns and aborts the functions, and their locks last 
   const hang = ({ signal }: { readonly signal: AbortSignal }) => new Promise(() => signals.push(signal));
   client.queue("mails").work(hang);
   await client.queue("mails").push(null);
-  void Promise.all([client.withLock("door", hang), client.runOnce("migration", hang), client.runSingleton("a", hang)]);
+  void Promise.all([
+    client.withLock("door", hang),
+    client.runOnce("migration", hang, { rememberMs: 86_400_000 }),
+    client.runSingleton("a", hang),
+  ]);
   await eventually("all functions", () => signals.length === 4);
   assert.ok([2, 3].includes(await timeClose(client)));
   assert.equal([signals.filter(({ aborted }) => aborted).length, warnings.length], [4, 1]);

@@ -15,6 +15,8 @@ import { virtualSuite } from "../support/suite.ts";
 import { sleep, virtualHost } from "../support/virtual-time.ts";
 import { isolate, whenAborted } from "./clients.ts";
 
+const REMEMBER = { rememberMs: 86_400_000 };
+
 const test = virtualSuite("features: guarantees");
 
 const MiB = 1024 * 1024;
@@ -56,9 +58,13 @@ test("an error of a singleton ends its call, and another process takes over at o
 test("a job that runs once is aborted when its client is closed, and another caller runs it again", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const closing = await cluster.connect();
-  const aborted = closing.runOnce("report", ({ signal }) => Promise.all([closing.close(), whenAborted(signal)]));
+  const aborted = closing.runOnce(
+    "report",
+    ({ signal }) => Promise.all([closing.close(), whenAborted(signal)]),
+    REMEMBER,
+  );
   assert.is(await codeOf(aborted), "CLOSED");
-  assert.is(await cluster.client.runOnce("report", () => {}), true);
+  assert.is(await cluster.client.runOnce("report", () => {}, REMEMBER), true);
 });
 
 test.virtual.slow(
@@ -68,7 +74,7 @@ test.virtual.slow(
       const client = await withSmallQuota(hosts);
       let [names, runs, marks] = [0, 0, 0];
       const run = async (): Promise<void> => {
-        while (await client.runOnce(`order ${++names}`, () => runs++)) marks++;
+        while (await client.runOnce(`order ${++names}`, () => runs++, REMEMBER)) marks++;
       };
       assert.equal(new Set(await times(100, () => codeOf(run()))), new Set(["QUOTA_EXCEEDED"]));
       assert.is(runs, marks);
@@ -162,7 +168,7 @@ test("every feature accepts a name of 512 characters, and none of 513", async ()
     (name) => client.semaphore(name, { permits: 2 }),
     (name) => client.elect(name),
     (name) => client.watchElection(name).next(),
-    (name) => client.runOnce(name, () => {}),
+    (name) => client.runOnce(name, () => {}, REMEMBER),
     (name) => client.rateLimiter(name, { limit: 1, windowMs: 1_000 }).take(),
     (name) => client.queue(name).push("job", { id: name }),
     (name) => client.queue(name).take(),

@@ -71,7 +71,7 @@ export async function recordApplication(): Promise<MemoryDisk> {
 async function writeData(client: Client, name: string): Promise<void> {
   await client.put(name, "text");
   await client.counter(`${name} visits`).add(3);
-  await client.runOnce(name, () => {});
+  await client.runOnce(name, () => {}, { rememberMs: 86_400_000 });
   await client.rateLimiter(name, RATE_LIMIT).take("ann");
   await client.command(new TextEncoder().encode(name));
   await client.actor(notebook, name).write("page", VALUE);
@@ -89,7 +89,7 @@ async function writeData(client: Client, name: string): Promise<void> {
 export async function checkData(client: Client, name: string): Promise<void> {
   assert.is((await client.get(name))?.value, "text");
   assert.is(await client.counter(`${name} visits`).get(), 3);
-  assert.is(await client.runOnce(name, () => {}), false);
+  assert.is(await client.runOnce(name, () => {}, { rememberMs: 86_400_000 }), false);
   assert.is((await client.rateLimiter(name, RATE_LIMIT).take("ann")).remaining, 3);
   assert.match(new TextDecoder().decode(await client.query(new Uint8Array())), name);
   assert.equal(await client.actor(notebook, name).read("page"), [VALUE, VALUE]);

@@ -78,7 +78,7 @@ async function useFeatures(client: Client, folder: string): Promise<void> {
     client.semaphore("semaphore", { permits: 1 }),
     client.elect("election"),
     client.runSingleton("singleton", () => true),
-    client.runOnce("once", () => {}),
+    client.runOnce("once", () => {}, { rememberMs: 86_400_000 }),
     client.rateLimiter("rate", { limit: 1, windowMs: 1_000 }).take(),
     client.presence("hall", { value: 1 }),
     client.subscribe("news", () => {}).then(() => client.publish("news", 1)),

@@ -98,7 +98,7 @@ test(
   "a token for all names shows only plain keys, even if it is derived from the secret of an administrator",
   withGateway(async ({ server, cluster, connectPage }) => {
     await Promise.all([server.put("a", "1"), server.lock("b")]);
-    await Promise.all([server.runOnce("d", () => {}), server.queue("e").push(1)]);
+    await Promise.all([server.runOnce("d", () => {}, { rememberMs: 86_400_000 }), server.queue("e").push(1)]);
     const admin = await cluster.connect({ secret: secretFor({ right: "admin" }) });
     const eve = await connectPage(admin.accessToken({ allow: ALL, expiresInMs: 60_000 }));
     assert.equal(

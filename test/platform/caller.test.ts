@@ -104,7 +104,7 @@ test.virtual("the errors of the program's functions and the reason of its signal
   const own = new Rejection("OWN");
   const { stack } = own;
   const other = new ConclaveError("LOST", "own");
-  assert.is(await errorOf(checkOut(client.runOnce("a", () => Promise.reject(own)))), own);
+  assert.is(await errorOf(checkOut(client.runOnce("a", () => Promise.reject(own), { rememberMs: 86_400_000 }))), own);
   assert.is(await errorOf(checkOut(client.runSingleton("a", () => Promise.reject(other)))), other);
   assert.is(own.stack, stack);
   const signal = AbortSignal.abort(new ConclaveError("LOST", "The lock is lost."));

@@ -181,7 +181,7 @@ test.virtual.slow(
       await client.actor(page, "a").write("two");
       await using lock = await client.lock("held", { ttlMs: 500 });
       await using lease = await client.lease({ ttlMs: 700 });
-      await client.runOnce("migration", () => {});
+      await client.runOnce("migration", () => {}, { rememberMs: 86_400_000 });
       await keyvStore(client).set("cached", "value");
       await client.watch("expiring").next();
       assert.ok(lock.isHeld && lease.isHeld);

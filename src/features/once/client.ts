@@ -7,23 +7,28 @@
 import { OWN_REQUEST } from "../../client/call.ts";
 import { abortedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
+import type { AcquireOptions } from "../../client/leases.ts";
 import type { StartedWork } from "../../client/started-work.ts";
 import { keepIdentity } from "../../platform/caller.ts";
 import { invalidArgument } from "../../platform/errors.ts";
-import type { OptionTypes } from "../../platform/options.ts";
+import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
+import { checkDuration } from "../../platform/when.ts";
 import type { SpaceClientOptions } from "../key-value/client.ts";
 import { prefixOf } from "../key-value/spaces.ts";
-import type { LeaderContext } from "../lock/client.ts";
-import { linkExpiringSignal } from "../shared/expiring-signal.ts";
+import { createLeaderContext, type LeaderContext } from "../lock/client.ts";
 import { warnOfLateError } from "../shared/late-error.ts";
 import { rejectOnAbort, withTimeout } from "../shared/waiting.ts";
 import { watchPrefix } from "../shared/watch-state.ts";
 
 /** Options of `runOnce`. */
 export interface OnceOptions {
-  /** After this time the cluster forgets that the job is done, and the name can be used again. Default: 48 hours. */
-  readonly rememberMs?: number;
+  /**
+   * After this time the cluster forgets that the job is done, and the next call with this name runs the job again.
+   * Choose a time after which no process uses the name, such as two days for the name "report 2026-12-23". `Infinity`
+   * never forgets, and keeps about 600 bytes of the memory quota for each name.
+   */
+  readonly rememberMs: number;
   /**
    * If this process fails, another caller runs the job after this time. From 10 ms to 24 hours. Default: the `ttlMs` of
    * the client, normally 10,000 ms.
@@ -35,18 +40,12 @@ export interface OnceOptions {
   readonly signal?: AbortSignal;
 }
 
-export const ONCE_OPTIONS: OptionTypes<OnceOptions> = {
-  rememberMs: "number?",
+const ONCE_OPTIONS: OptionTypes<OnceOptions> = {
+  rememberMs: "number",
   ttlMs: "number?",
   timeoutMs: "number?",
   signal: "AbortSignal?",
 };
-
-/**
- * The default is longer than a day, because a process whose clock is behind might still use yesterday's name of a daily
- * job.
- */
-const REMEMBER_MS = 48 * 60 * 60 * 1_000;
 
 /**
  * The value of a key is one of these prefixes, followed by the id of the run. A mark is shorter than a claim, so it can
@@ -67,34 +66,29 @@ export async function runOnce(
   client: SpaceClientOptions & { readonly work: StartedWork },
   name: string,
   run: (context: LeaderContext) => unknown,
-  { rememberMs = REMEMBER_MS, ttlMs, timeoutMs, signal: callerSignal }: OnceOptions,
+  options: OnceOptions,
 ): Promise<boolean> {
+  checkOnceOptions(options);
+  const { rememberMs, ttlMs, signal: callerSignal } = options;
   const { environment, work } = client;
   const key = prefixOf(name);
-  // Checked before the job runs, because the job would run again if the cluster rejected its mark.
-  if (!(rememberMs > 0 && rememberMs <= Number.MAX_SAFE_INTEGER)) {
-    throw invalidArgument(`rememberMs must be a positive number of milliseconds, not ${rememberMs}.`);
-  }
+  const what = `The claim of runOnce "${name}"`;
   for (;;) {
-    const wait = (signal?: AbortSignal) => claim(client, key, ttlMs, signal);
-    const claimed = await withTimeout(
-      environment.clock,
-      { timeoutMs, signal: callerSignal },
-      `the job "${name}"`,
-      wait,
-    );
+    const wait = (signal?: AbortSignal) => claim(client, key, { ttlMs, signal, what });
+    const claimed = await withTimeout(environment.clock, options, `the job "${name}"`, wait);
     if (claimed === null) return false;
     const { lease, token } = claimed;
-    const signal = linkExpiringSignal(lease.signal, callerSignal);
     const runAndMark = async (): Promise<boolean> => {
-      signal.throwIfAborted();
+      lease.signal.throwIfAborted();
+      callerSignal?.throwIfAborted();
+      const context = createLeaderContext(lease, token, callerSignal);
       try {
-        await lease.run(() => run({ signal, fencingToken: token }));
+        await lease.run(() => run(context));
       } catch (error) {
-        if (signal.aborted) warnOfLateError(environment, `The job "${name}"`, error, signal);
+        if (context.signal.aborted) warnOfLateError(environment, `The job "${name}"`, error, context.signal);
         throw keepIdentity(error);
       }
-      signal.throwIfAborted();
+      context.signal.throwIfAborted();
       return mark(client, key, claimed, rememberMs);
     };
     try {
@@ -109,6 +103,18 @@ export async function runOnce(
   }
 }
 
+/** Runs before the job, because the job would run again if the cluster rejected its mark. */
+function checkOnceOptions(options: OnceOptions | undefined): void {
+  const remedy =
+    "It says how long the cluster remembers that the job is done. After that time, the job runs again. " +
+    "Pass `Infinity` for a job that must never run again.";
+  if (options === undefined) throw invalidArgument(`runOnce needs the option "rememberMs". ${remedy}`);
+  checkOptions("runOnce", options, ONCE_OPTIONS);
+  const { rememberMs } = options;
+  checkDuration("`rememberMs` of runOnce", rememberMs);
+  if (rememberMs <= 0) throw invalidArgument(`rememberMs must be a positive number, not ${rememberMs}. ${remedy}`);
+}
+
 /** Replaces a claim with a mark. Returns false if the claim no longer exists. */
 async function mark(
   { environment, store }: SpaceClientOptions,
@@ -116,10 +122,11 @@ async function mark(
   { id, lease, token }: Claim,
   rememberMs: number,
 ): Promise<boolean> {
+  const expiry = rememberMs > Number.MAX_SAFE_INTEGER ? {} : { ttlMs: rememberMs };
   // If the transaction is retried after it has succeeded, `else` finds the mark with this run's id.
   const finish = {
     if: [{ key, revision: token }],
-    then: [{ put: key, value: MARK + id, ttlMs: rememberMs }],
+    then: [{ put: key, value: MARK + id, ...expiry }],
     else: [{ get: key }],
   } as const;
   const { succeeded, results } = await retryUntilAvailable(environment, () => store.transaction(finish, OWN_REQUEST));
@@ -131,13 +138,12 @@ async function mark(
 async function claim(
   client: SpaceClientOptions,
   key: string,
-  ttlMs: number | undefined,
-  signal: AbortSignal | undefined,
+  { ttlMs, signal, what }: Required<Omit<AcquireOptions, "wait">>,
 ): Promise<Claim | null> {
   const { environment, leases, store } = client;
   for (;;) {
     const id = environment.random.id();
-    const { lease, result } = await leases.acquire({ ttlMs, signal, wait: true }, (lease, ended) =>
+    const { lease, result } = await leases.acquire({ ttlMs, signal, what, wait: true }, (lease, ended) =>
       rejectOnAbort(store.cas(key, { revision: 0 }, CLAIM + id, { ...OWN_REQUEST, lease, signal: ended }), signal),
     );
     if (result.swapped) return { id, lease, token: result.revision };

@@ -136,7 +136,7 @@ async function useFeatures(client: Client | EtcdClient, name: string): Promise<u
   windows.init({ windowMs: DAY_MS });
   const cache = keyvStore(client);
   const found = {
-    isFirstRun: await client.runOnce(name, () => {}),
+    isFirstRun: await client.runOnce(name, () => {}, { rememberMs: 86_400_000 }),
     cached: await cache.get(name),
     run: (await client.runBackend.claim({ name, timeMs: 1_000, owner: `${Math.random()}`, mayBeFirst: true })).type,
     isAllowed: (await client.rateLimiter("api", LIMIT).take(name)).allowed,

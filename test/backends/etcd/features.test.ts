@@ -14,6 +14,8 @@ import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
 import { FaultyProxy, isWrite } from "./proxy.ts";
 
+const REMEMBER = { rememberMs: 86_400_000 };
+
 const test = suite("etcd: features");
 const HOUR_MS = 3_600_000;
 
@@ -53,9 +55,9 @@ add("once runs its job once and returns true, whichever of its requests is lost 
       proxy.faultOf = () => (count++ === failing ? fault : null);
       let runs = 0;
       const name = `${fault} ${failing}`;
-      assert.is(await client.runOnce(name, () => runs++), true, name);
+      assert.is(await client.runOnce(name, () => runs++, REMEMBER), true, name);
       await proxy.deliverLate();
-      assert.equal([await other.runOnce(name, () => runs++), runs], [false, 1], name);
+      assert.equal([await other.runOnce(name, () => runs++, REMEMBER), runs], [false, 1], name);
     }
   }
 });
@@ -179,7 +181,7 @@ add("a call of a rate limiter whose response is lost fails with UNKNOWN_OUTCOME,
 
 add("the keys of features are in no list or watch of the key-value store", async ({ client }) => {
   const changes = client.watch("");
-  await client.runOnce("job", () => {});
+  await client.runOnce("job", () => {}, REMEMBER);
   await keyvStore(client).set("k", "v");
   await client.rateLimiter("api", { limit: 1, windowMs: HOUR_MS }).take();
   await client.runBackend.finish({ name: "report", timeMs: 1 });

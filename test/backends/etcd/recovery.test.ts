@@ -146,7 +146,9 @@ add(
           await using lock = await client.lock("door");
           hold("lock", lock.signal);
         }),
-        repeat(async (i) => (await client.runOnce(`job ${i}`, () => {})) && record("once", i)),
+        repeat(
+          async (i) => (await client.runOnce(`job ${i}`, () => {}, { rememberMs: 86_400_000 })) && record("once", i),
+        ),
         repeat((i) => job.runDue(i)),
         repeat(async () => (await nextOf(watch)) && counts.watch++),
       ];

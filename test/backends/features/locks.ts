@@ -7,6 +7,8 @@ import { codeOf, eventually } from "../../support/network.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import type { Feature } from "../feature.ts";
 
+const REMEMBER = { rememberMs: 86_400_000 };
+
 /** Longer than a change of leader. */
 const LONG_TTL = { ttlMs: 60_000 };
 
@@ -77,13 +79,13 @@ export const locks: Feature = {
       const held = [await a.lock("door"), await a.semaphore("door", { permits: 1 }), await a.elect("door")];
       const job = Promise.withResolvers<void>();
       const started = Promise.withResolvers<void>();
-      const once = a.runOnce("door", () => started.resolve() ?? job.promise, { timeoutMs: 60_000 });
+      const once = a.runOnce("door", () => started.resolve() ?? job.promise, { ...REMEMBER, timeoutMs: 60_000 });
       await started.promise;
       const waits = [
         b.lock("door", options),
         b.semaphore("door", { ...options, permits: 1 }),
         b.elect("door", options),
-        b.runOnce("door", () => {}, options),
+        b.runOnce("door", () => {}, { ...REMEMBER, ...options }),
       ];
       assert.equal([...new Set(await Promise.all(waits.map(codeOf)))], ["TIMEOUT"]);
       job.resolve();
@@ -205,22 +207,26 @@ export const once: Feature = {
         isDone = true;
       };
       const calls = [first, second, first, second].map(async (client) => {
-        const hasRun = await client.runOnce("report", job);
+        const hasRun = await client.runOnce("report", job, REMEMBER);
         assert.ok(isDone, "no call ends before the job is done");
         return hasRun;
       });
       assert.equal((await Promise.all(calls)).toSorted(), [false, false, false, true]);
-      assert.is(await second.runOnce("report", job), false);
+      assert.is(await second.runOnce("report", job, REMEMBER), false);
       assert.is(runs, 1);
-      assert.is(await second.runOnce("another report", job), true);
+      assert.is(await second.runOnce("another report", job, REMEMBER), true);
     });
 
     test("a job that throws is run by the next caller", async ([first, second]) => {
-      const failing = first.runOnce("report", () => {
-        throw new Error("no paper");
-      });
+      const failing = first.runOnce(
+        "report",
+        () => {
+          throw new Error("no paper");
+        },
+        REMEMBER,
+      );
       assert.is(await failing.catch((error: Error) => error.message), "no paper");
-      assert.is(await second.runOnce("report", () => {}), true);
+      assert.is(await second.runOnce("report", () => {}, REMEMBER), true);
     });
 
     test("a job runs again after `rememberMs`", async ([first, second]) => {
@@ -229,9 +235,15 @@ export const once: Feature = {
       while (!(await second.runOnce("report", () => {}, options))) await sleep(10);
     });
 
+    test("`rememberMs` can be Infinity", async ([first, second]) => {
+      const options = { rememberMs: Number.POSITIVE_INFINITY };
+      assert.is(await first.runOnce("migration", () => {}, options), true);
+      assert.is(await second.runOnce("migration", () => {}, options), false);
+    });
+
     test("a job does not run again if the leader changes while it runs", async ([a, b], { killLeader }) => {
-      assert.is(await a.runOnce("report", killLeader, LONG_TTL), true);
-      assert.is(await b.runOnce("report", () => assert.unreachable("the job runs again")), false);
+      assert.is(await a.runOnce("report", killLeader, { ...REMEMBER, ...LONG_TTL }), true);
+      assert.is(await b.runOnce("report", () => assert.unreachable("the job runs again"), REMEMBER), false);
     });
   },
 };

@@ -69,7 +69,7 @@ test("the keys of a client that is cut off are deleted after its signal has fire
 
 test("the features that are built on the store leave its keys, revisions and changes alone", () =>
   withClients({ nodes: 1 }, async ([a]) => {
-    await a.runOnce("job", () => {});
+    await a.runOnce("job", () => {}, { rememberMs: 86_400_000 });
     await a.rateLimiter("api", { limit: 1, windowMs: 1_000 }).take();
     const cache = keyvStore(a);
     await cache.set("k", "v");

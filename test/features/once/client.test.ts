@@ -13,6 +13,8 @@ import { virtualSuite } from "../../support/suite.ts";
 import { choosePorts } from "../../support/virtual-time.ts";
 import { isolate } from "../clients.ts";
 
+const REMEMBER = { rememberMs: 86_400_000 };
+
 const test = virtualSuite("features: once");
 
 /** Runs a test with two clients of a node that listens on a port of this host. */
@@ -41,20 +43,25 @@ test("a job whose caller aborts it counts as not done", () =>
         controller.abort();
         assert.ok(job.signal.aborted);
       },
-      { signal },
+      { ...REMEMBER, signal },
     );
     assert.is(await codeOf(aborted), "ABORTED");
-    assert.is(await second.runOnce("report", () => {}), true);
+    assert.is(await second.runOnce("report", () => {}, REMEMBER), true);
   }));
 
 test("an invalid name or time is rejected before the job runs", () =>
   withClients(async (first) => {
     const run = (): void => assert.unreachable("the job runs");
-    for (const rememberMs of [0, -1, Number.NaN, Number.POSITIVE_INFINITY]) {
+    for (const rememberMs of [0, -1, Number.NaN, Date.UTC(2030, 0)]) {
       assert.is(await codeOf(first.runOnce("report", run, { rememberMs })), "INVALID_ARGUMENT");
     }
-    assert.is(await codeOf(first.runOnce("report", run, { ttlMs: 1 })), "INVALID_ARGUMENT");
-    for (const name of ["", undefined]) assert.is(await codeOf(first.runOnce(name as string, run)), "INVALID_ARGUMENT");
+    assert.is(await codeOf(first.runOnce("report", run, { ...REMEMBER, ttlMs: 1 })), "INVALID_ARGUMENT");
+    for (const options of [undefined, { ttlMs: 1_000 }]) {
+      const message = await first.runOnce("report", run, options as never).catch((error: Error) => error.message);
+      assert.match(String(message), '"rememberMs"');
+    }
+    for (const name of ["", undefined])
+      assert.is(await codeOf(first.runOnce(name as string, run, REMEMBER)), "INVALID_ARGUMENT");
   }));
 
 test.real("another client runs the job again if the process that runs it is killed", () =>
@@ -64,7 +71,7 @@ test.real("another client runs the job again if the process that runs it is kill
     const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "inherit"] });
     await new Promise((resolve) => void child.stdout.once("data", resolve));
     let isKilled = false;
-    const call = first.runOnce("report", () => assert.ok(isKilled, "the first process no longer runs it"));
+    const call = first.runOnce("report", () => assert.ok(isKilled, "the first process no longer runs it"), REMEMBER);
     isKilled = child.kill("SIGKILL");
     assert.is(await call, true);
   }),
@@ -77,9 +84,9 @@ test("a caller that loses its connection before its run is recorded gets false, 
   let other: Promise<boolean> | null = null;
   const job = (): void => {
     isolate(cluster, follower);
-    other = cluster.client.runOnce("report", () => {}).finally(() => cluster.heal());
+    other = cluster.client.runOnce("report", () => {}, REMEMBER).finally(() => cluster.heal());
   };
-  const first = await cluster.node(follower).client.runOnce("report", job, { ttlMs: 500 });
+  const first = await cluster.node(follower).client.runOnce("report", job, { ...REMEMBER, ttlMs: 500 });
   assert.equal([first, await other], [false, true]);
 });
 

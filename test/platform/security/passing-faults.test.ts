@@ -163,7 +163,11 @@ test.virtual("one node that reports a revocation ends calls and loops, although 
   await node.client.cluster.revokeSecret("shop");
   await sleep(OUTAGE_MS);
   assert.is(loops.all.filter((event) => /^ended: .*was revoked/.test(event)).length, 4);
-  for (const call of [() => client.get("a"), () => client.lock("a"), () => client.runOnce("a", () => {})])
+  for (const call of [
+    () => client.get("a"),
+    () => client.lock("a"),
+    () => client.runOnce("a", () => {}, { rememberMs: 86_400_000 }),
+  ])
     assert.is(await codeOf(call()), "SECRET_EXPIRED");
 });
 
@@ -205,7 +209,11 @@ test.virtual("an error after the signal has fired is a warning, unless the signa
   const stop = failing(({ reason }) => new Error("stopped", { cause: reason }));
   await node.client.queue("mails").push("mail");
   client.queue("mails").work(bug);
-  const calls = [client.runSingleton("a", bug), client.runOnce("b", bug), client.runSingleton("c", stop)];
+  const calls = [
+    client.runSingleton("a", bug),
+    client.runOnce("b", bug, { rememberMs: 86_400_000 }),
+    client.runSingleton("c", stop),
+  ];
   const ended = Promise.allSettled(calls);
   await sleep(1_000);
   const warnings = await warningsOf(async () => {
