@@ -14,7 +14,7 @@ import { bootstrapNode } from "../server/index.ts";
 import { harmless } from "../transport/mailbox/index.ts";
 import { resolveDataDir } from "./data-dir.ts";
 import { securityOf } from "./environment.ts";
-import { configOf, JOIN_OPTIONS, type JoinOptions } from "./options.ts";
+import { configOf, FIXED_HOSTS_OPTIONS, type FixedHostsOptions } from "./options.ts";
 import { isReplica, REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";
 import { resolveBackup } from "./start.ts";
 
@@ -61,10 +61,10 @@ const BOOTSTRAP_REPLICAS_OPTIONS: OptionTypes<BootstrapReplicasOptions> = {
  * `machine`; with `discover` also `UNREACHABLE` and `UNKNOWN_OUTCOME`
  */
 export async function bootstrap(
-  options: Omit<JoinOptions, "joinUrls" | "forceNewCluster"> | BootstrapReplicasOptions,
+  options: Omit<FixedHostsOptions, "joinUrls" | "forceNewCluster"> | BootstrapReplicasOptions,
 ): Promise<void> {
   if (isReplica<BootstrapReplicasOptions>(options)) return void (await nameCaller(bootstrapReplicas(options)));
-  checkOptions<JoinOptions>("bootstrap", options, JOIN_OPTIONS);
+  checkOptions<FixedHostsOptions>("bootstrap", options, FIXED_HOSTS_OPTIONS);
   if ("joinUrls" in options && options.joinUrls !== undefined) {
     const message = 'bootstrap starts a new cluster, and "joinUrls" names an existing one. To join it, call only join.';
     throw invalidArgument(message);

@@ -19,14 +19,14 @@ import { ActorSystem, harmless } from "../transport/mailbox/index.ts";
 import { securityOf } from "./environment.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import { watchNodePort } from "./node-port.ts";
-import type { JoinOptions } from "./options.ts";
+import type { FixedHostsOptions } from "./options.ts";
 
 export interface Gateway extends Pick<SharedNetwork, "handleRequest"> {
   close(): Promise<void>;
 }
 
-interface GatewayOptions extends Pick<JoinOptions, "path" | "onEvent" | "authenticate"> {
-  readonly server: NonNullable<JoinOptions["server"]>;
+interface GatewayOptions extends Pick<FixedHostsOptions, "path" | "onEvent" | "authenticate"> {
+  readonly server: NonNullable<FixedHostsOptions["server"]>;
   readonly config: Config;
   readonly environment: Environment;
   /** Checks the clients. On one host, it is not the secret with which the gateway reaches the node. */
@@ -44,7 +44,7 @@ interface GatewayOptions extends Pick<JoinOptions, "path" | "onEvent" | "authent
 type GatewayOption = "server" | "path" | "proxies" | "insecure" | "authenticate";
 
 /** Returns the options for a node that has a gateway beside it. Plain text at the gateway must not reach its links. */
-export function withoutGateway<Options extends Pick<JoinOptions, GatewayOption>>(
+export function withoutGateway<Options extends Pick<FixedHostsOptions, GatewayOption>>(
   options: Options,
 ): Omit<Options, GatewayOption> {
   const {

@@ -3,8 +3,8 @@
 export { bootstrap } from "./bootstrap.ts";
 export type { ClusterNode } from "./cluster-node.ts";
 export { connect, type ScriptOptions } from "./connect.ts";
-export { join } from "./join.ts";
+export { type JoinOptions, join } from "./join.ts";
 export type { OneHostOptions } from "./one-host/options.ts";
-export type { JoinOptions } from "./options.ts";
+export type { FixedHostsOptions } from "./options.ts";
 export type { ReplicaOptions } from "./replica.ts";
 export type { StorageOptions } from "./storage.ts";

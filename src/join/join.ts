@@ -22,12 +22,21 @@ import { checkNodePort } from "./node-port.ts";
 import { joinOneHost } from "./one-host/join.ts";
 import { warnIfRelative, watchForEmptyStart } from "./one-host/left-behind.ts";
 import { isOneHost, type OneHostOptions } from "./one-host/options.ts";
-import { checkJoinOptions, clientOptionsOf, configOf, type JoinHooks, type JoinOptions } from "./options.ts";
+import {
+  checkFixedHostsOptions,
+  clientOptionsOf,
+  configOf,
+  type FixedHostsOptions,
+  type JoinHooks,
+} from "./options.ts";
 import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
 import { REPLICA_FOLDER } from "./start.ts";
 import { leaveAtStop } from "./stop.ts";
 import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
 import { throwIfUnhandled } from "./warnings.ts";
+
+/** The options of `join`. Each deployment has its own form. */
+export type JoinOptions = OneHostOptions | ReplicaOptions | StorageOptions | FixedHostsOptions;
 
 /**
  * Runs a node of a cluster in this process, together with any directory (name server) that the configuration assigns to
@@ -68,9 +77,7 @@ import { throwIfUnhandled } from "./warnings.ts";
  * `REMOVED`, `WRONG_CLUSTER`, `ENTRIES_LOST`, `DIVERGED`; with `storage` also `DATABASE_UNREACHABLE` and
  * `DATABASE_REJECTED`
  */
-export function join(
-  options: OneHostOptions | ReplicaOptions | StorageOptions | JoinOptions = {},
-): Promise<ClusterNode> {
+export function join(options: JoinOptions = {}): Promise<ClusterNode> {
   if (isNextBuild()) return Promise.resolve(joinNothing());
   const bound = bindCallbacks(options);
   const joining = withoutContext(() => {
@@ -81,18 +88,18 @@ export function join(
 }
 
 /** @internal */
-export async function joinWithHooks(given: JoinOptions | ReplicaOptions, hooks: JoinHooks): Promise<ClusterNode> {
+export async function joinWithHooks(given: FixedHostsOptions | ReplicaOptions, hooks: JoinHooks): Promise<ClusterNode> {
   if (isReplica(given)) {
     const { options, config, discovery } = await prepareReplica(given);
     return joinCluster(options, config, { ...hooks, discovery });
   }
-  checkJoinOptions(given);
+  checkFixedHostsOptions(given);
   const config = await configOf(given);
   await warnIfRelative(given);
   return joinCluster(given, config, hooks);
 }
 
-async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks): Promise<ClusterNode> {
+async function joinCluster(given: FixedHostsOptions, config: Config, hooks: JoinHooks): Promise<ClusterNode> {
   const { id, server, url: ownUrl = config.nodes.find((node) => node.id === id)?.url } = ownFields(given);
   const checkPort = (): void => void (ownUrl && checkNodePort(given, portOf(ownUrl), ownUrl));
   checkPort();
@@ -201,7 +208,7 @@ function withConnectRemedy(error: unknown, id: string, url = "ws://…"): unknow
 
 function connectTo(
   { url, network }: EmbeddedNode,
-  options: JoinOptions,
+  options: FixedHostsOptions,
   config: Config,
   environment: Environment,
   { limits }: JoinHooks,

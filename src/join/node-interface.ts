@@ -7,7 +7,7 @@ import type { Environment, Network } from "../platform/runtime/environment.ts";
 import type { Loopback } from "../platform/runtime/network/loopback.ts";
 import type { ThreadFile } from "../platform/runtime/thread/files.ts";
 import type { DiscoveryOptions } from "../server/options.ts";
-import type { JoinHooks, JoinOptions } from "./options.ts";
+import type { FixedHostsOptions, JoinHooks } from "./options.ts";
 
 /**
  * Describes how one kind of deployment (one host, PostgreSQL, a cluster) starts its node. `Own` has the options that
@@ -27,7 +27,7 @@ export interface EmbeddedNodeOptions<Own = unknown> {
    * A worker thread gets a copy of these options. Options that are functions still run on the program's thread, so in
    * the worker thread they return promises.
    */
-  readonly options: JoinOptions & Pick<DiscoveryOptions, "claim"> & Own;
+  readonly options: FixedHostsOptions & Pick<DiscoveryOptions, "claim"> & Own;
   readonly hooks: JoinHooks;
   readonly config: Config;
   /**

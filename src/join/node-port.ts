@@ -8,14 +8,18 @@ import { addressOf } from "../platform/runtime/network/network.ts";
 import { withoutSlash } from "../platform/runtime/network/router.ts";
 import { warn } from "../platform/runtime/process/warning.ts";
 import { ownField } from "../platform/security/own-fields.ts";
-import type { JoinOptions } from "./options.ts";
+import type { FixedHostsOptions } from "./options.ts";
 
 const LEADS_TO_SERVER =
   'The URL of this node leads to "server", which is only a gateway. Give the node a second port without a path, as in ' +
   "ws://10.0.0.5:7101. If your hosts have only one port, keep the data in PostgreSQL, with `storage` and without `port`.";
 
 /** @throws ConclaveError `INVALID_ARGUMENT` if the node would have the port of the server, or the path of the gateway */
-export function checkNodePort(options: Pick<JoinOptions, "server" | "path">, port: number, url: string | null): void {
+export function checkNodePort(
+  options: Pick<FixedHostsOptions, "server" | "path">,
+  port: number,
+  url: string | null,
+): void {
   const server = ownField(options, "server");
   if (!server) return;
   const hasPath = url !== null && withoutSlash(new URL(url).pathname) === gatewayPathOf(options);

@@ -22,12 +22,12 @@ import type { DiscoveryOptions } from "../server/options.ts";
 import { findIdentity } from "../storage/index.ts";
 import { isUrl } from "../transport/mailbox/index.ts";
 import { DEFAULT_DATA_DIR, resolveDataDir } from "./data-dir.ts";
-import { checkJoinOptions, configOfSettings, JOIN_OPTIONS, type JoinOptions } from "./options.ts";
+import { checkFixedHostsOptions, configOfSettings, FIXED_HOSTS_OPTIONS, type FixedHostsOptions } from "./options.ts";
 import { REPLICA_FOLDER } from "./start.ts";
 
 /** The options of `join` for identical replicas that come and go. */
 export interface ReplicaOptions
-  extends Omit<JoinOptions, "id" | "dataDir" | "config" | "peers" | "joinUrls" | "forceNewCluster"> {
+  extends Omit<FixedHostsOptions, "id" | "dataDir" | "config" | "peers" | "joinUrls" | "forceNewCluster"> {
   /**
    * A host name with a port, such as `app.internal:7101`. The name must resolve to the addresses of all replicas,
    * including replicas that are not ready. Each replica listens on that port. Can also be a list of names or addresses.
@@ -49,7 +49,7 @@ export interface ReplicaOptions
 const FIXED_OPTIONS = ["id", "peers", "joinUrls", "forceNewCluster"] as const;
 
 export const REPLICA_OPTIONS: OptionTypes<ReplicaOptions> = {
-  ...JOIN_OPTIONS,
+  ...FIXED_HOSTS_OPTIONS,
   ...{ id: "string?" },
   discover: "string or string[]",
   claim: "function?",
@@ -67,7 +67,7 @@ export const isReplica = <Options extends object = ReplicaOptions>(options: obje
   (options as Partial<ReplicaOptions> | null)?.discover !== undefined;
 
 export interface PreparedReplica {
-  readonly options: JoinOptions & Pick<ReplicaOptions, "claim">;
+  readonly options: FixedHostsOptions & Pick<ReplicaOptions, "claim">;
   readonly config: Config;
   readonly discovery: DiscoveryOptions;
 }
@@ -75,13 +75,13 @@ export interface PreparedReplica {
 /** @throws ConclaveError `INVALID_ARGUMENT`, `CONFIG_INVALID`, `LISTEN_FAILED`, `DATA_CORRUPT`, `DISK_FAILED` */
 export async function prepareReplica(given: ReplicaOptions): Promise<PreparedReplica> {
   checkOptions("join", given, REPLICA_OPTIONS);
-  const fixed = FIXED_OPTIONS.find((name) => (given as Partial<JoinOptions>)[name] !== undefined);
+  const fixed = FIXED_OPTIONS.find((name) => (given as Partial<FixedHostsOptions>)[name] !== undefined);
   if (fixed !== undefined) {
     const remedy = fixed === "forceNewCluster" ? 'Pass it to "bootstrap", while the replica runs.' : "Leave it out.";
     throw invalidArgument(`The option "${fixed}" of join has no effect beside "discover". ${remedy}`);
   }
   const { discover, claim, dataDir = DEFAULT_DATA_DIR, config: settings, ...common } = given;
-  checkJoinOptions({ ...common, id: "", dataDir });
+  checkFixedHostsOptions({ ...common, id: "", dataDir });
   if ((given.zone ?? "").length > MAX_ZONE_CHARS) {
     throw invalidArgument(`The option "zone" of join can have at most ${MAX_ZONE_CHARS} characters.`);
   }

@@ -4,7 +4,7 @@ import { endAtRepeatedSignal, onProcessStop } from "../platform/runtime/process/
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import { harmless } from "../transport/mailbox/index.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
-import type { JoinHooks, JoinOptions } from "./options.ts";
+import type { FixedHostsOptions, JoinHooks } from "./options.ts";
 import { warnOfFailures } from "./warnings.ts";
 
 interface StopListeners {
@@ -19,7 +19,7 @@ interface StopListeners {
 export function leaveAtStop(
   starting: Promise<EmbeddedNode>,
   close: () => Promise<void>,
-  { environment = realEnvironment, onEvent = warnOfFailures }: JoinOptions,
+  { environment = realEnvironment, onEvent = warnOfFailures }: FixedHostsOptions,
   hooks: JoinHooks,
 ): StopListeners | null {
   const listen = hooks.onProcessStop ?? (environment.network === realEnvironment.network ? onProcessStop : null);

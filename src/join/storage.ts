@@ -7,7 +7,7 @@ import type { Client } from "../client.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { ClusterNode } from "./cluster-node.ts";
-import { checkJoinOptions, type FollowOptions, type JoinOptions, rejectStateMachine } from "./options.ts";
+import { checkFixedHostsOptions, type FixedHostsOptions, type FollowOptions, rejectStateMachine } from "./options.ts";
 import { REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";
 import type { CommandOptions } from "./takeover/node.ts";
 
@@ -76,6 +76,6 @@ export async function joinStorage(options: StorageOptions): Promise<ClusterNode>
   if (!Number.isInteger(port) || port < 0 || port > MAX_PORT) {
     throw invalidArgument(`The option "port" of join must be a whole number up to ${MAX_PORT}, not ${port}.`);
   }
-  checkJoinOptions({ ...common, id: "", dataDir: "" } as JoinOptions);
+  checkFixedHostsOptions({ ...common, id: "", dataDir: "" } as FixedHostsOptions);
   return storage.join(options);
 }

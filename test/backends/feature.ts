@@ -1,14 +1,14 @@
 /** The parts of the shared suite: a feature has tests, which run with a store of each backend. */
 
 import * as assert from "uvu/assert";
-import type { Client, JoinOptions } from "../../src/index.ts";
+import type { Client, FixedHostsOptions } from "../../src/index.ts";
 import { hasCode } from "../../src/platform/errors.ts";
 import type { Suite } from "../support/suite.ts";
 
 export type Clients = readonly [Client, Client, Client];
 
 /** The options of all processes of a store. */
-export interface Setup extends Pick<JoinOptions, "machine" | "actors"> {
+export interface Setup extends Pick<FixedHostsOptions, "machine" | "actors"> {
   /** The secret of the cluster, which all three clients have. */
   readonly secret?: string;
   /** The path of a backup, from which the store starts. */

@@ -9,7 +9,7 @@ import {
   type Client,
   type ClusterNode,
   defineActor,
-  type JoinOptions,
+  type FixedHostsOptions,
   join,
   type Queue,
   saveBackup,
@@ -41,7 +41,7 @@ const notebook = defineActor({
   },
 });
 
-export const startNode = (options: Pick<JoinOptions, "dataDir" | "restore">): Promise<ClusterNode> =>
+export const startNode = (options: Pick<FixedHostsOptions, "dataDir" | "restore">): Promise<ClusterNode> =>
   join({
     id: "n1",
     config: { cluster: "history", nodes: [{ id: "n1", url: "ws://127.0.0.1:7001" }] },

@@ -6,7 +6,14 @@ import * as path from "node:path";
 import { connect as connectTls } from "node:tls";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
-import { type ClusterNode, connect, createSecret, type JoinOptions, join, type TlsFiles } from "../../src/index.ts";
+import {
+  type ClusterNode,
+  connect,
+  createSecret,
+  type FixedHostsOptions,
+  join,
+  type TlsFiles,
+} from "../../src/index.ts";
 import { createAuthority, folder, hasOpenSsl } from "../support/authority.ts";
 import { codeOf } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
@@ -19,7 +26,7 @@ interface Pair {
 }
 
 async function withPair(
-  options: (id: string) => Partial<JoinOptions>,
+  options: (id: string) => Partial<FixedHostsOptions>,
   body: (pair: Pair) => Promise<void>,
 ): Promise<void> {
   const ports = await freePorts(2);

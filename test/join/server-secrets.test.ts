@@ -8,7 +8,7 @@ import * as path from "node:path";
 import * as tls from "node:tls";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
-import { type ClusterNode, connect, createSecret, type JoinOptions, join } from "../../src/index.ts";
+import { type ClusterNode, connect, createSecret, type FixedHostsOptions, join } from "../../src/index.ts";
 import { CERTIFICATE } from "../support/certificate.ts";
 import { eventually, runtime } from "../support/network.ts";
 import { codeAfterRejection } from "../support/secrets.ts";
@@ -21,7 +21,7 @@ const SECRET = createSecret();
 /** Runs a test with two nodes, and the URLs of their gateways. */
 async function withServers(
   createServer: () => http.Server,
-  options: Partial<JoinOptions>,
+  options: Partial<FixedHostsOptions>,
   body: (nodes: readonly ClusterNode[], urls: readonly string[]) => Promise<void>,
 ): Promise<void> {
   const dataDir = mkdtempSync(path.join(os.tmpdir(), "conclave-servers-"));

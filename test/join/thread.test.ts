@@ -9,7 +9,7 @@ import { tmpdir } from "node:os";
 import * as path from "node:path";
 import { Worker } from "node:worker_threads";
 import * as assert from "uvu/assert";
-import { ConclaveError, createSecret, type JoinOptions, join, type NodeEvent } from "../../src/index.ts";
+import { ConclaveError, createSecret, type FixedHostsOptions, join, type NodeEvent } from "../../src/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { threads } from "../../src/platform/runtime/thread/start.ts";
 import { codeOf, Events, runtime } from "../support/network.ts";
@@ -23,7 +23,7 @@ const test = suite("join: thread");
 const SOURCES = new URL("../../src/", import.meta.url).href;
 const LONG = { timeoutMs: 60_000 };
 
-async function createOptions(): Promise<JoinOptions & { readonly url: string }> {
+async function createOptions(): Promise<FixedHostsOptions & { readonly url: string }> {
   const dataDir = mkdtempSync(path.join(tmpdir(), "conclave-thread-"));
   afterTest(() => rmSync(dataDir, { recursive: true, force: true }));
   const url = `ws://127.0.0.1:${await choosePorts(1)}`;
@@ -158,7 +158,7 @@ test("a node that can't have a thread runs on that of its program, unless `threa
     threads.isDefault = false;
   });
   const endEarly = (): void => onNextWorker((worker) => queueMicrotask(() => void worker.terminate()));
-  const cases: readonly (readonly [RegExp, Partial<JoinOptions>, (() => void)?])[] = [
+  const cases: readonly (readonly [RegExp, Partial<FixedHostsOptions>, (() => void)?])[] = [
     [/"machine" needs/, { machine: () => new Tape() }],
     [/"environment" needs/, { environment: realEnvironment }],
     [/it has exited/, {}, endEarly],

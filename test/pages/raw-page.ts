@@ -1,7 +1,7 @@
 /** A gateway in front of one node, and pages that can send it anything. */
 
 import type { PageClient, PageOptions } from "../../src/browser.ts";
-import type { Allow, Client, JoinOptions } from "../../src/index.ts";
+import type { Allow, Client, FixedHostsOptions } from "../../src/index.ts";
 import { PageGateway, type PageGatewayOptions } from "../../src/pages/gateway/gateway.ts";
 import {
   CLOSE_CODES,
@@ -173,7 +173,7 @@ export interface Scene {
 
 /** Returns a test with one node and a gateway. */
 export const withGateway =
-  (body: (scene: Scene) => Promise<void>, options: PageGatewayOptions & Pick<JoinOptions, "actors"> = {}) =>
+  (body: (scene: Scene) => Promise<void>, options: PageGatewayOptions & Pick<FixedHostsOptions, "actors"> = {}) =>
   (): Promise<void> =>
     withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
       const { actors = [], ...rest } = options;

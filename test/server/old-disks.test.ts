@@ -3,7 +3,7 @@
 // @slow
 
 import * as assert from "uvu/assert";
-import { hasCode, type JoinOptions } from "../../src/index.ts";
+import { type FixedHostsOptions, hasCode } from "../../src/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { eventually } from "../support/network.ts";
@@ -35,7 +35,7 @@ async function expectFailure(hosts: Nodes, host: string, code: string): Promise<
   assert.is(await codeOf(hosts.restart(host)), code, "at the next start");
 }
 
-const optionsAt = (host: string, id: string): Partial<JoinOptions> => ({
+const optionsAt = (host: string, id: string): Partial<FixedHostsOptions> => ({
   id,
   peers: peersOf(...ABC),
   url: urlOf(host),

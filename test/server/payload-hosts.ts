@@ -1,7 +1,7 @@
 /** Starts nodes whose jobs have their payloads in files, and finds or damages these payloads. */
 
 import * as assert from "uvu/assert";
-import type { Client, JoinOptions, Queue } from "../../src/index.ts";
+import type { Client, FixedHostsOptions, Queue } from "../../src/index.ts";
 import type { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
 import { type Nodes, urlOf } from "../support/nodes.ts";
@@ -24,7 +24,7 @@ export async function start(hosts: Nodes, ids: readonly string[], config: object
   return events;
 }
 
-export const optionsOf = (ids: readonly string[], config: object = {}): Partial<JoinOptions> => ({
+export const optionsOf = (ids: readonly string[], config: object = {}): Partial<FixedHostsOptions> => ({
   config: {
     cluster: "conclave",
     nodes: ids.map((id) => ({ id, url: urlOf(id) })),

@@ -8,9 +8,9 @@ import {
   type Client,
   type ConclaveError,
   defineActor,
+  type FixedHostsOptions,
   hasCode,
   type JobOptions,
-  type JoinOptions,
   type Queue,
 } from "../../src/index.ts";
 import { defineMachine } from "../../src/machine/index.ts";
@@ -63,7 +63,7 @@ const definePage = (name: string) =>
   });
 const [page, draft] = [definePage("page"), definePage("draft")];
 
-async function startOne(hosts: Nodes, options: WithMachines<Partial<JoinOptions>> = {}): Promise<Client> {
+async function startOne(hosts: Nodes, options: WithMachines<Partial<FixedHostsOptions>> = {}): Promise<Client> {
   const program = { machines: [notes], actors: [page, draft] };
   return (await hosts.start("n1", { peers: peersOf("n1"), quotaBytes: QUOTA_BYTES, ...program, ...options })).client;
 }

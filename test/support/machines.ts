@@ -2,7 +2,7 @@
 
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
-import { type ClusterNode, type JoinOptions, join, type ReplicaOptions } from "../../src/index.ts";
+import { type ClusterNode, type FixedHostsOptions, join, type ReplicaOptions } from "../../src/index.ts";
 import { joinWithHooks } from "../../src/join/join.ts";
 import { type AnyMachine, Machines, type RawMachine } from "../../src/machine/index.ts";
 import {
@@ -26,7 +26,7 @@ export function allowFailure(node: ClusterNode): ClusterNode {
 export function joinWithMachines({
   machines,
   ...options
-}: WithMachines<JoinOptions | ReplicaOptions>): Promise<ClusterNode> {
+}: WithMachines<FixedHostsOptions | ReplicaOptions>): Promise<ClusterNode> {
   const joined =
     machines === undefined ? join(options) : joinWithHooks({ ...options, thread: false }, hooksOf(machines));
   return joined.then(allowFailure);

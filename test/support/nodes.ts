@@ -17,7 +17,7 @@ import {
   type ConclaveError,
   type ConnectOptions,
   connect,
-  type JoinOptions,
+  type FixedHostsOptions,
   type NodeEvent,
   type ReplicaOptions,
 } from "../../src/index.ts";
@@ -55,7 +55,7 @@ interface Settings extends WithMachines<Pick<ConnectOptions, "secret">> {
   readonly timing?: Partial<Timing>;
 }
 
-type StartOptions = WithMachines<Partial<JoinOptions>>;
+type StartOptions = WithMachines<Partial<FixedHostsOptions>>;
 
 export type ServerOptions = Partial<Omit<NodeOptions, "limits">> & Pick<Settings, "limits">;
 
@@ -113,7 +113,7 @@ export class Nodes {
     const onEvent = (event: NodeEvent): void => this.eventsOf(name).add(event);
     const isOnOwnHost = virtualHost !== null && !(name in this.peers);
     const place = isOnOwnHost ? { dataDir: "/data", environment: this.environmentOf(name) } : { dataDir: this.folder };
-    const node = await joinWithMachines({ ...place, secret, machines, onEvent, ...options } as JoinOptions);
+    const node = await joinWithMachines({ ...place, secret, machines, onEvent, ...options } as FixedHostsOptions);
     this.nodes.set(name, node);
     return node;
   }

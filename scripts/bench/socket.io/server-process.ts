@@ -8,7 +8,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import { Session } from "node:inspector/promises";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { ClusterNode, JoinOptions, OneHostOptions } from "../../../src/index.ts";
+import type { ClusterNode, FixedHostsOptions, OneHostOptions } from "../../../src/index.ts";
 import type { System } from "./results.ts";
 import { serve } from "./serve.ts";
 
@@ -21,7 +21,7 @@ const loadAdapter = (): Promise<typeof import("../../../src/adapters/socket.io.t
 export interface ServerOptions {
   readonly system: System;
   readonly port: number;
-  readonly joinOptions: JoinOptions | OneHostOptions;
+  readonly joinOptions: FixedHostsOptions | OneHostOptions;
 }
 
 interface Rooms {

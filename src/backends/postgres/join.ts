@@ -8,7 +8,7 @@ import { gatewaySecurityOf, withoutGateway } from "../../join/gateway.ts";
 import type { EmbeddedNodeOptions } from "../../join/node-interface.ts";
 import { checkNodePort } from "../../join/node-port.ts";
 import { findOneHostData, warnOfEmptyStart } from "../../join/one-host/left-behind.ts";
-import type { FollowOptions, JoinOptions } from "../../join/options.ts";
+import type { FixedHostsOptions, FollowOptions } from "../../join/options.ts";
 import { resolveBackup } from "../../join/start.ts";
 import type { StorageOptions } from "../../join/storage.ts";
 import { followNode } from "../../join/takeover/client.ts";
@@ -218,7 +218,13 @@ const nodeStarter =
       onLost: (startSilenceMs) => void epoch.lose(startSilenceMs),
       onDatabaseFailure: (failure) => held.setNodeFailure(failure && (decodeError(failure) as ConclaveError)),
     };
-    const ofNode = { ...rest, id: NODE_ID, dataDir: `${schema}.files`, host: direct?.host, onEvent } as JoinOptions;
+    const ofNode = {
+      ...rest,
+      id: NODE_ID,
+      dataDir: `${schema}.files`,
+      host: direct?.host,
+      onEvent,
+    } as FixedHostsOptions;
     const downtime = { hostId: await findHostId(environment.resolver ?? realResolver), idleMs: held.idleMs };
     const sharedNode = describeSharedNode(`${tables.driver.data.name}, schema ${schema}`, environment);
     const node = await startEmbeddedNode(shapeOf(tables), {

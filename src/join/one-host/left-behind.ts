@@ -9,7 +9,7 @@ import { isProduction, realEnvironment } from "../../platform/runtime/real-envir
 import type { NodeEvent } from "../../server/index.ts";
 import { generationOf } from "../../transport/protocol/cluster-id.ts";
 import { DEFAULT_DATA_DIR, findSharedFolder, resolveDataDir } from "../data-dir.ts";
-import type { JoinOptions } from "../options.ts";
+import type { FixedHostsOptions } from "../options.ts";
 import { NODE_ID } from "../takeover/node.ts";
 import { warnOfFailures } from "../warnings.ts";
 import { FOLDER } from "./folder.ts";
@@ -53,7 +53,7 @@ export async function warnIfDefaultHasData(dataDir: string): Promise<void> {
 }
 
 /** Warns if a node of fixed hosts starts empty in production, at a path that depends on the folder of the release. */
-export async function warnIfRelative({ id, dataDir, environment }: JoinOptions): Promise<void> {
+export async function warnIfRelative({ id, dataDir, environment }: FixedHostsOptions): Promise<void> {
   if (!isProduction() || environment !== undefined || path.isAbsolute(dataDir)) return;
   const folder = resolveDataDir(dataDir, id);
   if (await exists(folder)) return;
@@ -74,7 +74,10 @@ interface EmptyStartWatch {
  *
  * @param subfolder the node's folder in its data directory
  */
-export async function watchForEmptyStart(options: JoinOptions, subfolder: string): Promise<EmptyStartWatch | null> {
+export async function watchForEmptyStart(
+  options: FixedHostsOptions,
+  subfolder: string,
+): Promise<EmptyStartWatch | null> {
   const { dataDir, environment, onEvent = warnOfFailures } = options;
   const found = environment === undefined ? await findOneHostData(dataDir) : undefined;
   if (found === undefined) return null;

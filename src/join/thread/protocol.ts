@@ -6,7 +6,7 @@ import type { thisProcess } from "../../platform/runtime/network/network.ts";
 import type { TraceContexts } from "../../platform/runtime/process/tracing.ts";
 import type { SentError } from "../../platform/runtime/thread/bridge.ts";
 import type { SocketEnd, SocketFunctions } from "../../platform/runtime/thread/sockets.ts";
-import type { JoinHooks, JoinOptions } from "../options.ts";
+import type { FixedHostsOptions, JoinHooks } from "../options.ts";
 
 export interface ThreadData {
   /**
@@ -15,7 +15,7 @@ export interface ThreadData {
    */
   readonly version: string;
   /** The options of `join`, without those that are functions. */
-  readonly options: JoinOptions;
+  readonly options: FixedHostsOptions;
   /** The names of the options that are functions. The node's thread calls them through `ProgramFunctions.call`. */
   readonly functions: readonly string[];
   readonly hooks: JoinHooks;

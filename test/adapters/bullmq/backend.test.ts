@@ -18,7 +18,7 @@ import {
 } from "bullmq";
 import * as assert from "uvu/assert";
 import { type BackendOptions, createBackend } from "../../../src/adapters/bullmq.ts";
-import { type JoinOptions, join } from "../../../src/index.ts";
+import { type FixedHostsOptions, join } from "../../../src/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
@@ -53,7 +53,7 @@ type Hook = (send: () => Promise<unknown>) => Promise<unknown>;
 async function start({
   fakeTimers,
   ...options
-}: Pick<JoinOptions, "quotaBytes" | "diskQuotaBytes"> & BackendOptions = {}) {
+}: Pick<FixedHostsOptions, "quotaBytes" | "diskQuotaBytes"> & BackendOptions = {}) {
   const environment = { ...realEnvironment, disk: new MemoryDisk() };
   const peers = { a: `ws://127.0.0.1:${await freePort()}` };
   const node = await join({ id: "a", peers, dataDir: "data", environment, thread: false, ...options });

@@ -7,7 +7,7 @@ import { type AddressInfo, connect as connectTcp, type NetConnectOpts } from "no
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../../scripts/bench/ports.ts";
-import { connect, type JoinOptions, join } from "../../../src/index.ts";
+import { connect, type FixedHostsOptions, join } from "../../../src/index.ts";
 import type { Network } from "../../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { admit, type Channel } from "../../../src/platform/security/admission.ts";
@@ -154,7 +154,7 @@ async function statusesAt(
 }
 
 /** Starts a node, and returns its port. */
-async function startNode(options: Partial<JoinOptions>) {
+async function startNode(options: Partial<FixedHostsOptions>) {
   const [port = 0] = await freePorts(1);
   const peers = { a: `ws://127.0.0.1:${port}` };
   const node = await join({ id: "a", peers, dataDir: mkdtempSync(`${folder}/data-`), ...options });

@@ -6,7 +6,7 @@ import * as net from "node:net";
 import * as tls from "node:tls";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../../scripts/bench/ports.ts";
-import { type ConnectOptions, connect, type JoinOptions, join } from "../../../src/index.ts";
+import { type ConnectOptions, connect, type FixedHostsOptions, join } from "../../../src/index.ts";
 import { network } from "../../../src/platform/runtime/network/network.ts";
 import { CERTIFICATE_NAME } from "../../../src/platform/security/encryption.ts";
 import { LinkKind, linkFrame, parseFrames } from "../../../src/transport/link/frame.ts";
@@ -175,7 +175,7 @@ async function intercept(target: string, { sender, message, change }: Pick<Chang
   return { listener, recorded, url: `ws://127.0.0.1:${listener.port}` };
 }
 
-const INSECURE: Partial<JoinOptions> = { insecure: true };
+const INSECURE: Partial<FixedHostsOptions> = { insecure: true };
 
 test.slow("a handshake fails if any of its messages was changed, left out, repeated or reordered", () =>
   withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {

@@ -8,7 +8,7 @@ import { fileURLToPath } from "node:url";
 import { inspect } from "node:util";
 import * as assert from "uvu/assert";
 import { connect as connectEtcd, type EtcdOptions } from "../../../src/backends/etcd/index.ts";
-import { type ConnectOptions, connect, type JoinOptions, join } from "../../../src/index.ts";
+import { type ConnectOptions, connect, type FixedHostsOptions, join } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { readSecrets } from "../../../src/platform/security/secret-variables.ts";
@@ -23,7 +23,7 @@ const URL_OF_NODE = "ws://127.0.0.1:1";
 const PASSWORD = "a-long-password-of-my-own";
 const SECRETS = [SECRET.slice(-30, -5), PASSWORD, "PRIVATE SECRET"];
 
-const start = (options: Partial<JoinOptions> = {}) =>
+const start = (options: Partial<FixedHostsOptions> = {}) =>
   join({ id: "a", peers: { a: URL_OF_NODE }, dataDir: path.join(folder, "data"), ...options });
 
 async function rejects(starting: Promise<{ close(): Promise<void> }>, code: string, text: RegExp): Promise<void> {
@@ -103,7 +103,7 @@ test("a secret file may have CRLF and a byte order mark, in UTF-8 or UTF-16", as
 
 test("options of a node that would have no effect are errors", async () => {
   const [secret, server, proxies] = [SECRET, createServer(), ["10.0.0.5"]];
-  const cases: readonly (readonly [Partial<JoinOptions>, string, RegExp])[] = [
+  const cases: readonly (readonly [Partial<FixedHostsOptions>, string, RegExp])[] = [
     [{ secret, authenticate: async () => null }, "INVALID_ARGUMENT", /"authenticate" .* without "server"/],
     [{ server, authenticate: async () => null }, "SECRET_REQUIRED", /"server" needs the secret/],
     [{ server, proxies }, "SECRET_REQUIRED", /`proxies` has no effect/],

@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import * as net from "node:net";
 import * as assert from "uvu/assert";
-import { type ConnectOptions, createSecret, type JoinOptions } from "../../../src/index.ts";
+import { type ConnectOptions, createSecret, type FixedHostsOptions } from "../../../src/index.ts";
 import { eventually, serve, statusOf } from "../../support/network.ts";
 import { type Nodes, withNodes } from "../../support/nodes.ts";
 import { codeAfterRejection, SECRET, secretFor } from "../../support/secrets.ts";
@@ -24,7 +24,7 @@ async function listenOn(server: net.Server): Promise<number> {
   return (server.address() as net.AddressInfo).port;
 }
 
-async function startOnServer({ start }: Nodes, options: Partial<JoinOptions> = {}) {
+async function startOnServer({ start }: Nodes, options: Partial<FixedHostsOptions> = {}) {
   const server = createServer();
   const port = await listenOn(server);
   const { client } = await start("n1", { server, ...options });

@@ -1,7 +1,7 @@
 /** The reports of a node without a leader, and clusters that grow by their `peers`. */
 
 import * as assert from "uvu/assert";
-import { bootstrap, type JoinOptions, type NodeEvent } from "../../../src/index.ts";
+import { bootstrap, type FixedHostsOptions, type NodeEvent } from "../../../src/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { Events } from "../../support/network.ts";
@@ -16,7 +16,7 @@ const peers = peersOf(...IDS);
 const REFUSED = "(nothing listens there)";
 
 /** Returns options that collect the reasons of the events `no-leader`. */
-function listen(): { reasons: Events<string>; options: Partial<JoinOptions> } {
+function listen(): { reasons: Events<string>; options: Partial<FixedHostsOptions> } {
   const reasons = new Events<string>();
   const onEvent = (event: NodeEvent): void => {
     if (event.type === "no-leader") reasons.add(event.reason);

@@ -8,7 +8,7 @@ import {
   type Client,
   connect,
   defineActor,
-  type JoinOptions,
+  type FixedHostsOptions,
   type NodeEvent,
   saveBackup,
 } from "../../../src/index.ts";
@@ -64,7 +64,7 @@ async function restore(
   hosts: Nodes,
   backup: Uint8Array,
   ids = ALL,
-  options: WithMachines<Partial<JoinOptions>> = {},
+  options: WithMachines<Partial<FixedHostsOptions>> = {},
 ): Promise<void> {
   await hosts.stopAll();
   for (const id of ids) hosts.disks.set(id, diskWith(backup));

@@ -1,7 +1,7 @@
 /** Starts the process of a simulated node through `join`, and reports what it does to the checkers. */
 
 import { joinWithHooks } from "../../../src/join/join.ts";
-import type { JoinOptions } from "../../../src/join/options.ts";
+import type { FixedHostsOptions } from "../../../src/join/options.ts";
 import { describeFailure } from "../../../src/machine/failure-reports.ts";
 import type { RawMachine } from "../../../src/machine/index.ts";
 import type { Disk } from "../../../src/platform/runtime/environment.ts";
@@ -143,7 +143,7 @@ export class NodeStarter {
     );
   }
 
-  getJoinOptions(host: Host, process: Process): JoinOptions {
+  getJoinOptions(host: Host, process: Process): FixedHostsOptions {
     const { id, isJoining } = host;
     const { directories, timing, maxClockDrift, hasSecrets, hasDefaults } = this.#context;
     const peers = this.#peers;

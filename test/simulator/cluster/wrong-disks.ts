@@ -5,7 +5,7 @@
  */
 
 import { joinWithHooks } from "../../../src/join/join.ts";
-import type { JoinOptions } from "../../../src/join/options.ts";
+import type { FixedHostsOptions } from "../../../src/join/options.ts";
 import type { RawMachine } from "../../../src/machine/index.ts";
 import type { ErrorCode } from "../../../src/platform/errors.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
@@ -32,7 +32,7 @@ type Schedule = (delayMs: number, act: () => void) => void;
 
 export interface WrongDisksOptions {
   getHost(id: string): Host;
-  getJoinOptions(host: Host, process: Process): JoinOptions;
+  getJoinOptions(host: Host, process: Process): FixedHostsOptions;
   createMachine(): RawMachine;
   kill(id: string): void;
   start(id: string): void;
@@ -136,7 +136,7 @@ export class WrongDisks {
     poll();
   }
 
-  #getOptions(kind: WrongDiskFault, host: Host, process: Process): JoinOptions {
+  #getOptions(kind: WrongDiskFault, host: Host, process: Process): FixedHostsOptions {
     const url = getUrl(process.name, host.port);
     const options = { ...this.#options.getJoinOptions(host, process), url };
     if (kind !== "empty-seed") return options;

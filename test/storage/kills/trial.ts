@@ -5,7 +5,7 @@ import {
   type Client,
   type ClusterNode,
   type ConclaveError,
-  type JoinOptions,
+  type FixedHostsOptions,
   join,
   saveBackup,
 } from "../../../src/index.ts";
@@ -21,7 +21,7 @@ import { urlOf } from "../../support/nodes.ts";
 import { KillableProcess } from "./process.ts";
 import type { TestStorage } from "./storages.ts";
 
-type StartOptions = Pick<JoinOptions, "restore" | "forceNewCluster" | "joinUrls">;
+type StartOptions = Pick<FixedHostsOptions, "restore" | "forceNewCluster" | "joinUrls">;
 
 /** Two jobs fill a segment of the log. */
 const dataOf = (id: string): string => `data of ${id};`.padEnd(2_000, "x");

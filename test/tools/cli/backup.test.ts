@@ -9,7 +9,7 @@ import * as assert from "uvu/assert";
 import { freePorts } from "../../../scripts/bench/ports.ts";
 import { testRestore } from "../../../src/backup.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { bootstrap, type ClusterNode, type JoinOptions, join, saveBackup } from "../../../src/index.ts";
+import { bootstrap, type ClusterNode, type FixedHostsOptions, join, saveBackup } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { verifyBackup } from "../../../src/storage/index.ts";
 import { addBackup, checkContinues, listBackups } from "../../../src/tools/cli/backup-folder.ts";
@@ -35,7 +35,7 @@ interface Host {
   run(...args: readonly string[]): Promise<{ readonly code: number | null; readonly output: string }>;
 }
 
-interface HostOptions extends Pick<JoinOptions, "machine"> {
+interface HostOptions extends Pick<FixedHostsOptions, "machine"> {
   readonly isEmpty?: boolean;
   /** Variables for the command. */
   readonly env?: Readonly<Record<string, string>>;

@@ -6,7 +6,7 @@
 
 import { saveBackup } from "../../../../src/backup.ts";
 import { type Client, connect } from "../../../../src/client.ts";
-import type { ClusterNode, JoinOptions } from "../../../../src/join/index.ts";
+import type { ClusterNode, FixedHostsOptions } from "../../../../src/join/index.ts";
 import { defineMachine } from "../../../../src/machine/typed/definition.ts";
 import { Tables } from "../../../../src/machine/typed/tables.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
@@ -63,7 +63,7 @@ class OwnCluster {
   /** Starts a node, with an empty disk if it has none. */
   async start(
     id: string,
-    options: WithMachines<Partial<JoinOptions>>,
+    options: WithMachines<Partial<FixedHostsOptions>>,
     backup: Uint8Array | null = null,
   ): Promise<void> {
     const disk = this.disks.get(id) ?? new MemoryDisk([FOLDER]);
@@ -153,7 +153,7 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
       report("payloads-exact", `after ${after}, job ${expected} has the data ${data}`);
   };
   /** Returns the options of a node that must not emit an event. */
-  const forbidding = (type: NodeEvent["type"], when: string): WithMachines<Partial<JoinOptions>> => ({
+  const forbidding = (type: NodeEvent["type"], when: string): WithMachines<Partial<FixedHostsOptions>> => ({
     ...PROGRAM,
     onEvent: (event) => void (event.type === type && report("backup-exact", `a node reports ${type} ${when}`)),
   });

@@ -2,7 +2,7 @@
 
 import { stripVTControlCharacters } from "node:util";
 import type { Client, ConnectOptions } from "../../../../src/client.ts";
-import type { JoinOptions } from "../../../../src/index.ts";
+import type { FixedHostsOptions } from "../../../../src/index.ts";
 import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { splitLine } from "../../../../src/tools/cli/console/command.ts";
@@ -30,7 +30,7 @@ type Connect = (options?: ConnectOptions) => Promise<Prompt>;
 
 export const withPrompt = (
   body: (prompt: Prompt, connect: Connect) => Promise<void>,
-  quotas: Pick<JoinOptions, "diskQuotaBytes"> = {},
+  quotas: Pick<FixedHostsOptions, "diskQuotaBytes"> = {},
 ): Promise<void> =>
   withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     await cluster.start("n1", quotas);
