@@ -43,11 +43,11 @@ type Structure<Value> = [Value] extends [string]
 
 /**
  * A table with the type of each option, such as `{ id: "string", ttlMs: "number?" }`. Options with a question mark or a
- * `Structure` are optional. The compiler rejects a table that does not match `Options`.
+ * `Structure` are optional. Errors never mention an option whose type starts with "internal". The compiler rejects a table that does not match `Options`.
  */
 export type OptionTypes<Options> = {
   readonly [Name in keyof Required<Options>]: undefined extends Options[Name]
-    ? `${OptionType<Exclude<Options[Name], undefined>>}?` | Structure<NonNullable<Options[Name]>>
+    ? `${"" | "internal "}${OptionType<Exclude<Options[Name], undefined>>}?` | Structure<NonNullable<Options[Name]>>
     : OptionType<Options[Name]>;
 };
 
@@ -105,17 +105,25 @@ function checkTable(owner: string, prefix: string, options: unknown, types: Tabl
   const actual = isDateObject(options) ? "a date" : typeOf(options);
   if (actual !== "object") {
     const subject = prefix === "" ? "The options" : `The option "${prefix.slice(0, -1)}"`;
-    const known = Object.keys(types).join(", ");
+    const known = getPublicNames(types).join(", ");
     throw invalidArgument(`${subject} of ${owner} must be an object { ${known} }, not ${actual}.`);
   }
   const values = options as Readonly<Record<string, unknown>>;
   for (const name in values) {
-    if (Object.hasOwn(types, name)) continue;
-    const advice = ADVICE.get(name) ?? suggestName(name, Object.keys(types));
+    if (Object.hasOwn(types, name) && !isMistakenlyInternal(values[name], types[name])) continue;
+    const advice = ADVICE.get(name) ?? suggestName(name, getPublicNames(types));
     throw invalidArgument(`Unknown option "${prefix}${redact(name)}" of ${owner}. ${advice}`);
   }
   for (const name in types) checkValue(owner, prefix + name, values[name], types[name] ?? "");
 }
+
+const isInternal = (type: Type | undefined): type is string => typeof type === "string" && type.startsWith("internal");
+
+const getPublicNames = (types: Table): string[] => Object.keys(types).filter((name) => !isInternal(types[name]));
+
+/** Detects a program's option that only shares its name with an internal one, such as `environment: "production"`. */
+const isMistakenlyInternal = (value: unknown, type: Type | undefined): boolean =>
+  isInternal(type) && value !== undefined && !hasType(value, type);
 
 function checkValue(owner: string, name: string, value: unknown, type: Type): void {
   if (value === undefined) {

@@ -316,9 +316,9 @@ export const GET_JOBS_OPTIONS: OptionTypes<GetJobsOptions> = {
   state: "string",
   name: "string?",
   group: GROUP,
-  isBrief: "boolean?",
-  isBlocked: "boolean?",
-  reason: "string?",
+  isBrief: "internal boolean?",
+  isBlocked: "internal boolean?",
+  reason: "internal string?",
   limit: "number?",
   after: "string?",
 };
@@ -378,7 +378,11 @@ export interface RetryAllOptions extends GroupOptions {
   readonly reason?: string;
 }
 
-export const RETRY_ALL_OPTIONS: OptionTypes<RetryAllOptions> = { ...GROUP_OPTIONS, name: "string?", reason: "string?" };
+export const RETRY_ALL_OPTIONS: OptionTypes<RetryAllOptions> = {
+  ...GROUP_OPTIONS,
+  name: "string?",
+  reason: "internal string?",
+};
 
 /** Options of `pause`. */
 export interface PauseOptions extends GroupOptions {

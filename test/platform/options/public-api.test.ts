@@ -1,5 +1,6 @@
 /** Every public function rejects unknown options. The compiler lists the functions, so that none can be forgotten. */
 
+import { readFileSync } from "node:fs";
 import * as assert from "uvu/assert";
 import { createBackend } from "../../../src/adapters/bullmq.ts";
 import { runInOneProcess } from "../../../src/adapters/croner.ts";
@@ -242,6 +243,35 @@ for (const [mistake, options, message] of [
     }
   });
 }
+
+/** Returns the error of a call, whether the function throws or rejects. */
+const errorOf = async (call: () => unknown): Promise<unknown> => {
+  try {
+    await call();
+    return "the call succeeded";
+  } catch (error) {
+    return error;
+  }
+};
+
+/** Returns the names of the options that a function's error lists. */
+async function getKnownNames(call: Calls[string]): Promise<string[]> {
+  const error = await errorOf(() => call({ zzzzzzzz: 1 } as never));
+  return /(?:known names are|options are:) (.*)\./.exec(String(error))?.[1]?.split(", ") ?? [];
+}
+
+test.virtual("errors list no internal options", async () => {
+  await using cluster = await startCluster();
+  const { rejecting, throwing } = await createCalls(cluster);
+  const api = readFileSync(new URL("../../../src/guides/reference/api.md", import.meta.url), "utf8");
+  for (const [name, call] of Object.entries({ ...rejecting, ...throwing })) {
+    const unlisted = (await getKnownNames(call)).filter((option) => !new RegExp(`\\b${option}\\??[:(]`).test(api));
+    assert.equal(unlisted, [], name);
+  }
+  assert.ok((await getKnownNames(conclave.connect)).includes("nodes"));
+  const error = await errorOf(() => conclave.join({ environment: "production" } as never));
+  assertInvalid("join", error, /^Unknown option "environment"/);
+});
 
 if (!("Deno" in globalThis || "Bun" in globalThis)) {
   test.slow(
