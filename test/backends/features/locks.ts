@@ -97,6 +97,27 @@ export const locks: Feature = {
       assert.is(await codeOf(b.lock("door", { timeoutMs: -1 })), "INVALID_ARGUMENT");
     });
 
+    test("a call whose signal is already aborted has no effect", async ([a]) => {
+      const options = { signal: AbortSignal.abort() };
+      const run = (): void => assert.unreachable("the function runs");
+      const calls = [
+        a.tryLock("door", options),
+        a.withLock("door", run, options),
+        a.elect("door", options),
+        a.watchElection("door", options).next(),
+        a.runSingleton("door", run, options),
+        a.runOnce("door", run, { ...REMEMBER, ...options }),
+        a.lease(options),
+        a.put("door", "open", options),
+        a.increment("door", 1, options),
+        a.list("", options),
+        a.watch("door", options).next(),
+        a.rateLimiter("door", { limit: 1, windowMs: 1_000 }).take("ann", 1, options),
+      ];
+      assert.equal([...new Set(await Promise.all(calls.map(codeOf)))], ["ABORTED"]);
+      assert.is(await a.get("door"), null);
+    });
+
     test("a client that is closed releases its locks", async ([a, b]) => {
       const lock = await a.lock("door", { ttlMs: 60_000 });
       const next = b.lock("door");

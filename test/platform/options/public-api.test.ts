@@ -15,6 +15,7 @@ import { postgres } from "../../../src/backends/postgres/index.ts";
 import * as conclave from "../../../src/index.ts";
 import * as testing from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
 
 const test = suite("options: the public API");
 
@@ -272,6 +273,64 @@ test.virtual("errors list no internal options", async () => {
   const error = await errorOf(() => conclave.join({ environment: "production" } as never));
   assertInvalid("join", error, /^Unknown option "environment"/);
 });
+
+/** The options that a function requires. */
+const REQUIRED: Readonly<Record<string, object>> = {
+  "Client.semaphore(options)": { permits: 1 },
+  "Client.runOnce(options)": { rememberMs: 1_000 },
+  "Queue.schedule(options)": { everyMs: 1_000 },
+  "Queue.getJobs(options)": { state: "waiting" },
+  "Queue.drain(options)": { states: ["waiting"] },
+  "Queue.changeDelay(when)": { delayMs: 1 },
+  "Job.moveToDelayed(when)": { delayMs: 1 },
+};
+
+/** Starts the work of a result that does nothing until it is used. */
+const start = (result: unknown): unknown => Object(result)[Symbol.asyncIterator]?.().next() ?? result;
+
+for (const state of ["up", "down"]) {
+  test.virtual(`every call with an aborted signal fails with ABORTED, while the cluster is ${state}`, async () => {
+    await using cluster = await startCluster();
+    const { rejecting, throwing } = await createCalls(cluster);
+    const { client } = cluster;
+    const page = await cluster.connectPage({ accessToken: client.accessToken({ expiresInMs: 60_000 }) });
+    const leadership = await client.elect("leader");
+    const calls: Calls = {
+      ...rejecting,
+      ...throwing,
+      "Client.actor(options)": (o) => client.actor(relay, "a", o).list(undefined as never),
+      "PageClient.actor(options)": (o) => page.actor(relay.name, "a", o)["list"]?.(),
+      "Leadership.proclaim(options)": (o) => leadership.proclaim(1, o),
+      "ClusterAdmin.change(options)": (o) => client.cluster.change([{ type: "promote", id: "n1" }], o),
+      "Queue.pushBulk(options)": (o) => client.queue("a").pushBulk([{ data: 1 }], o),
+      "Queue.setLimits(options)": (o) => client.queue("a").setLimits({ concurrency: 1 }, o),
+      "Queue.setGroupLimits(options)": (o) => client.queue("a").setGroupLimits("a", { concurrency: 1 }, o),
+    };
+    const takingSignals: string[] = [];
+    for (const [name, call] of Object.entries(calls)) {
+      if (name !== "ActorContext.actor(options)" && (await getKnownNames(call)).includes("signal")) {
+        takingSignals.push(name);
+      }
+    }
+    assert.ok(takingSignals.length > 80, `${takingSignals.length}`);
+    await sleep(1_000);
+    const { lastIndex } = cluster.node("n1").status();
+    if (state === "down") {
+      cluster.kill("n1");
+      // Calls about this job wait for it.
+      void errorOf(() => client.queue("a").push(1, { id: "a" }));
+    }
+    const wrong: string[] = [];
+    for (const name of takingSignals) {
+      const options = { ...REQUIRED[name], signal: AbortSignal.abort() };
+      const error = await Promise.race([errorOf(() => start(calls[name]?.(options as never))), sleep(1)]);
+      if (!conclave.hasCode(error, "ABORTED")) wrong.push(`${name}: ${error ?? "it waits"}`);
+    }
+    assert.equal(wrong, []);
+    await sleep(100);
+    if (state === "up") assert.is(cluster.node("n1").status().lastIndex, lastIndex, "nothing was written");
+  });
+}
 
 if (!("Deno" in globalThis || "Bun" in globalThis)) {
   test.slow(

@@ -14,6 +14,7 @@ const registrations = new WeakMap<AbortSignal, SignalListeners>();
 /**
  * Calls a listener when the signal is aborted. All listeners of a signal share one event listener: Node prints a
  * `MaxListenersExceededWarning` at the eleventh event listener, and programs often pass one signal to many calls.
+ * If the signal is already aborted, the listener is called in a microtask.
  *
  * @returns a function that removes the listener
  */
@@ -39,7 +40,8 @@ function register(signal: AbortSignal): SignalListeners {
   };
   const registration = { listeners, onEvent };
   registrations.set(signal, registration);
-  signal.addEventListener("abort", onEvent, { once: true });
+  if (signal.aborted) void Promise.resolve().then(onEvent);
+  else signal.addEventListener("abort", onEvent, { once: true });
   return registration;
 }
 
