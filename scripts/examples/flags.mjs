@@ -18,7 +18,7 @@ class Flags {
 
   /** Reads all flags, and then follows their changes. */
   async follow(signal, onChange) {
-    const { entries, revision } = await client.list(PREFIX, { limit: 10_000 });
+    const { entries, revision } = await client.list(PREFIX);
     for (const { key, value } of entries) this.#set(key, value === "on", onChange);
     for await (const change of client.watch(PREFIX, { fromRevision: revision + 1, signal })) {
       this.#set(change.key, change.type === "put" && change.value === "on", onChange);

@@ -164,7 +164,10 @@ export const READ_OPTIONS: OptionTypes<ReadOptions> = {
 
 /** Options of `list`. */
 export interface ListOptions extends ReadOptions {
-  /** The maximum number of entries to return, from 1 to 10,000. Default 100. */
+  /**
+   * Returns a page of at most this many entries, from 1 to 10,000. A page also ends at 2 MiB, so check `more` in the
+   * result. Without this option, the list is complete, or fails with `TOO_LARGE`.
+   */
   readonly limit?: number;
   /** Continues a list: pass the last key of the previous page. */
   readonly after?: string;

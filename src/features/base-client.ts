@@ -47,6 +47,7 @@ import { RATE_LIMIT_OPTIONS, type RateLimiter, rateLimiter } from "./rate-limit/
 import type { RateLimit } from "./rate-limit/machine.ts";
 import type { Reloads } from "./reloads.ts";
 import type { RunBackend } from "./schedule/backend.ts";
+import { checkWholePage } from "./shared/whole-list.ts";
 
 /** The parts that each backend implements. */
 export interface Backend {
@@ -111,16 +112,19 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Lists the keys with a prefix, in order, one page at a time.
+   * Lists the keys with a prefix, in order.
    *
    * @example
    * ```ts
    * await client.put("colours/blue", "#00f");
    * for (const { key, value } of (await client.list("colours/")).entries) console.log(key, value); // colours/blue #00f
    * ```
+   *
+   * @throws ConclaveError `TOO_LARGE` above 10,000 keys or 2 MiB. Read such lists in pages, with `limit` and `after`
    */
-  list(prefix: string, options?: ListOptions): Promise<KeyValuePage> {
-    return rejectInvalid("list", options, LIST_OPTIONS) ?? this.#store.list(prefix, options);
+  async list(prefix: string, options: ListOptions = {}): Promise<KeyValuePage> {
+    checkOptions("list", options, LIST_OPTIONS);
+    return checkWholePage(await this.#store.list(prefix, options), options.limit);
   }
 
   /**

@@ -73,7 +73,7 @@ const findStateMachine = (client: Client): Promise<string[]> =>
 
 async function findReservedKeys(client: Client): Promise<string[]> {
   const { entries } = await readPages(async (after) => {
-    const page = await client.list("", { after });
+    const page = await client.list("", { after, limit: 100 });
     const reserved = page.entries.filter(({ key }) => key < KEY_START);
     return { ...page, entries: reserved, more: page.more && reserved.length === page.entries.length };
   });

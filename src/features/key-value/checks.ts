@@ -18,8 +18,6 @@ import {
   valueBytes,
 } from "./commands.ts";
 
-const DEFAULT_LIST_LIMIT = 100;
-
 type SizeLimits = Pick<Limits, "maxKeyBytes" | "maxValueBytes">;
 
 const MIN_KEY_BYTES = 8 * 1024;
@@ -71,7 +69,7 @@ export class Checks {
   /** Returns the options of a list with their defaults. */
   list(
     prefix: string,
-    { limit = DEFAULT_LIST_LIMIT, after = "" }: ListOptions,
+    { limit = MAX_LIST_LIMIT, after = "" }: ListOptions,
   ): Required<Pick<ListOptions, "limit" | "after">> {
     if (!Number.isInteger(limit) || limit < 1 || limit > MAX_LIST_LIMIT) {
       throw invalidArgument(`limit must be an integer from 1 to ${MAX_LIST_LIMIT}, not ${limit}.`);

@@ -305,7 +305,7 @@ export interface GetJobsOptions extends ReadOptions {
   readonly isBlocked?: boolean;
   /** @internal Lists only the jobs whose most recent error matches this text. */
   readonly reason?: string;
-  /** The maximum number of jobs to return. Default 100; `Infinity` returns all. */
+  /** The maximum number of jobs, or `Infinity`. Default: all jobs, or `TOO_LARGE` above 10,000 jobs or 64 MiB. */
   readonly limit?: number;
   /** Continues a list: pass the `cursor` of the last job of the previous page. */
   readonly after?: string;
@@ -327,7 +327,7 @@ export const GET_JOBS_OPTIONS: OptionTypes<GetJobsOptions> = {
 export interface GetGroupsOptions extends ReadOptions {
   /** Only groups whose ids start with this string. The group with exactly this id comes first. */
   readonly prefix?: string;
-  /** The maximum number of groups to return. Default 100; `Infinity` returns all. */
+  /** The maximum number of groups, or `Infinity`. Default: all groups, or `TOO_LARGE` above 10,000. */
   readonly limit?: number;
   /** Continues a list: pass the id of the last group of the previous page. */
   readonly after?: string;

@@ -7,6 +7,7 @@ import type { CallOptions, ListOptions } from "../../client/options.ts";
 import { createActorProxy } from "../../features/actors/by-name.ts";
 import type { AnyActor, CalledMethods, MessageOf, Subscribe } from "../../features/actors/definition.ts";
 import type { Change, KeyValueEntry, KeyValuePage } from "../../features/key-value/responses.ts";
+import { checkWholePage, MAX_WHOLE_LIST } from "../../features/shared/whole-list.ts";
 import type { Subscription } from "../../features/topics/client.ts";
 import { isWellFormed, textBytes } from "../../platform/codec/bytes.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
@@ -64,7 +65,6 @@ interface NoLoad {
 
 const READ_TIMEOUT_MS = 10_000;
 const CALL_TIMEOUT_MS = 30_000;
-const DEFAULT_LIST_LIMIT = 100;
 const CALL_OPTIONS = ["timeoutMs", "signal"];
 const SUBSCRIBE_OPTIONS = [...CALL_OPTIONS, "onGap", "onError"];
 
@@ -132,11 +132,18 @@ export class PageClient {
     return this.#read("get", key, options, (id) => ({ type: "get", id, key }));
   }
 
-  /** Lists the keys with a prefix, in order, one page at a time. The default timeout is 10 seconds. */
+  /** Lists the keys with a prefix, in order, as `Client.list` does. The default timeout is 10 seconds. */
   async list(prefix: string, options: Omit<ListOptions, "consistency" | "node"> = {}): Promise<KeyValuePage> {
-    const { after = "", limit = DEFAULT_LIST_LIMIT } = options ?? {};
+    const { after = "", limit = MAX_WHOLE_LIST } = options ?? {};
     checkArguments("list", [prefix, after], options, [...CALL_OPTIONS, "limit", "after"]);
-    return this.#read("list", prefix + after, options, (id) => ({ type: "list", id, prefix, after, limit }));
+    const page: KeyValuePage = await this.#read("list", prefix + after, options, (id) => ({
+      type: "list",
+      id,
+      prefix,
+      after,
+      limit,
+    }));
+    return checkWholePage(page, options.limit);
   }
 
   /**

@@ -7,6 +7,7 @@ import { ConclaveError, invalidArgument, shorten } from "../../../platform/error
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { rejectOnAbort } from "../../shared/waiting.ts";
+import { listTooLarge, MAX_WHOLE_LIST } from "../../shared/whole-list.ts";
 import { STACK_SEPARATOR } from "../bounds.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { damagedError, decodeData, readData, resultNotStored } from "../data.ts";
@@ -16,6 +17,7 @@ import type { Cursor } from "../machine/job-list.ts";
 import type { GroupInfo, JobRequest, JobResponse, JobView } from "../machine/queries.ts";
 import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSelectedGroup } from "../options.ts";
 import type { Child, FailureCause, JobState, OfJob, UndoState, WaitingFor } from "../records.ts";
+import { sumOfBytes } from "../records.ts";
 import type { Transition } from "../transitions.ts";
 import { waitForPayloads } from "../unavailable.ts";
 import { type StepInfo, toTimeline } from "./timeline.ts";
@@ -97,6 +99,8 @@ export interface FlowNode extends Pick<JobInfo<never>, "id" | "name" | "waitingF
 }
 
 const MAX_PAGE_SIZE = 500;
+/** Keeps a list of large jobs from filling the heap. */
+const MAX_WHOLE_LIST_BYTES = 64 * 1024 * 1024;
 const MAX_ID_SHOWN = 100;
 
 export class JobReader<T> {
@@ -131,27 +135,38 @@ export class JobReader<T> {
   }
 
   async getJobs(given: GetJobsOptions): Promise<ListedJob<T>[]> {
-    const { state, limit = 100, after, name, group, reason, isBrief, isBlocked, ...options } = given;
+    const { state, limit = MAX_WHOLE_LIST + 1, after, name, group, reason, isBrief, isBlocked, ...options } = given;
     const filter = { name, group: toSelectedGroup(group), reason, isBrief, isBlocked };
     const listed: ListedJob<T>[] = [];
+    let bytes = 0;
     let cursor = after === undefined ? null : parseCursor(after);
     do {
       const request = { queue: this.#queue, state, cursor, limit: Math.min(limit - listed.length, MAX_PAGE_SIZE) };
       const read = () => this.#client.machine().jobs({ ...request, ...filter }, options);
       const { jobs, next } = await waitForPayloads(this.#client.environment, read, options);
-      for (const job of jobs) listed.push({ ...toJobInfo<T>(job), cursor: formatCursor(job.cursor) });
+      for (const job of jobs) {
+        listed.push({ ...toJobInfo<T>(job), cursor: formatCursor(job.cursor) });
+        bytes += sumOfBytes(job.data, job.result, job.progress);
+      }
+      if (given.limit === undefined && (listed.length > MAX_WHOLE_LIST || bytes > MAX_WHOLE_LIST_BYTES)) {
+        throw listTooLarge("queue.getJobs", "10,000 jobs or 64 MiB");
+      }
       cursor = next;
     } while (cursor !== null && listed.length < limit);
     return listed;
   }
 
-  async getGroups({ prefix = "", limit = 100, after = "", ...options }: GetGroupsOptions): Promise<GroupInfo[]> {
+  async getGroups(given: GetGroupsOptions): Promise<GroupInfo[]> {
+    const { prefix = "", limit = MAX_WHOLE_LIST + 1, after = "", ...options } = given;
     const groups: GroupInfo[] = [];
     for (;;) {
       const size = Math.min(limit - groups.length, MAX_PAGE_SIZE);
       const request = { queue: this.#queue, prefix, after: groups.at(-1)?.id ?? after, limit: size };
       const page = await this.#client.machine().groups(request, options);
-      if (groups.push(...page) >= limit || page.length < size) return groups;
+      groups.push(...page);
+      if (given.limit === undefined && groups.length > MAX_WHOLE_LIST)
+        throw listTooLarge("queue.getGroups", "10,000 groups");
+      if (groups.length >= limit || page.length < size) return groups;
     }
   }
 

@@ -15,6 +15,7 @@ import {
   type ListingCommand,
   limitOf,
   listingCommand,
+  MAX_COMPLETIONS,
   NOTHING,
   PAGE_OPTIONS,
   row,
@@ -57,7 +58,7 @@ export const completeJob =
     const queue = context.client.queue(words[0] ?? "");
     const pages = states.map((state) => {
       const selection = state === "blocked" ? ({ state: "delayed", isBlocked: true } as const) : { state };
-      return queue.getJobs({ ...selection, isBrief: true, signal: context.signal });
+      return queue.getJobs({ ...selection, isBrief: true, limit: MAX_COMPLETIONS, signal: context.signal });
     });
     return (await Promise.all(pages)).flat().map(({ id }) => id);
   };

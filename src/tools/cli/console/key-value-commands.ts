@@ -86,9 +86,9 @@ const list: ConsoleCommand = {
   options: READ_OPTIONS,
   run: async (args, context) => {
     const { client, print } = context;
-    const [prefix = "", limitText] = args.words;
-    const limit = limitText === undefined ? {} : { limit: parseInteger(limitText, "LIMIT") };
-    const page = await client.list(prefix, { ...(await readOptions(args, context)), ...limit });
+    const [prefix = "", limitText = "100"] = args.words;
+    const limit = parseInteger(limitText, "LIMIT");
+    const page = await client.list(prefix, { ...(await readOptions(args, context)), limit });
     const rows = page.entries.map((entry) => [
       onOneLine(entry.key),
       String(entry.revision),

@@ -121,6 +121,8 @@ export const timeText = (atMs: number, context: ConsoleContext): string =>
 
 const LIMIT = 50;
 const MAX_LIMIT = 1_000;
+/** The most names that are read to complete a word. */
+export const MAX_COMPLETIONS = 100;
 export const LIMIT_OPTION = { "--limit": "a number" } as const;
 export const PAGE_OPTIONS = { ...LIMIT_OPTION, "--after": "the end of the page before" } as const;
 

@@ -16,6 +16,7 @@ import {
   type ListingCommand,
   limitOf,
   listingCommand,
+  MAX_COMPLETIONS,
   NOTHING,
   PAGE_OPTIONS,
   readNames,
@@ -265,7 +266,8 @@ const groups = listingCommand({
   complete: async (words, context) => {
     const [queue = "", prefix] = words;
     if (prefix === undefined) return completeQueue(words, context);
-    return (await context.client.queue(queue).getGroups({ prefix, signal: context.signal })).map(({ id }) => id);
+    const request = { prefix, limit: MAX_COMPLETIONS, signal: context.signal };
+    return (await context.client.queue(queue).getGroups(request)).map(({ id }) => id);
   },
   read: async (args, context) => {
     const { words, options } = args;
