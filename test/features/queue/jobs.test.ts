@@ -152,7 +152,7 @@ test("many jobs are added in order and in atomic batches, or not at all if one i
   assert.match(String(await queue.pushBulk([...jobs, { data: 0, priority: -1 }]).catch(String)), /jobs\[700\]/);
   const error = (await queue.pushBulk(jobs).catch((reason) => reason)) as ConclaveError;
   assert.is(error.code, "BUSY");
-  const first = await queue.getJobs({ state: "waiting" });
+  const first = await queue.getJobs({ state: "waiting", limit: 100 });
   const rest = await queue.getJobs({ state: "waiting", after: first.at(-1)?.cursor ?? "", limit: Infinity });
   assert.equal(
     [...first, ...rest].map(({ id, data }) => [id, data]),

@@ -297,7 +297,7 @@ const LINES: readonly (readonly [string, unknown, readonly unknown[], string, un
   [
     "list",
     { entries: [], more: false, revision: 4 },
-    ["list", "", OPTIONS],
+    ["list", "", { ...OPTIONS, limit: 100 }],
     "(no keys)",
     { entries: [], more: false, revision: 4 },
   ],
@@ -336,7 +336,7 @@ test("list shows a table, and whether there are more keys", async () => {
 test("list has the same options as get", async () => {
   const run = start("list a --lease --node n2", { entries: [], more: false, revision: 10 });
   await run.result;
-  assert.equal(run.stub.calls, [["list", "a", { consistency: "lease", node: "n2" }]]);
+  assert.equal(run.stub.calls, [["list", "a", { consistency: "lease", node: "n2", limit: 100 }]]);
 });
 
 test("status shows every node, also an unreachable one with the reason", async () => {
