@@ -5,6 +5,7 @@
 
 import { isDateObject } from "./codec/plain-value.ts";
 import { invalidArgument } from "./errors.ts";
+import { formatTime } from "./runtime/clock.ts";
 import { redact } from "./security/redact.ts";
 
 interface TypesByName {
@@ -58,8 +59,8 @@ interface Table {
 }
 
 /**
- * Checks that options have only known names, that none is missing, and that each has its type. Ranges are left to the
- * caller. Allocates nothing for valid options without nested ones.
+ * Checks that options have only known names, that none is missing, and that each has its type. It also rejects NaN,
+ * and timestamps as durations. Ranges are left to the caller. Allocates nothing for valid options without nested ones.
  *
  * @param owner the name of the function, for error messages
  * @throws ConclaveError `INVALID_ARGUMENT`
@@ -100,6 +101,25 @@ export function checkNoOptions(owner: string, [options]: readonly unknown[]): vo
   if (typeOf(options) === "object") throw invalidArgument(`${owner} has no options.`);
 }
 
+/** As a time, a number in this range is between 2020 and 2065. Delays of 50 or 100 years, which mean "never", are not. */
+const [MIN_TIME_LIKE_MS, MAX_TIME_LIKE_MS] = [1.6e12, 3e12];
+
+const isTimeLike = (ms: number): boolean => ms > MIN_TIME_LIKE_MS && ms < MAX_TIME_LIKE_MS;
+
+/**
+ * Rejects a duration that is NaN, or that is a timestamp.
+ *
+ * @param name such as "`durationMs` of queue.pause", for error messages
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
+export function checkDuration(name: string, ms: number, remedy = "Subtract the current time from it."): void {
+  if (Number.isNaN(ms)) throw invalidArgument(`${name} must not be NaN.`);
+  if (!isTimeLike(ms)) return;
+  throw invalidArgument(
+    `${name} is ${ms}, which is over 50 years, and looks like the time ${formatTime(ms)}. ${remedy}`,
+  );
+}
+
 /** @param prefix the path of nested options, such as "tls." */
 function checkTable(owner: string, prefix: string, options: unknown, types: Table): void {
   const actual = isDateObject(options) ? "a date" : typeOf(options);
@@ -130,7 +150,7 @@ function checkValue(owner: string, name: string, value: unknown, type: Type): vo
     if (typeof type === "string" && !type.endsWith("?"))
       throw invalidArgument(`The option "${name}" of ${owner} is missing.`);
   } else if (typeof type === "string") {
-    if (hasType(value, type)) return;
+    if (hasType(value, type)) return typeof value === "number" ? checkNumber(owner, name, value, type) : undefined;
     const actual = Array.isArray(value) ? `[${[...new Set(value.map(typeOf))].join(", ")}]` : typeOf(value);
     throw invalidArgument(
       `The option "${name}" of ${owner} must have the type ${type.replace("?", "")}, not ${actual}.`,
@@ -145,6 +165,14 @@ function checkValue(owner: string, name: string, value: unknown, type: Type): vo
     checkValue(owner, name, value, "object[]");
     for (const [i, item] of (value as unknown[]).entries()) checkValue(owner, `${name}[${i}]`, item, type["[]"]);
   } else checkTable(owner, `${name}.`, value, type);
+}
+
+/** Rejects NaN, and a timestamp in an option that is a duration. The names of such options end in "Ms". */
+function checkNumber(owner: string, name: string, value: number, type: string): void {
+  const isWrong = Number.isNaN(value) || (isTimeLike(value) && name.endsWith("Ms"));
+  if (!isWrong || type.startsWith("unknown")) return;
+  const remedy = name === "delayMs" ? 'Pass a time as `at`, or `Infinity` for "never".' : undefined;
+  checkDuration(`\`${name}\` of ${owner}`, value, remedy);
 }
 
 const isList: (type: Type) => type is readonly string[] = Array.isArray;

@@ -30,8 +30,6 @@ export const WHEN = { at: TIME, delayMs: "number?" } as const satisfies OptionTy
 
 /** The start of 1990. Delays of up to 20 years, and all times in seconds, are smaller. */
 const MIN_TIME_MS = 631_152_000_000;
-/** As a time, a number in this range is between 2020 and 2065. Delays of 50 or 100 years, which mean "never", are not. */
-const [MIN_TIME_LIKE_MS, MAX_TIME_LIKE_MS] = [1.6e12, 3e12];
 
 /**
  * Returns a time in milliseconds since 1970.
@@ -50,20 +48,6 @@ export function toTimeMs(name: string, time: Time): number {
 }
 
 /**
- * Rejects a duration that is NaN, or that is a time of day.
- *
- * @param name such as "`durationMs` of queue.pause", for error messages
- * @throws ConclaveError `INVALID_ARGUMENT`
- */
-export function checkDuration(name: string, ms: number, remedy = "Subtract the current time from it."): void {
-  if (Number.isNaN(ms)) throw invalidArgument(`${name} must not be NaN.`);
-  if (ms <= MIN_TIME_LIKE_MS || ms >= MAX_TIME_LIKE_MS) return;
-  throw invalidArgument(
-    `${name} is ${ms}, which is over 50 years, and looks like the time ${formatTime(ms)}. ${remedy}`,
-  );
-}
-
-/**
  * Returns the delay that checked options ask for, from 0 to the largest safe integer. Returns undefined if they have
  * neither `at` nor `delayMs`.
  *
@@ -77,7 +61,6 @@ export function delayOf(owner: string, { at, delayMs }: When, nowMs: number): nu
     return Math.max(0, toTimeMs(`\`at\` of ${owner}`, at) - nowMs);
   }
   if (delayMs === undefined) return undefined;
-  checkDuration(`\`delayMs\` of ${owner}`, delayMs, 'Pass a time as `at`, or `Infinity` for "never".');
   return Math.min(Math.max(0, delayMs), Number.MAX_SAFE_INTEGER);
 }
 

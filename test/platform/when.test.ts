@@ -144,6 +144,17 @@ test.virtual("other options reject a time in place of a duration, and a duration
   await assertRejected("pause", () => queue.pause({ durationMs: now }), /looks like the time/);
   await assertRejected("accessToken", () => cluster.client.accessToken({ expiresInMs: now }), /looks like the time/);
   await assertRejected("advanceTime", () => cluster.advanceTime(now), /looks like the time/);
+  const { client } = cluster;
+  const calls = {
+    put: () => client.put("a", "1", { ttlMs: now }),
+    transaction: () => client.transaction({ then: [{ put: "a", value: "1", ttlMs: now }] }),
+    deduplication: () => queue.push(0, { deduplication: { id: "a", ttlMs: now } }),
+    removeOnFail: () => queue.pushBulk([{ data: 0, removeOnFail: { ageMs: now } }]),
+    maxRunMs: () => queue.push(0, { children: [{ data: 0, maxRunMs: now }] }),
+    timeoutMs: () => client.lock("a", { timeoutMs: now }),
+  };
+  for (const [name, call] of Object.entries(calls)) await assertRejected(name, call, /looks like the time/);
+  await assertRejected("NaN", () => queue.push(0, { attempts: Number.NaN }), /`attempts` .* NaN/);
   await queue.push(0, { delayMs: 100 * 365 * 24 * HOUR }); // A way to say "never".
   await assertRejected("children", () => queue.push(0, { at: now, children: [{ data: 0 }] }), /can't have `at`/);
 });

@@ -4,7 +4,7 @@ import type { ConnectOptions, Lease, ListOptions, WatchOptions } from "../../cli
 import { ByteReader } from "../../platform/codec/bytes.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import { checkValueSize, DEFAULT_LIMITS, type Limits, maxCommandBytes } from "../../platform/limits.ts";
-import { checkOptions, type OptionTypes } from "../../platform/options.ts";
+import { checkDuration, checkOptions, type OptionTypes } from "../../platform/options.ts";
 import {
   type Command,
   type Expected,
@@ -130,6 +130,7 @@ export function expiryOf({ ttlMs, lease }: ExpiryOptions): Expiry | undefined {
   if (ttlMs === undefined) return lease === undefined ? undefined : "lease";
   if (lease !== undefined) throw invalidArgument("A key expires either after ttlMs or with a lease. Pass only one.");
   if (typeof ttlMs === "number" && ttlMs > 0 && ttlMs <= Number.MAX_SAFE_INTEGER) {
+    checkDuration("`ttlMs`", ttlMs);
     return Math.min(Math.ceil(ttlMs), MAX_KEY_TTL_MS);
   }
   throw invalidArgument(`ttlMs must be a positive number of milliseconds, not ${String(ttlMs)}.`);

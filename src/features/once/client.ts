@@ -13,7 +13,6 @@ import { keepIdentity } from "../../platform/caller.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
-import { checkDuration } from "../../platform/when.ts";
 import type { SpaceClientOptions } from "../key-value/client.ts";
 import { prefixOf } from "../key-value/spaces.ts";
 import { createLeaderContext, type LeaderContext } from "../lock/client.ts";
@@ -111,7 +110,6 @@ function checkOnceOptions(options: OnceOptions | undefined): void {
   if (options === undefined) throw invalidArgument(`runOnce needs the option "rememberMs". ${remedy}`);
   checkOptions("runOnce", options, ONCE_OPTIONS);
   const { rememberMs } = options;
-  checkDuration("`rememberMs` of runOnce", rememberMs);
   if (rememberMs <= 0) throw invalidArgument(`rememberMs must be a positive number, not ${rememberMs}. ${remedy}`);
 }
 

@@ -16,7 +16,7 @@ import { nameCallers } from "../../platform/caller.ts";
 import type { DateObject } from "../../platform/codec/plain-value.ts";
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
-import { checkDuration, requireDelay, toTimeMs } from "../../platform/when.ts";
+import { requireDelay, toTimeMs } from "../../platform/when.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { withTimeout } from "../shared/waiting.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../topics/client.ts";
@@ -325,7 +325,6 @@ export class WorkQueue<T> implements Queue<T> {
   async pause(options: PauseOptions = {}): Promise<void> {
     checkOptions("queue.pause", options, PAUSE_OPTIONS);
     const { durationMs: givenMs = Number.POSITIVE_INFINITY } = options;
-    checkDuration("`durationMs` of queue.pause", givenMs);
     const durationMs = givenMs === Number.POSITIVE_INFINITY ? undefined : Math.ceil(toDuration(givenMs));
     const request = { queue: this.name, group: toAffectedGroup("queue.pause", options), durationMs };
     return translateRejections(this.#machine.pause(request, callOptionsOf(options)));

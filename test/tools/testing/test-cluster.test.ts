@@ -94,7 +94,7 @@ test("a closed node is not the leader, and leader() waits for another one until 
   assert.is(await codeOf(cluster.leader()), "CLOSED");
 });
 
-for (const nodes of [0, -1, 2.5, 32, Number.NaN, "3" as never]) {
+for (const nodes of [0, -1, 2.5, 32, "3" as never]) {
   test(`an invalid number of nodes is rejected: ${JSON.stringify(nodes)}`, async () => {
     const error = await testCluster({ nodes }).then(
       (cluster) => cluster.close(),

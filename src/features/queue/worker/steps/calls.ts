@@ -2,9 +2,9 @@
 
 import { type DateObject, isDateObject } from "../../../../platform/codec/plain-value.ts";
 import { invalidArgument } from "../../../../platform/errors.ts";
-import { checkOptions } from "../../../../platform/options.ts";
+import { checkDuration, checkOptions } from "../../../../platform/options.ts";
 import { bindContext } from "../../../../platform/runtime/async/async-context.ts";
-import { checkDuration, toTimeMs, type When } from "../../../../platform/when.ts";
+import { toTimeMs, type When } from "../../../../platform/when.ts";
 import { encodeData } from "../../data.ts";
 import { CALLED_CHILD, type CalledChild } from "../../options.ts";
 import { RECEIVE_OPTIONS, type ReceiveOptions, STEP_OPTIONS, type StepContext, type StepOptions } from "../job.ts";
