@@ -325,7 +325,7 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Acquires a lock if it is free. Returns null otherwise.
+   * Acquires a lock if it is free. Returns null otherwise. It never waits for a holder, even with `timeoutMs`.
    *
    * @example
    * ```ts

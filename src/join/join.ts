@@ -6,6 +6,7 @@ import { type Client, connect, type NodeStatus } from "../client.ts";
 import { nameCaller, nameCallers } from "../platform/caller.ts";
 import { type Config, portOf } from "../platform/config/index.ts";
 import { ConclaveError, hasCode } from "../platform/errors.ts";
+import { rejectCloseOptions } from "../platform/options.ts";
 import { bindCallbacks, withoutContext } from "../platform/runtime/async/async-context.ts";
 import { withResolvers } from "../platform/runtime/async/resolvers.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
@@ -193,7 +194,7 @@ async function joinCluster(given: FixedHostsOptions, config: Config, hooks: Join
     },
     status,
     handleRequest: gateway?.handleRequest ?? (() => false),
-    close: closeOnce,
+    close: (...rest) => rejectCloseOptions(rest) ?? closeOnce(),
     [Symbol.asyncDispose]: closeOnce,
   });
 }

@@ -3,7 +3,7 @@
  * name.
  */
 
-import { isDateObject } from "./codec/plain-value.ts";
+import { isDateObject, isObject, isPlainObject } from "./codec/plain-value.ts";
 import { invalidArgument } from "./errors.ts";
 import { formatTime } from "./runtime/clock.ts";
 import { redact } from "./security/redact.ts";
@@ -99,6 +99,17 @@ export function rejectInvalid<Options>(
  */
 export function checkNoOptions(owner: string, [options]: readonly unknown[]): void {
   if (typeOf(options) === "object") throw invalidArgument(`${owner} has no options.`);
+}
+
+/**
+ * Returns a rejected promise if the `close` of a node or client got options, as a worker's `close` does, and otherwise
+ * null. Other arguments are allowed, because `close` is often the listener of an event.
+ */
+export function rejectCloseOptions([options]: readonly unknown[]): Promise<never> | null {
+  if (!isObject(options) || !isPlainObject(options)) return null;
+  return Promise.reject(
+    invalidArgument("close has no options. To limit its time, pass `maxCloseMs` to `join` or `connect`."),
+  );
 }
 
 /** As a time, a number in this range is between 2020 and 2065. Delays of 50 or 100 years, which mean "never", are not. */

@@ -11,6 +11,7 @@ import { schedules } from "../../features/schedule/machine.ts";
 import { nameCallers } from "../../platform/caller.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
+import { rejectCloseOptions } from "../../platform/options.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import { HttpClient } from "../../platform/runtime/network/http.ts";
 import { network } from "../../platform/runtime/network/network.ts";
@@ -130,7 +131,9 @@ export class EtcdClient extends BaseClient {
    * await client.close();
    * ```
    */
-  close(): Promise<void> {
+  close(...rest: []): Promise<void> {
+    const rejected = rejectCloseOptions(rest);
+    if (rejected !== null) return rejected;
     this.#closing ??= this.#close();
     return this.#closing;
   }

@@ -119,4 +119,14 @@ test("a job and a lock are still held after a call with wrong options", async ()
   await lock.extend(5_000);
 });
 
+test("close rejects options, and can be the listener of an event", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  for (const owner of [await cluster.connect(), cluster.node("n1")]) {
+    const close = (argument: unknown): Promise<void> => Reflect.apply(owner.close, owner, [argument]);
+    assert.match(await close({ timeoutMs: 1 }).then(String, String), "pass `maxCloseMs` to `join`");
+    await close(new Event("abort"));
+    await close("SIGTERM");
+  }
+});
+
 test.run();
