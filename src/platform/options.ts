@@ -212,7 +212,7 @@ export function suggestName(
   names: readonly string[],
   advice = `The known names are ${names.join(", ")}.`,
 ): string {
-  const nearest = names.find((name) => name === NAMES_OF_BULL.get(word)) ?? nearestName(word, names);
+  const nearest = names.find((name) => name === OUR_NAMES.get(word)) ?? nearestName(word, names);
   return nearest === null ? advice : `Did you mean "${nearest}"?`;
 }
 
@@ -223,9 +223,12 @@ const ADVICE = new Map([
   ["visibilityTimeoutMs", "Pass it to `work` or `take` of a queue."],
 ]);
 
-/** Our names for options of Bull and BullMQ. `timeoutMs` is more like `timeout`, but only limits the call itself. */
-const NAMES_OF_BULL = new Map([
+/** Our names for options that have another name elsewhere, mostly in BullMQ. `timeoutMs` only limits a call. */
+const OUR_NAMES = new Map([
   ["timeout", "maxRunMs"],
+  ["timeoutMs", "maxRunMs"],
+  ["max", "limit"],
+  ["duration", "windowMs"],
   ["jobId", "id"],
 ]);
 

@@ -171,7 +171,7 @@ test("the span of a job has the outcome of its attempt, and an error unless the 
   const ends: Record<string, (job: Job<unknown>) => unknown> = {
     throw: () => Promise.reject(new Error("status 503")),
     undefined: () => Promise.reject(),
-    nack: (job) => job.nack({ reason: "declined", isUnrecoverable: true }),
+    nack: (job) => job.nack({ reason: "declined", unrecoverable: true }),
     postpone: (job) => job.moveToDelayed({ delayMs: 60_000 }),
     timeout: ({ signal }) => whenAborted(signal),
     cancel: ({ id, signal }) => queue.cancel(id).then(() => whenAborted(signal)),

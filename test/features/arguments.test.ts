@@ -21,7 +21,7 @@ const backoff = { type: "fixed", delayMs: 1, jitter: 0.5 };
 const jobOptions = { name: "n", priority: 1, attempts: 2, backoff, removeOnFail: { count: 1, ageMs: 1 } };
 const deduplication = { id: "d", ttlMs: 1, extend: true, replace: true };
 const taken = { ...job, consumer: "t", token: 1 };
-const child = { ...job, data: bytes, delayMs: 0, maxItems: 10, maxBytes: 100, parent: 0, isOptional: true };
+const child = { ...job, data: bytes, delayMs: 0, maxJobs: 10, maxBytes: 100, parent: 0, isOptional: true };
 const entry = { data: bytes, delayMs: 0 };
 const parent = { ...job, onFailure: "wait" };
 const ENTRY_OPTIONS = {
@@ -35,7 +35,7 @@ const ENTRY_OPTIONS = {
   isBegunWork: true,
   parent,
 };
-const rateLimit = { max: 1, durationMs: 1 };
+const rateLimit = { limit: 1, windowMs: 1 };
 const selection = { queue: "q", state: "failed", cursor: null, limit: 1 };
 const SELECTION_OPTIONS = { isPrioritized: true, isReversed: true, until: 1, dueUntil: 1 };
 const actor = { name: "room/a" };
@@ -103,7 +103,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
   queues: {
     push: {
       queue: "q",
-      maxItems: 10,
+      maxJobs: 10,
       maxBytes: 100,
       isFromBullmq: true,
       jobs: [
@@ -114,7 +114,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     pushFromOutbox: {
       queue: "q",
       round: 0,
-      rows: [{ id: "o", data: bytes, delayMs: 0, maxItems: 10, maxBytes: 100, receipt: "r" }],
+      rows: [{ id: "o", data: bytes, delayMs: 0, maxJobs: 10, maxBytes: 100, receipt: "r" }],
     },
     refuseCommand: { queue: "q", reason: "why" },
     refuseQuery: { queue: "q", reason: "why" },

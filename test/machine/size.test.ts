@@ -45,7 +45,7 @@ const call = (definition: AnyMachine, name: string, args: unknown): Uint8Array =
   encodeCall(definition, { type: "command", name, args });
 const put = (key: string, value: Value, expiry?: number, space?: string): Uint8Array =>
   encodeCommand({ op: "put", key, value, expiry }, space);
-const BOUNDS = { maxItems: 1e6, maxBytes: 1e9 };
+const BOUNDS = { maxJobs: 1e6, maxBytes: 1e9 };
 const jobOf = (id: string) => ({
   id: id.padStart(16, "x"),
   data: id.padEnd(20),

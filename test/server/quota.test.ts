@@ -195,7 +195,7 @@ test.virtual(
   () =>
     withNodes({}, async (hosts) => {
       const client = await startOne(hosts, ON_DISK);
-      const [quiet, busy] = [client.queue("quiet"), client.queue("busy", { maxItems: 1 })];
+      const [quiet, busy] = [client.queue("quiet"), client.queue("busy", { maxJobs: 1 })];
       await quiet.push("kept", { id: "a" });
       await (await quiet.take()).ack({ result: 7 });
       for (let i = 0; i < 30; i++) {

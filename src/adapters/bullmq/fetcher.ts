@@ -10,11 +10,12 @@ import { MAX_TAKE_COUNT } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
 import type { TakeResponse } from "../../features/queue/machine/take.ts";
 import { needsConfirmation, type OfTakenJob } from "../../features/queue/protocol.ts";
-import { COUNTED_BY_CONSUMER, type JobRateLimit } from "../../features/queue/records.ts";
+import { COUNTED_BY_CONSUMER } from "../../features/queue/records.ts";
 import { collect } from "../../features/queue/worker/completions.ts";
 import { toReason } from "../../features/queue/worker/failures.ts";
 import { prepareStart, type UnstartedJob } from "../../features/queue/worker/take.ts";
 import { type Supply, TakeRequests } from "../../features/queue/worker/take-requests.ts";
+import type { RateLimit } from "../../features/rate-limit/machine.ts";
 import { isMissingPayload } from "../../platform/codec/payload.ts";
 import { messageOf } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
@@ -59,9 +60,9 @@ const FAKE_TIME_INTERVAL_MS = 5;
 
 export const toLockMs = (duration = DEFAULT_LOCK_MS): number => Math.min(Math.max(duration, MIN_TTL_MS), MAX_TTL_MS);
 
-const toRateLimit = ({ max, duration }: RateLimiterOptions): JobRateLimit => ({
-  max: Math.min(Math.ceil(max), Number.MAX_SAFE_INTEGER),
-  durationMs: Math.max(1, Math.floor(duration)),
+const toRateLimit = ({ max, duration }: RateLimiterOptions): RateLimit => ({
+  limit: Math.min(Math.ceil(max), Number.MAX_SAFE_INTEGER),
+  windowMs: Math.max(1, Math.floor(duration)),
 });
 
 export const toAttempt = (queue: string, { id, serial, taken }: JobRecordView): OfTakenJob => ({

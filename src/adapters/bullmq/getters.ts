@@ -280,7 +280,7 @@ export abstract class Getters extends BackendConnection {
       ...this.ownMeta,
       ...(isPaused && { paused: "1" }),
       ...(typeof concurrency === "number" && { concurrency: `${concurrency}` }),
-      ...(rateLimit && { max: `${rateLimit.max}`, duration: `${rateLimit.durationMs}` }),
+      ...(rateLimit && { max: `${rateLimit.limit}`, duration: `${rateLimit.windowMs}` }),
     };
   }
 
@@ -307,7 +307,7 @@ export abstract class Getters extends BackendConnection {
    */
   async getRateLimitTtl(maxJobs?: number): Promise<number> {
     const { throttle, limits, limitedMs } = await this.tally();
-    const max = maxJobs || limits.rateLimit?.max;
+    const max = maxJobs || limits.rateLimit?.limit;
     if (max === undefined) return throttle === null ? -2 : Math.ceil(throttle.leftMs);
     return Math.ceil(Math.max(limitedMs, throttle !== null && throttle.starts >= max ? throttle.leftMs : 0));
   }

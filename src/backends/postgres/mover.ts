@@ -4,7 +4,7 @@ import { OWN_REQUEST } from "../../client/call.ts";
 import { abortedError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { Client } from "../../features/client.ts";
-import { MAX_BYTES, MAX_ITEMS, MAX_TEXT_LENGTH } from "../../features/queue/bounds.ts";
+import { MAX_BYTES, MAX_JOBS, MAX_TEXT_LENGTH } from "../../features/queue/bounds.ts";
 import { checkForOutbox, toNewJob } from "../../features/queue/caller/push.ts";
 import { decodeData } from "../../features/queue/data.ts";
 import { queues } from "../../features/queue/machine/machine.ts";
@@ -308,7 +308,7 @@ function toOutboxJob(row: OutboxRow, nowMs: number): OutboxJob {
   const owner = "the column `options`";
   const options: RowOptions = JSON.parse(json);
   checkOptions(owner, options, ROW_OPTIONS);
-  const { maxItems = MAX_ITEMS, maxBytes = MAX_BYTES, traceparent = "" } = options;
+  const { maxJobs = MAX_JOBS, maxBytes = MAX_BYTES, traceparent = "" } = options;
   const isShort = typeof stored === "string" && stored.length <= MAX_TEXT_LENGTH;
   const data = isShort || stored instanceof Uint8Array ? stored : encodeValue(stored ?? undefined);
   decodeData("data", data);
@@ -320,6 +320,6 @@ function toOutboxJob(row: OutboxRow, nowMs: number): OutboxJob {
     ...toNewJob(owner, { id, data, delayMs }, options, {}),
     ...(descendants && { descendants }),
   };
-  checkForOutbox({ queue, maxItems, maxBytes }, job);
-  return { ...job, receipt, maxItems, maxBytes, ...(isTraceparent(traceparent) && { traceparent }) };
+  checkForOutbox({ queue, maxJobs, maxBytes }, job);
+  return { ...job, receipt, maxJobs, maxBytes, ...(isTraceparent(traceparent) && { traceparent }) };
 }

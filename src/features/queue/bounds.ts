@@ -6,9 +6,9 @@ import { MIN_PAYLOAD_BYTES } from "../../platform/codec/payload.ts";
  * The highest bounds of a queue, which are also its defaults, so that only the quotas limit it. A Map of V8 has at most
  * 16 million entries.
  */
-export const MAX_ITEMS = 10_000_000;
+export const MAX_JOBS = 10_000_000;
 export const MAX_BYTES = Number.MAX_SAFE_INTEGER;
-export const LARGEST_QUEUE = { maxItems: MAX_ITEMS, maxBytes: MAX_BYTES };
+export const LARGEST_QUEUE = { maxJobs: MAX_JOBS, maxBytes: MAX_BYTES };
 /** The largest data of a job that is added in a transaction of PostgreSQL. `maxValueBytes` limits all other data. */
 export const MAX_OUTBOX_DATA_BYTES = 1024 * 1024;
 /** The largest stored error of a step. */

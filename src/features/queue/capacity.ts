@@ -32,7 +32,7 @@ export interface Origin {
 }
 
 /**
- * True for the errors of a full quota, of a full disk, of a queue that has reached `maxItems` or `maxBytes`, and of a
+ * True for the errors of a full quota, of a full disk, of a queue that has reached `maxJobs` or `maxBytes`, and of a
  * queue for which the jobs of transactions already wait.
  */
 export const isLackOfCapacity = (error: unknown): error is ConclaveError =>
@@ -50,13 +50,13 @@ type Flow = readonly (PushTarget & Pick<NewJob, "id" | "data">)[];
 /** @throws ConclaveError `TOO_LARGE` if jobs that are added together would not fit even into empty queues */
 export function checkBounds(jobs: Flow): void {
   const queues = new Map<string, { items: number; bytes: number }>();
-  for (const { queue, maxItems, maxBytes, id, data } of jobs) {
+  for (const { queue, maxJobs, maxBytes, id, data } of jobs) {
     const { items = 0, bytes = 0 } = queues.get(queue) ?? {};
     const used = { items: items + 1, bytes: bytes + id.length + byteLengthOf(data) };
     queues.set(queue, used);
     checkSize(items === 0 ? "job" : "flow", used.bytes, maxBytes);
-    if (used.items <= maxItems) continue;
-    throw new ConclaveError("TOO_LARGE", `The flow has more jobs for the queue "${queue}" than its \`maxItems\`.`);
+    if (used.items <= maxJobs) continue;
+    throw new ConclaveError("TOO_LARGE", `The flow has more jobs for the queue "${queue}" than its \`maxJobs\`.`);
   }
 }
 

@@ -20,7 +20,7 @@ import { requireDelay, toTimeMs } from "../../platform/when.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { withTimeout } from "../shared/waiting.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../topics/client.ts";
-import { MAX_BYTES, MAX_ITEMS } from "./bounds.ts";
+import { MAX_BYTES, MAX_JOBS } from "./bounds.ts";
 import { finishOperation } from "./caller/batches.ts";
 import { JOBS, type Release, STARTS_AND_JOBS, type Subject } from "./caller/call-order.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
@@ -98,11 +98,11 @@ export class WorkQueue<T> implements Queue<T> {
 
   constructor(client: QueueClientOptions, name: string, options: QueueOptions) {
     checkOptions("queue", options, QUEUE_OPTIONS);
-    const { maxItems = MAX_ITEMS, maxBytes = MAX_BYTES, defaultJobOptions = {} } = options;
+    const { maxJobs = MAX_JOBS, maxBytes = MAX_BYTES, defaultJobOptions = {} } = options;
     this.#client = client;
     this.name = name;
     this.#defaultJobOptions = defaultJobOptions;
-    this.#pusher = new Pusher(client, { queue: name, maxItems, maxBytes }, defaultJobOptions).standFor(this);
+    this.#pusher = new Pusher(client, { queue: name, maxJobs, maxBytes }, defaultJobOptions).standFor(this);
     this.#reader = new JobReader(client, name);
   }
 

@@ -97,7 +97,7 @@ export interface QueueOptions {
   /**
    * `push` fails with `BUSY` if the queue would have more unfinished jobs than this. Default: only the quotas limit it.
    */
-  readonly maxItems?: number;
+  readonly maxJobs?: number;
   /**
    * `push` fails with `BUSY` if the data of all unfinished jobs would be larger than this. Default: only the quotas
    * limit it.
@@ -111,7 +111,7 @@ export interface QueueOptions {
 }
 
 export const QUEUE_OPTIONS: OptionTypes<QueueOptions> = {
-  maxItems: "number?",
+  maxJobs: "number?",
   maxBytes: "number?",
   defaultJobOptions: JOB_OPTIONS,
 };
@@ -193,7 +193,7 @@ const NEW_JOB_OPTIONS = {
 /** The job options as they are stored in a row of the PostgreSQL outbox table, see `Outbox`. */
 export interface RowOptions
   extends Omit<NewJobOptions, "id" | "onDuplicate" | "children">,
-    Pick<QueueOptions, "maxItems" | "maxBytes"> {
+    Pick<QueueOptions, "maxJobs" | "maxBytes"> {
   /** `NewJob.descendants`, encoded with `encodeValue` and then as Base64, because JSON can't hold their binary data. */
   readonly descendants?: string;
   /** The W3C trace context of the call that has added the job. */
@@ -202,7 +202,7 @@ export interface RowOptions
 
 export const ROW_OPTIONS: OptionTypes<RowOptions> = {
   ...STORED_OPTIONS,
-  maxItems: "number?",
+  maxJobs: "number?",
   maxBytes: "number?",
   descendants: "string?",
   traceparent: "string?",

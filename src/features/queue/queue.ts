@@ -59,7 +59,7 @@ export interface Queue<T> {
    * `onDuplicate`, and returns the id of the existing job. With `transaction`, always returns the new job's id, because
    * duplicates are found only after the commit.
    *
-   * @throws ConclaveError `QUOTA_EXCEEDED` if the memory quota or the disk quota is full, `BUSY` beyond `maxItems` or
+   * @throws ConclaveError `QUOTA_EXCEEDED` if the memory quota or the disk quota is full, `BUSY` beyond `maxJobs` or
    * `maxBytes`, `FORBIDDEN`, `TOO_LARGE`, `INVALID_ARGUMENT`. With `from`: also the reason of `job.signal`. With
    * `transaction`: `TOO_LARGE`, `INVALID_ARGUMENT`, `NOT_SUPPORTED`, `DATABASE_REJECTED`, and the errors of the driver
    */

@@ -11,7 +11,7 @@ import { type StoredEntry, toEntry } from "../key-value/plan.ts";
 import { COUNT, declare, fields, integer } from "../shared/arguments.ts";
 import { checkInteger, invalid } from "../shared/checks.ts";
 
-/** A rate limit: up to `limit` calls at once, and on average `limit` calls in `windowMs`. Both are integers. */
+/** A rate of `limit` calls or jobs in `windowMs`. Both are integers. */
 export interface RateLimit {
   /** Up to 1,000,000,000. */
   readonly limit: number;

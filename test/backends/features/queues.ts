@@ -361,7 +361,7 @@ export const queueGroups: Feature = {
       b,
     ], { killLeader }) => {
       const queue = a.queue<string>("work");
-      await queue.setGroupLimits("a", { rateLimit: { max: 2, durationMs: HOUR_MS } });
+      await queue.setGroupLimits("a", { rateLimit: { limit: 2, windowMs: HOUR_MS } });
       await queue.pushBulk(["a1", "a2", "a3"].map(inGroup));
       assert.equal(await completeJobs(queue, 2), ["a1", "a2"]);
       await killLeader();
@@ -391,7 +391,7 @@ export const queueGroups: Feature = {
 
     test("a worker that waits gets a job when the rate limit of the queue allows it again", async ([a, b]) => {
       const queue = a.queue<string>("work");
-      await queue.setLimits({ rateLimit: { max: 2, durationMs: 200 } });
+      await queue.setLimits({ rateLimit: { limit: 2, windowMs: 200 } });
       await queue.pushBulk(["a1", "b1", "c1"].map(inGroup));
       const startMs = performance.now();
       assert.equal(await completeJobs(b.queue("work"), 3), ["a1", "b1", "c1"]);
@@ -410,7 +410,7 @@ export const queueGroups: Feature = {
       await killLeader();
       const last = await queue.take();
       assert.equal([last.id, last.attempt], ["a1", 3]);
-      await last.nack({ isUnrecoverable: true });
+      await last.nack({ unrecoverable: true });
       assert.ok(await queue.retry("a1"));
       assert.equal(await completeJobs(queue, 3), ["a2", "a3", "a1"]);
     });
@@ -455,7 +455,7 @@ export const queueFlows: Feature = {
       const leaves = ["good", "bad"].map((id) => ({ id, data: id }));
       await queue.push("root", { id: "root", children: [{ id: "middle", data: "middle", children: leaves }] });
       await completeJobs(queue, 1);
-      await (await queue.take()).nack({ reason: "out of paper", isUnrecoverable: true });
+      await (await queue.take()).nack({ reason: "out of paper", unrecoverable: true });
       assert.is(await codeOf(queue.result("root")), "JOB_FAILED");
       await killLeader();
       const flow = await b.queue("work").getFlow("root");

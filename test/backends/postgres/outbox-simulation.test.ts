@@ -30,7 +30,7 @@ const MAX_FREEZE_MS = 6_000;
 const LONG_TIMEOUT = { timeoutMs: 120_000 };
 const LOSSES: readonly Loss[] = ["request", "response", "delay"];
 /** No worker runs during the faults, so the second queue is soon full. */
-const MAX_ITEMS = { a: 100_000, full: 20, z: 100_000 };
+const MAX_JOBS = { a: 100_000, full: 20, z: 100_000 };
 const NAMES = ["a", "full", "z"] as const;
 
 type Name = (typeof NAMES)[number];
@@ -66,7 +66,7 @@ async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
   const missed: string[] = [];
   let [started, jobs, now] = [0, 0, 0];
 
-  const queueOf = (client: Client, name: Name) => client.queue<number>(name, { maxItems: MAX_ITEMS[name] });
+  const queueOf = (client: Client, name: Name) => client.queue<number>(name, { maxJobs: MAX_JOBS[name] });
   const addedTo = (name: Name): number[] =>
     [...additions].flatMap(([job, addition]) => (addition.name === name && addition.endedAt <= now ? [job] : []));
 
@@ -249,7 +249,7 @@ test("a new job does not wait until all full queues were tried again, and each f
   const database = new OutboxDatabase();
   const insert = async (names: readonly string[]): Promise<void> => {
     const transaction = database.begin();
-    const rows = names.map((queue, i) => ({ queue, id: `${i}`, data: "1", options: '{"maxItems": 1}' }));
+    const rows = names.map((queue, i) => ({ queue, id: `${i}`, data: "1", options: '{"maxJobs": 1}' }));
     await transaction.query("", [JSON.stringify(rows)]);
     await transaction.commit();
   };

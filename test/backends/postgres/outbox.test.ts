@@ -282,7 +282,7 @@ slow("serializable transactions that add jobs do not conflict with each other", 
 
 slow("a push with `from` waits behind a committed job that waits for capacity", async () => {
   const { client, transact } = await start();
-  const [small, senders] = [client.queue("full", { maxItems: 1 }), client.queue("senders")];
+  const [small, senders] = [client.queue("full", { maxJobs: 1 }), client.queue("senders")];
   await transact((transaction) => small.pushBulk([{ data: "a" }, { data: "b" }], { transaction }));
   await using _worker = senders.work((from) => client.queue("full").push("late", { from }));
   const id = await senders.push(0, { attempts: 1 });
@@ -294,7 +294,7 @@ slow("a push with `from` waits behind a committed job that waits for capacity", 
 
 slow("while a committed job waits for capacity, no push overtakes it, and calls for it say where it is", async () => {
   const { client, schema, sql, transact } = await start();
-  const [small, large] = [client.queue("full", { maxItems: 1 }), client.queue("full")];
+  const [small, large] = [client.queue("full", { maxJobs: 1 }), client.queue("full")];
   await transact((transaction) =>
     small.pushBulk(
       ["a", "b", "c"].map((id) => ({ id, data: id })),
@@ -421,7 +421,7 @@ slow("a user needs only the right to insert, and other errors of the database ke
 
 slow("the jobs of a full queue wait in the table, in order, while other queues go on", async () => {
   const { client, sql, transact, whenLeft } = await start();
-  const [full, other] = [client.queue("full", { maxItems: 2 }), client.queue("other")];
+  const [full, other] = [client.queue("full", { maxJobs: 2 }), client.queue("other")];
   const all = Array.from({ length: 12 }, (_, i) => i);
   await transact(async (transaction) => {
     for (const data of all) await full.push(data, { transaction });
@@ -469,7 +469,7 @@ slow("an invalid row stays with its reason, holds up no other job, and is added 
 slow("a queue gets its jobs although more queues than one read returns are full", async () => {
   const { client, sql } = await start();
   await sql(`INSERT INTO conclave.outbox (queue, options)
-    SELECT 'full ' || i / 2, '{"maxItems": 1}' FROM generate_series(0, 1199) i`);
+    SELECT 'full ' || i / 2, '{"maxJobs": 1}' FROM generate_series(0, 1199) i`);
   const countWaiting = async () => (await sql("SELECT FROM conclave.outbox WHERE state = 'waiting'")).length;
   await eventually("600 full queues", async () => (await countWaiting()) === 600);
   await sql("INSERT INTO conclave.outbox (queue) VALUES ('last')");
@@ -519,7 +519,7 @@ slow(
   "a flow with groups and binary data is added by a commit, and one that can never fit is rejected before",
   async () => {
     const { client, transact, whenLeft } = await start();
-    const [albums, photos] = [client.queue("albums"), client.queue("photos", { maxItems: 2 })];
+    const [albums, photos] = [client.queue("albums"), client.queue("photos", { maxJobs: 2 })];
     const child = { queue: photos, data: new Uint8Array(450_000), group: 7, ordered: true };
     const add = (children: ChildJob[]) => transact((transaction) => albums.push("a", { children, transaction }));
     assert.is(await codeOf(add([child, child, { ...child, data: 1 }])), "TOO_LARGE");
@@ -536,7 +536,7 @@ const CHILD = {
   queue: "c",
   data: "1",
   delayMs: 0,
-  maxItems: 999,
+  maxJobs: 999,
   maxBytes: 2 ** 32,
   parent: -1,
   isOptional: false,
@@ -628,7 +628,7 @@ for (const encoding of ["SQL_ASCII", "WIN1252"]) {
     }
     await insert(`'ü', 'ü', '"ü"', '{}'`);
     assert.is((await client.queue("ü").take()).data, "ü");
-    await insert(`'ü', 'a', '1', '{"maxItems": 1}'`);
+    await insert(`'ü', 'a', '1', '{"maxJobs": 1}'`);
     assert.equal([await client.queue("ж").getJob("a"), await client.queue("ü").getJob("ж")], [null, null]);
   });
 }

@@ -24,7 +24,7 @@ function leaveFree(machine: TestQueues, freeBytes: number, floorBytes = 0): void
 
 /** Adds a job that has stored a large step, and is delayed for 10 ms. */
 function begin(machine: TestQueues, id: string, options: Partial<NewJob> = {}, step = {}): void {
-  machine.pushWith(id, { ...options, maxItems: 10_000 });
+  machine.pushWith(id, { ...options, maxJobs: 10_000 });
   const job = machine.takeReady(id);
   machine.command("recordSteps", { ...machine.taken(job), steps: [{ ...STEP, value: LARGE, ...step }] });
   machine.moveToDelayed(job, 10);

@@ -286,13 +286,13 @@ const FAN_OUTS: Readonly<Record<string, FanOut>> = {
 };
 
 for (const [name, fanOut] of Object.entries(FAN_OUTS)) {
-  test(`a fan-out with \`from\` and ${name} runs once, although it exceeds the quota or maxItems`, async () => {
+  test(`a fan-out with \`from\` and ${name} runs once, although it exceeds the quota or maxJobs`, async () => {
     await using cluster = await start();
     collectWarnings("campaigns");
     const campaigns = cluster.client.queue("campaigns", ONE_ATTEMPT);
     for (const [options, text] of [
       [{}, LARGE],
-      [{ maxItems: 2 }, ""],
+      [{ maxJobs: 2 }, ""],
     ] as const) {
       const mails = cluster.client.queue<unknown>("mails", {
         ...options,
@@ -353,7 +353,7 @@ test("a wait for capacity ends at maxRunMs, cancel, close, timeoutMs and a signa
 test("a cancelled job adds none of the jobs that wait for their turn, although capacity becomes free", async () => {
   await using cluster = await start();
   collectWarnings("turns");
-  const [queue, other] = [cluster.client.queue("turns"), cluster.client.queue("other", { maxItems: 1 })];
+  const [queue, other] = [cluster.client.queue("turns"), cluster.client.queue("other", { maxJobs: 1 })];
   const calls: Promise<unknown>[] = [];
   await using _worker = queue.work((from) => {
     calls.push(...[1, 2, 3, 4].map((data) => outcomeOf(other.push(data, { from }))));
@@ -367,7 +367,7 @@ test("a cancelled job adds none of the jobs that wait for their turn, although c
 
 test("follow-up work that could never fit into its queue fails at once", async () => {
   await using cluster = await start();
-  const [queue, small] = [cluster.client.queue("jobs"), cluster.client.queue("small", { maxItems: 1, maxBytes: 99 })];
+  const [queue, small] = [cluster.client.queue("jobs"), cluster.client.queue("small", { maxJobs: 1, maxBytes: 99 })];
   const children = [0, 1].map((data) => ({ queue: small, data }));
   await using _worker = queue.work(async (job) => [
     await codeOf(small.push(LARGE, { from: job })),
@@ -379,7 +379,7 @@ test("follow-up work that could never fit into its queue fails at once", async (
 test("while a pushBulk waits for capacity, the same client can still read and drain that queue", async () => {
   await using cluster = await start();
   const warnings = collectWarnings("waiting");
-  const [queue, other] = [cluster.client.queue("waiting"), cluster.client.queue("other", { maxItems: 1 })];
+  const [queue, other] = [cluster.client.queue("waiting"), cluster.client.queue("other", { maxJobs: 1 })];
   await using _worker = queue.work((from) =>
     other.pushBulk(
       ["a", "b"].map((id) => ({ id, data: 0 })),
@@ -432,7 +432,7 @@ test("a function that throws for a lack of capacity has used an attempt, and onE
   await using cluster = await start();
   const { client } = cluster;
   const queue = client.queue("failing", { defaultJobOptions: { attempts: 2 } });
-  const [other, bounded] = [client.queue("other"), client.queue("bounded", { maxItems: 1 })];
+  const [other, bounded] = [client.queue("other"), client.queue("bounded", { maxJobs: 1 })];
   const functions: Record<string, (job: Job<unknown>) => Promise<unknown>> = {
     "without from": () => other.push(LARGE),
     "own queue": (from) => queue.push(LARGE, { from }),

@@ -78,7 +78,7 @@ test("a job whose data can't be read fails, and stops no worker", () =>
   withClients({ nodes: 1 }, async ([a, b]) => {
     const queue = a.queue<string>("work", { defaultJobOptions: { attempts: 1 } });
     const request = { queue: "work", jobs: [{ id: "broken", data: Uint8Array.of(255, 0), delayMs: 0, priority: 0 }] };
-    assert.ok(await a.machine(queues).push({ ...request, maxItems: 10, maxBytes: 1_000 }));
+    assert.ok(await a.machine(queues).push({ ...request, maxJobs: 10, maxBytes: 1_000 }));
     await queue.push("good", { id: "good" });
     const job = await b.queue<string>("work", { defaultJobOptions: { attempts: 1 } }).take();
     assert.is(job.data, "good");
@@ -94,7 +94,7 @@ test("a job whose data can't be read fails, and stops no worker", () =>
 
 test("a queue rejects jobs above its limits, and invalid arguments", () =>
   withClients({ nodes: 1 }, async ([a]) => {
-    const queue = a.queue("work", { maxItems: 2, maxBytes: 10_000 });
+    const queue = a.queue("work", { maxJobs: 2, maxBytes: 10_000 });
     await queue.push("1");
     assert.is(await codeOf(queue.push("x".repeat(10_000))), "BUSY");
     await queue.push("2");

@@ -153,7 +153,7 @@ test("jobs in the short form are stored as if each had its own entry", () => {
 
 test("the short form fits more equal jobs than one batch has, as BullMQ's `FlowProducer` can add them", () => {
   const jobs = toEntries(Array(1_200).fill(ENTRY));
-  const bounds = { ...LIMITS, maxItems: 10_000 };
+  const bounds = { ...LIMITS, maxJobs: 10_000 };
   assert.is(new TestQueues().command("push", { queue: "q", ...bounds, isFromBullmq: true, jobs }).length, 1_200);
 });
 

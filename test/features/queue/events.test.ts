@@ -31,7 +31,7 @@ test("a command that is rejected emits no event, neither at once nor with a late
   const machine = new TestQueues();
   machine.push("a");
   const jobs = ["b", "c"].map((id) => ({ id, data: "0", delayMs: 0 }));
-  assert.throws(() => machine.command("push", { queue: "q", ...LIMITS, maxItems: 2, jobs }), /BUSY/);
+  assert.throws(() => machine.command("push", { queue: "q", ...LIMITS, maxJobs: 2, jobs }), /BUSY/);
   machine.push("d");
   assert.equal(machine.events(), ["added a", "added d"]);
 });

@@ -60,7 +60,7 @@ test("a final `nack` causes one warning, also with `take`, by disposal, and if t
   await Promise.all([job.nack(), job.nack()]);
   await queue.push(null, { id: "disposed", attempts: 1 });
   await (await queue.take())[Symbol.asyncDispose]();
-  const worker = queue.work((job) => job.nack({ reason: "declined", isUnrecoverable: true }).then(fail));
+  const worker = queue.work((job) => job.nack({ reason: "declined", unrecoverable: true }).then(fail));
   await whenFinished(queue, await queue.push(null, { id: "worked" }));
   await worker.close();
   assert.equal(warnings, [

@@ -179,7 +179,7 @@ test("a flow that is invalid, too large or over the quota adds nothing, and neit
       [/INVALID_ARGUMENT.*client\.queue/, [child("x", { queue: { name: "parts" } })]],
       [/TOO_LARGE/, cycle],
       [/TOO_LARGE/, [child("x", { data: new Uint8Array(600_000) }), child("y", { data: new Uint8Array(600_000) })]],
-      [/BUSY/, [child("x", { queue: client.queue("parts", { maxItems: 1 }) })]],
+      [/BUSY/, [child("x", { queue: client.queue("parts", { maxJobs: 1 }) })]],
     ];
     for (const [expected, children] of rejected) {
       const pushing = top.push(0, { id: "p", children: [child("valid", { queue: "third" }), ...children] });

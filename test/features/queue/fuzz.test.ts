@@ -56,7 +56,7 @@ function enlarge(value: unknown, field = ""): unknown {
   if (typeof value !== "object" || value === null) return value;
   const copy = Object.fromEntries(Object.entries(value).map(([name, item]) => [name, enlarge(item, name)]));
   if ("occurrence" in copy) copy["reason"] &&= String(copy["reason"]).slice(0, bounds.MAX_STEP_REASON_LENGTH);
-  return "maxItems" in copy ? { ...copy, ...bounds.LARGEST_QUEUE } : copy;
+  return "maxJobs" in copy ? { ...copy, ...bounds.LARGEST_QUEUE } : copy;
 }
 
 const countFinished = ({ history }: State): number =>

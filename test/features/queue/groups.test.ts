@@ -71,7 +71,7 @@ test("a group at its concurrency holds up no other, and goes on however its atte
 
 test("a group has the default limits except for its own, and jobs without a group have only those of the queue", () => {
   const machine = new Groups();
-  machine.setLimits({ concurrency: 9, group: { concurrency: 1, rateLimit: { max: 2, durationMs: 1_000 } } });
+  machine.setLimits({ concurrency: 9, group: { concurrency: 1, rateLimit: { limit: 2, windowMs: 1_000 } } });
   machine.setGroupLimits("b", { concurrency: 5 });
   machine.setGroupLimits("c", { concurrency: null, rateLimit: null });
   machine.setGroupLimits("d", { concurrency: 0 });
@@ -87,10 +87,10 @@ test("a group has the default limits except for its own, and jobs without a grou
 });
 
 for (const owner of ["queue", "group"] as const) {
-  const limited = (max: number, durationMs: number): Groups => {
+  const limited = (limit: number, windowMs: number): Groups => {
     const machine = new Groups();
     machine.setLimits(
-      owner === "queue" ? { rateLimit: { max, durationMs } } : { group: { rateLimit: { max, durationMs } } },
+      owner === "queue" ? { rateLimit: { limit, windowMs } } : { group: { rateLimit: { limit, windowMs } } },
     );
     return machine;
   };
@@ -125,7 +125,7 @@ for (const owner of ["queue", "group"] as const) {
 test("limits that change apply at once to more groups than one command updates", () => {
   const machine = new Groups();
   const groups = Array.from({ length: 2_500 }, (_, i) => `${9_999 - i}`);
-  for (const group of groups) machine.pushWith(group, { group, maxItems: 9_999 });
+  for (const group of groups) machine.pushWith(group, { group, maxJobs: 9_999 });
   machine.setLimits({ group: { concurrency: 0 } });
   assert.is(machine.take("idle"), null);
   machine.advance(0);
@@ -138,7 +138,7 @@ test("limits that change apply at once to more groups than one command updates",
 
 test("an empty group takes no memory once its starts have expired, and all delayed jobs have one timer", () => {
   const machine = new Groups();
-  machine.setLimits({ group: { rateLimit: { max: 5, durationMs: 500 } } });
+  machine.setLimits({ group: { rateLimit: { limit: 5, windowMs: 500 } } });
   for (const [i, id] of ["a1", "b1", "c1"].entries()) machine.add(id, { delayMs: 300 - 100 * i });
   assert.equal([machine.timers, machine.ids("delayed", 1)], [1, ["c1", "b1", "a1"]]);
   machine.advance(300);

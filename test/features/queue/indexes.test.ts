@@ -42,7 +42,7 @@ const options = fc.record(
   { requiredKeys: [] },
 );
 const limits = fc.record(
-  { concurrency: fc.nat(2), rateLimit: fc.constant({ max: 2, durationMs: 300 }) },
+  { concurrency: fc.nat(2), rateLimit: fc.constant({ limit: 2, windowMs: 300 }) },
   { requiredKeys: [] },
 );
 const descendants = fc.array(fc.tuple(id, options, fc.boolean(), fc.nat(3)), { maxLength: 3 }).map((all) =>

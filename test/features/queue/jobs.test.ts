@@ -147,7 +147,7 @@ test("frequent progress costs few entries, and neither rejects nor stalls while 
 
 test("many jobs are added in order and in atomic batches, or not at all if one is invalid", async () => {
   await using cluster = await testCluster({ nodes: 1 });
-  const queue = cluster.client.queue<number>("work", { maxItems: 600 });
+  const queue = cluster.client.queue<number>("work", { maxJobs: 600 });
   const jobs = Array.from({ length: 700 }, (_, data) => ({ data }));
   assert.match(String(await queue.pushBulk([...jobs, { data: 0, priority: -1 }]).catch(String)), /jobs\[700\]/);
   const error = (await queue.pushBulk(jobs).catch((reason) => reason)) as ConclaveError;

@@ -146,7 +146,7 @@ test("a call that is rejected adds nothing, and leaves the attempt running", () 
       ["INVALID_ARGUMENT", [child("p")]],
       ["INVALID_ARGUMENT", [child("b", { priority: -1 })]],
       ["TOO_LARGE", [child("b", { data: new Uint8Array(600_000) }), child("y", { data: new Uint8Array(600_000) })]],
-      ["BUSY", [child("b", { queue: client.queue("q", { maxItems: 1 }) })]],
+      ["BUSY", [child("b", { queue: client.queue("q", { maxJobs: 1 }) })]],
       ["QUOTA_EXCEEDED", large(3_000)],
     ];
     for (const [code, children] of rejected)

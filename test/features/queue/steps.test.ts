@@ -245,11 +245,11 @@ test("a step's own `attempts` replace those of the job, with the job's back-off"
     assert.is(Math.floor((cluster.now() - startMs) / 1_000), 31);
   }));
 
-test("`timeoutMs` fails each attempt of a step that hangs, and aborts its signal", () =>
+test("`maxRunMs` fails each attempt of a step that hangs, and aborts its signal", () =>
   withWorkflow(async ({ queue, start }) => {
     const signals: AbortSignal[] = [];
     const hang = ({ signal }: { signal: AbortSignal }) => new Promise(() => signals.push(signal));
-    await start((job) => job.step("hang", hang, { timeoutMs: 1_000, attempts: 2 }).catch(({ code }) => code));
+    await start((job) => job.step("hang", hang, { maxRunMs: 1_000, attempts: 2 }).catch(({ code }) => code));
     assert.equal(
       [await queue.result("a"), signals.map(({ reason }) => reason.code)],
       ["TIMEOUT", ["TIMEOUT", "TIMEOUT"]],

@@ -16,7 +16,7 @@ import { TestMachine } from "../test-machine.ts";
 export const VISIBILITY_TIMEOUT_MS = 1_000;
 export const TAKE_OPTIONS = { first: 0, count: 1, visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS, defaultAttempts: 2 };
 export const DEFAULTS = { retention: DEFAULT_RETENTION };
-export const LIMITS = { maxItems: 1_000, maxBytes: 1_000_000 };
+export const LIMITS = { maxJobs: 1_000, maxBytes: 1_000_000 };
 export const WITHOUT_LIMITS = { concurrency: null, rateLimit: null, group: {} };
 
 /** The machine, with methods for commands on the queue "q". */
@@ -89,13 +89,9 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
     return !this.pushWith(id, { delayMs }, queue).isDuplicate;
   }
 
-  pushWith(
-    id: string,
-    { maxItems = LIMITS.maxItems, ...options }: Partial<NewJob & { maxItems: number }>,
-    queue = "q",
-  ) {
+  pushWith(id: string, { maxJobs = LIMITS.maxJobs, ...options }: Partial<NewJob & { maxJobs: number }>, queue = "q") {
     const job = { id, data: new Uint8Array([1, 2, 3]), delayMs: 0, ...DEFAULTS, ...options };
-    return this.command("push", { queue, ...LIMITS, maxItems, jobs: [job] })[0] as Pushed;
+    return this.command("push", { queue, ...LIMITS, maxJobs, jobs: [job] })[0] as Pushed;
   }
 
   pushWithPriority(id: string, priority: number, delayMs = 0): void {

@@ -103,7 +103,7 @@ test("a step is unknown to its undo after a timeout, even if a later attempt has
   withWorkflow(async ({ queue, ran, start }) => {
     let tries = 0;
     await start((job) =>
-      book(job, ran, "charge", () => (++tries === 1 ? new Promise(() => {}) : decline()), { timeoutMs: 100 }),
+      book(job, ran, "charge", () => (++tries === 1 ? new Promise(() => {}) : decline()), { maxRunMs: 100 }),
     );
     assert.equal([await failureOf(queue), ran], ['Job "a" has failed: declined', ["undo charge unknown"]]);
   }));
@@ -141,7 +141,7 @@ test("an undo that fails does not stop the others, causes a warning, and is all 
 test("an undo that hangs ends at the timeout of its step, and the older undos run", () =>
   withWorkflow(async ({ queue, ran, start }) => {
     collectWarningsStartingWith('Job "a"');
-    const options = { undo: () => new Promise(() => {}), timeoutMs: 1_000 };
+    const options = { undo: () => new Promise(() => {}), maxRunMs: 1_000 };
     await start((job) => book(job, ran, "charge").then(() => book(job, ran, "hotel", refuse, options)));
     assert.match(await failureOf(queue), 'Not undone: "hotel".');
     assert.equal(ran, ["charge", "undo charge completed"]);
@@ -273,7 +273,7 @@ test("`retry` continues the failed and the cancelled children at their steps, an
 
 test("parallel children wait for a queue that holds fewer of them", () =>
   withWorkflow(async ({ cluster, queue, start }) => {
-    const parcels = cluster.client.queue("parcels", { maxItems: 2 });
+    const parcels = cluster.client.queue("parcels", { maxJobs: 2 });
     parcels.work(({ data }) => data);
     await start((job) => Promise.all([1, 2, 3, 4].map((data) => job.child("c", { queue: parcels, data }))));
     assert.equal(await queue.result("a"), [1, 2, 3, 4]);

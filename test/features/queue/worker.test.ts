@@ -162,7 +162,7 @@ test("a worker returns a job with too many numeric keys undecoded, and runs the 
     const data = encodeValue([JSON.stringify(["\0Set", ...Array.from({ length: 20_000 }, (_, i) => i)])]);
     await a
       .machine(queues)
-      .push({ queue: "work", jobs: [{ id: "costly", data, delayMs: 0 }], maxItems: 10, maxBytes: 1e6 });
+      .push({ queue: "work", jobs: [{ id: "costly", data, delayMs: 0 }], maxJobs: 10, maxBytes: 1e6 });
     await pushAll(a.queue<string>("work"), "next");
     const calls = new Calls();
     const worker = b.queue<string>("work").work(calls.run);

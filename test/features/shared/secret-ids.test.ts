@@ -39,7 +39,7 @@ test("queries and changes of locks do not reveal the ids of holders and waiting 
 test("queries and changes of queues do not reveal the ids of consumers, and only the consumer can acknowledge a job", () => {
   const machine = new TestMachine(queues);
   const options = { first: 0, count: 1, visibilityTimeoutMs: TTL_MS, defaultAttempts: 1 };
-  const push = { queue: "q", jobs: [{ id: "job", data: new Uint8Array(1), delayMs: 0 }], maxItems: 10, maxBytes: 100 };
+  const push = { queue: "q", jobs: [{ id: "job", data: new Uint8Array(1), delayMs: 0 }], maxJobs: 10, maxBytes: 100 };
   machine.command("push", push);
   checkResponses(machine, query("status", { queue: "q" }));
   const token = machine.command("take", { queue: "q", consumer: "secret 1", ...options }).jobs[0]?.token ?? 0;

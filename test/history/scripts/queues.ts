@@ -13,7 +13,7 @@ import {
 } from "../../simulator/workloads/features/queue-commands/random-commands.ts";
 import { type ScriptedLog, type Scripts, some, times } from "./scripted-log.ts";
 
-export const BOUNDS = { maxItems: 10_000, maxBytes: 10_000_000 };
+export const BOUNDS = { maxJobs: 10_000, maxBytes: 10_000_000 };
 /** The arguments of a worker without options. */
 export const TAKE = {
   first: 0,
@@ -63,10 +63,10 @@ export const QUEUE_SCRIPTS: Scripts = {
   /** Workers that finish most of their jobs: with limits, with little memory, and with little disk space. */
   async workers(log, prng) {
     const call = log.callerOf(queues);
-    const rateLimit = { max: 3, durationMs: 500 };
+    const rateLimit = { limit: 3, windowMs: 500 };
     call("setLimits", {
       queue: "a",
-      limits: { concurrency: 4, rateLimit: { ...rateLimit, max: 6 }, group: { rateLimit } },
+      limits: { concurrency: 4, rateLimit: { ...rateLimit, limit: 6 }, group: { rateLimit } },
     });
     call("setGroupLimits", { queue: "a", group: "x", limits: { concurrency: 1 } });
     await work(log, prng, "a", 90);
@@ -256,7 +256,7 @@ function editJobs(log: ScriptedLog): void {
   }
   call("addSchedulerJob", { ...job, previous: null, template: "t", timeMs: log.timeMs, job: { ...JOB, id: "next" } });
   call("removeJobScheduler", job);
-  for (const bound of [{ maxItems: 2 }, { maxBytes: 900 }]) {
+  for (const bound of [{ maxJobs: 2 }, { maxBytes: 900 }]) {
     const jobs = [{ ...JOB, data: new Uint8Array(300) }];
     for (let i = 0; i < 3; i++) call("push", { queue: "bounded", ...BOUNDS, ...bound, jobs });
   }

@@ -1,6 +1,7 @@
 /** Computes how many more jobs may start within a concurrency and a rate limit. */
 
-import type { JobLimits, JobRateLimit } from "../records.ts";
+import type { RateLimit } from "../../rate-limit/machine.ts";
+import type { JobLimits } from "../records.ts";
 
 /**
  * The recent starts of jobs, for a rate limit. Each entry has the cluster's elapsed time and a number of starts, and
@@ -10,10 +11,10 @@ import type { JobLimits, JobRateLimit } from "../records.ts";
 export type Starts = readonly (readonly [atMs: number, count: number])[];
 
 export const NO_STARTS: Starts = [];
-/** The number of entries into which one `durationMs` is divided. Merging starts lowers the rate by at most 1/20. */
+/** The number of entries into which one `windowMs` is divided. Merging starts lowers the rate by at most 1/20. */
 const BUCKETS = 20;
 
-const expiryOf = ([atMs]: Starts[number], { durationMs }: JobRateLimit): number => atMs + durationMs + 1;
+const expiryOf = ([atMs]: Starts[number], { windowMs }: RateLimit): number => atMs + windowMs + 1;
 
 /** Returns the starts that are within the period of the rate limit, and drops older starts. */
 export function recentStarts(starts: Starts, { rateLimit }: JobLimits, nowMs: number): Starts {
@@ -26,7 +27,7 @@ export function recentStarts(starts: Starts, { rateLimit }: JobLimits, nowMs: nu
 export function addStart(starts: Starts, limits: JobLimits, nowMs: number): Starts {
   if (!limits.rateLimit) return NO_STARTS;
   const recent = recentStarts(starts, limits, nowMs);
-  const bucketMs = limits.rateLimit.durationMs / BUCKETS;
+  const bucketMs = limits.rateLimit.windowMs / BUCKETS;
   const [atMs = Number.NaN, count = 0] = recent.at(-1) ?? [];
   const isSameBucket = Math.floor(atMs / bucketMs) === Math.floor(nowMs / bucketMs);
   return isSameBucket ? recent.with(-1, [nowMs, count + 1]) : [...recent, [nowMs, 1]];
@@ -36,7 +37,7 @@ const concurrencyCapacity = ({ concurrency }: JobLimits, active: number): number
   (concurrency ?? Number.POSITIVE_INFINITY) - active;
 
 const rateCapacity = ({ rateLimit }: JobLimits, starts: Starts): number =>
-  rateLimit ? starts.reduce((free, [, count]) => free - count, rateLimit.max) : Number.POSITIVE_INFINITY;
+  rateLimit ? starts.reduce((free, [, count]) => free - count, rateLimit.limit) : Number.POSITIVE_INFINITY;
 
 /** Returns how many more jobs the limits allow to start now. @param starts the result of `recentStarts` */
 export const capacityOf = (limits: JobLimits, active: number, starts: Starts): number =>

@@ -37,16 +37,16 @@ export interface Descendant extends SentJob, Bounds {
 
 /** The limits of a queue: the number of its unfinished jobs, and the total size of their data. */
 export interface Bounds {
-  readonly maxItems: number;
+  readonly maxJobs: number;
   readonly maxBytes: number;
 }
 
 /** Runs a function that adds jobs. @throws Rejection `BUSY` if the queue has grown, and now exceeds its bounds */
-export function withinBounds<T>(queue: QueueState, { maxItems, maxBytes }: Bounds, add: () => T): T {
+export function withinBounds<T>(queue: QueueState, { maxJobs, maxBytes }: Bounds, add: () => T): T {
   const [items, bytes] = [queue.size, queue.dataBytes];
   const result = add();
-  if (queue.size > Math.max(items, maxItems) || queue.dataBytes > Math.max(bytes, maxBytes)) {
-    const remedy = "Add workers, or raise `maxItems` and `maxBytes`.";
+  if (queue.size > Math.max(items, maxJobs) || queue.dataBytes > Math.max(bytes, maxBytes)) {
+    const remedy = "Add workers, or raise `maxJobs` and `maxBytes`.";
     throw full(`jobs in the queue "${queue.name}"`, { items, bytes }, remedy);
   }
   return result;

@@ -50,7 +50,7 @@ export const outboxCommands = {
       if (receipts.get("", job.receipt) !== undefined) continue;
       if (receipts.countOf("") >= MAX_RECEIPTS) throw full("receipts", { receipts: MAX_RECEIPTS });
       receipts.put("", { id: job.receipt });
-      producerCommands.push(state, { queue, maxItems: job.maxItems, maxBytes: job.maxBytes, jobs: [job] }, context);
+      producerCommands.push(state, { queue, maxJobs: job.maxJobs, maxBytes: job.maxBytes, jobs: [job] }, context);
     }
     return true;
   },

@@ -17,14 +17,14 @@ export interface NackOptions extends When, CallOptions {
   /** Why the attempt has failed, for `failedReason`. At most 1,000 characters are kept. */
   readonly reason?: string;
   /** If true, the job fails now, even if it has attempts left. */
-  readonly isUnrecoverable?: boolean;
+  readonly unrecoverable?: boolean;
 }
 
 export const NACK_OPTIONS: OptionTypes<NackOptions> = {
   ...CALL_OPTIONS,
   ...WHEN,
   reason: "string?",
-  isUnrecoverable: "boolean?",
+  unrecoverable: "boolean?",
 };
 
 /** Options of `ack`. */
@@ -44,7 +44,7 @@ export interface StepContext {
   readonly idempotencyKey: string;
   /** 1 for the first attempt of this step. An attempt whose process died within 200 ms is not counted. */
   readonly attempt: number;
-  /** Aborted with `job.signal`, and when the step's `timeoutMs` has passed. Pass it to the calls of the step. */
+  /** Aborted with `job.signal`, and when the step's `maxRunMs` has passed. Pass it to the calls of the step. */
   readonly signal: AbortSignal;
 }
 
@@ -73,19 +73,19 @@ export interface StepOptions<R> {
   /**
    * Reverses the step if the job fails or is cancelled after the step has started. Check `state` first, because it also
    * runs for a step that has failed. The undos of a job run one at a time, the newest first. Each runs like a step, with
-   * the attempts of the job, and the `timeoutMs` of its step.
+   * the attempts of the job, and the `maxRunMs` of its step.
    */
   undo?(context: UndoContext<R>): unknown;
   /** How often the step may throw or time out, before the call throws its error. Default: `job.maxAttempts`. */
   readonly attempts?: number;
   /** Fails an attempt of the step with `TIMEOUT` after this time, and aborts its `signal`. Default: no limit. */
-  readonly timeoutMs?: number;
+  readonly maxRunMs?: number;
 }
 
 export const STEP_OPTIONS: OptionTypes<StepOptions<unknown>> = {
   undo: "function?",
   attempts: "number?",
-  timeoutMs: "number?",
+  maxRunMs: "number?",
 };
 
 /** Options of `receive`. */

@@ -21,7 +21,7 @@ const WAITS_FOR_DATA =
 export type UnstartedJob = Pick<
   TakenJob<unknown>,
   "id" | "schedule" | "dataProblem" | "damage" | "needsProbe" | "ended" | "giveBack"
-> & { nack(options: { delayMs: number; reason: string; isUnrecoverable: boolean }): Promise<unknown> };
+> & { nack(options: { delayMs: number; reason: string; unrecoverable: boolean }): Promise<unknown> };
 
 /** @throws ConclaveError `ABORTED`, `CLOSED` */
 export async function takeNext<T>(
@@ -92,7 +92,7 @@ export async function prepareStart(
   else {
     warnOfQueue(client.environment, "job-invalid", queue, `Job "${job.id}" can't start. ${problem}`);
     // Unless the data is lost, gives the job back, because another client might be able to run it.
-    await job.nack({ delayMs: RETURNED_MS, reason: problem, isUnrecoverable: job.damage !== null }).catch(() => {});
+    await job.nack({ delayMs: RETURNED_MS, reason: problem, unrecoverable: job.damage !== null }).catch(() => {});
   }
   return false;
 }

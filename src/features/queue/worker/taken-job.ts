@@ -478,7 +478,7 @@ export class TakenJob<T> implements Job<T>, Origin {
 
   async #nack(given: NackOptions): Promise<void> {
     checkOptions("job.nack", given, NACK_OPTIONS);
-    const { at: _at, delayMs: _delayMs, reason: givenReason, isUnrecoverable, ...options } = given;
+    const { at: _at, delayMs: _delayMs, reason: givenReason, unrecoverable: isUnrecoverable, ...options } = given;
     const givenMs = delayOf("job.nack", given, this.#client.environment.clock.timeMs());
     const stopped = this.failIfStopped();
     if (stopped !== null || this.isAbandoned) return void (await stopped);

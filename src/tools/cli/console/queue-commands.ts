@@ -1,7 +1,8 @@
 /** Commands that retry, cancel and remove jobs, send them messages, and empty, pause and limit queues. */
 
 import type { JobInfo } from "../../../features/queue/caller/reader.ts";
-import type { JobLimits, JobRateLimit } from "../../../features/queue/records.ts";
+import type { JobLimits } from "../../../features/queue/records.ts";
+import type { RateLimit } from "../../../features/rate-limit/machine.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { type ConsoleCommand, type ConsoleContext, parseInteger } from "./command.ts";
@@ -210,9 +211,9 @@ const removeSchedule: ConsoleCommand = {
 };
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
-function parseRate(text: string): JobRateLimit {
-  const [, max, durationMs] = /^(\d+)\/(\d+)$/.exec(text) ?? [];
-  if (max !== undefined) return { max: Number(max), durationMs: Number(durationMs) };
+function parseRate(text: string): RateLimit {
+  const [, limit, windowMs] = /^(\d+)\/(\d+)$/.exec(text) ?? [];
+  if (limit !== undefined) return { limit: Number(limit), windowMs: Number(windowMs) };
   throw invalidArgument(
     `--rate has to be jobs per milliseconds, such as 100/1000, or none, or default. It is "${text}".`,
   );

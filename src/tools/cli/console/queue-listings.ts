@@ -68,7 +68,7 @@ function periodText(ms: number): string {
 export function limitsText({ concurrency, rateLimit, group }: QueueLimits): string {
   const ofJobs = [
     ...(typeof concurrency === "number" ? [`${concurrency} at a time`] : []),
-    ...(rateLimit ? [`${rateLimit.max} per ${periodText(rateLimit.durationMs)}`] : []),
+    ...(rateLimit ? [`${rateLimit.limit} per ${periodText(rateLimit.windowMs)}`] : []),
   ];
   return [ofJobs.join(", "), group && `each group: ${limitsText(group)}`].filter(Boolean).join("; ");
 }

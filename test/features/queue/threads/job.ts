@@ -29,7 +29,7 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     // Imported here, because the other threads would spend most of their time on loading the client.
     const { connect } = await import("../../../../src/client.ts");
     await using client = await connect({ nodes: [String(from.data)] });
-    for (const data of [1, 2, 3]) await client.queue("mails", { maxItems: 1 }).push(data, { from });
+    for (const data of [1, 2, 3]) await client.queue("mails", { maxJobs: 1 }).push(data, { from });
   },
   /** Adds two children, after two invalid calls. Logs the errors of those calls. */
   async grow(job) {

@@ -22,8 +22,8 @@ export const ballast = defineMachine({
   },
 });
 
-/** The limit that jobs reach first. `maxItems` is an option of the queue. */
-export type Limit = "memory" | "disk" | "maxItems";
+/** The limit that jobs reach first. `maxJobs` is an option of the queue. */
+export type Limit = "memory" | "disk" | "maxJobs";
 
 export const quotaFor = (limit: Limit): number => (limit === "memory" ? QUOTA_BYTES : LARGE_QUOTA_BYTES);
 export const diskBytesFor = (limit: Limit): number | undefined => (limit === "disk" ? DISK_BYTES : undefined);

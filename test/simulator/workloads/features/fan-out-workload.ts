@@ -1,5 +1,5 @@
 /**
- * Jobs that add several times more jobs to another queue than the memory quota, the disk quota or `maxItems` allows.
+ * Jobs that add several times more jobs to another queue than the memory quota, the disk quota or `maxJobs` allows.
  * They have to wait in place. A job that adds to its own full queue has to get an error instead.
  */
 
@@ -18,9 +18,9 @@ const VISIBILITY_TIMEOUT_MS = 2_000;
 const OPTIONS = { defaultJobOptions: { ...REMOVED, attempts: 1_000 } };
 /** A quota then holds about 15 targets. A larger ballast could leave no capacity for the first job of a queue. */
 const BALLAST = 0.78;
-const MAX_ITEMS = 8;
+const MAX_JOBS = 8;
 /** Only the data for the disk quota is large enough to be a payload. */
-const DATA_LENGTHS = { memory: 240, disk: 300, maxItems: 0 };
+const DATA_LENGTHS = { memory: 240, disk: 300, maxJobs: 0 };
 const TARGET_COUNT = 48;
 const MAX_OPEN_SOURCES = 2;
 const FULL_DISK_CHANCE = 0.25;
@@ -51,7 +51,7 @@ export class FanOutWorkload implements FeatureWorkload {
   constructor(context: FeatureContext) {
     this.#context = context;
     this.#starts = new StartCounter(context);
-    this.#limit = context.prng.pick<Limit>(["memory", "disk", "maxItems"]);
+    this.#limit = context.prng.pick<Limit>(["memory", "disk", "maxJobs"]);
     this.faultKinds = context.prng.chance(FULL_DISK_CHANCE) ? ["full-disk"] : [];
     const added = new Set<string>();
     context.transitions.on((_, emitted) => {
@@ -106,7 +106,7 @@ export class FanOutWorkload implements FeatureWorkload {
   async #addSource({ client, prng }: Worker): Promise<void> {
     const options = { name: prng.pick(["push", "pushBulk", "pushBulk", "own queue"]), attempts: 1 + prng.below(2) };
     try {
-      await client.queue(SOURCES, { ...OPTIONS, maxItems: MAX_OPEN_SOURCES }).push(null, options);
+      await client.queue(SOURCES, { ...OPTIONS, maxJobs: MAX_OPEN_SOURCES }).push(null, options);
     } catch (error) {
       if (!isFull(error)) throw error;
     }
@@ -131,7 +131,7 @@ export class FanOutWorkload implements FeatureWorkload {
 
   /** Always throws, because the job itself fills its queue. */
   async #addToOwnQueue({ client }: Worker, job: Job<unknown>): Promise<void> {
-    await client.queue(SOURCES, { ...OPTIONS, maxItems: 1 }).push(null, { from: job });
+    await client.queue(SOURCES, { ...OPTIONS, maxJobs: 1 }).push(null, { from: job });
   }
 
   async #fanOut(worker: Worker, job: Job<unknown>): Promise<void> {
@@ -153,13 +153,13 @@ export class FanOutWorkload implements FeatureWorkload {
     };
     return this.#starts.work(worker, this.#getTargets(worker), run, {
       visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS,
-      concurrency: MAX_ITEMS / 2,
+      concurrency: MAX_JOBS / 2,
       onError: () => {},
     });
   }
 
   #getTargets({ client }: Worker): Queue<string> {
-    return client.queue(TARGETS, { ...OPTIONS, ...(this.#limit === "maxItems" && { maxItems: MAX_ITEMS }) });
+    return client.queue(TARGETS, { ...OPTIONS, ...(this.#limit === "maxJobs" && { maxJobs: MAX_JOBS }) });
   }
 
   #report(detail: string): void {

@@ -403,7 +403,7 @@ class GroupWorkload implements FeatureWorkload {
     const pickLimits = (scale: number): JobLimits => ({
       ...(prng.chance(this.#mix.limitShare) && { concurrency: 1 + prng.below(2 * scale) }),
       ...(prng.chance(this.#mix.limitShare) && {
-        rateLimit: { max: scale + prng.below(3 * scale), durationMs: prng.pick([50, 200, MAX_DURATION_MS]) },
+        rateLimit: { limit: scale + prng.below(3 * scale), windowMs: prng.pick([50, 200, MAX_DURATION_MS]) },
       }),
     });
     if (prng.chance(0.5)) return queue.setLimits({ ...pickLimits(2), group: pickLimits(1) });

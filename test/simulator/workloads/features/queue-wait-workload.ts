@@ -38,8 +38,8 @@ const WAYS_TO_ADD: readonly ((queue: Queue<null>, holdMs: number, worker: Worker
     await queue.setLimits({});
     return id;
   },
-  async (queue, durationMs) => {
-    await Promise.all([queue.setLimits({ rateLimit: { max: 1, durationMs } }), queue.push(null)]);
+  async (queue, windowMs) => {
+    await Promise.all([queue.setLimits({ rateLimit: { limit: 1, windowMs } }), queue.push(null)]);
     return queue.push(null);
   },
 ];

@@ -237,7 +237,7 @@ test("job says why a job is not running", () =>
     await mails.pushBulk(["first", "second"].map((id) => ({ data: "", id, group: "a", ordered: true })));
     assert.equal(await why("first"), NO_WORKER);
     assert.match((await why("second")) ?? "", /^an earlier job of its ordered group, .* has not finished$/);
-    const rateLimit = { max: 1, durationMs: 60_000 };
+    const rateLimit = { limit: 1, windowMs: 60_000 };
     await mails.setLimits({ rateLimit, group: { rateLimit } });
     await mails.take();
     assert.is(await why("first"), undefined);
@@ -299,7 +299,7 @@ test("groups lists the groups of a queue with their limits in pages, and jobs li
   withPrompt(async ({ client, run, json, complete }) => {
     const mails = client.queue("mails");
     assert.is((await run("groups mails")).at(-1), "No groups.");
-    await mails.setLimits({ concurrency: 9, group: { concurrency: 1, rateLimit: { max: 5, durationMs: 60_000 } } });
+    await mails.setLimits({ concurrency: 9, group: { concurrency: 1, rateLimit: { limit: 5, windowMs: 60_000 } } });
     await mails.pushBulk(["a", "b", "b1", "b2", "c", "a"].map((group, i) => ({ data: "", id: i, group })));
     await mails.take();
     assert.equal(withoutSizes(await run("groups mails --limit 2")), [

@@ -4,7 +4,8 @@
  * `limits.ts` are stored, apply to all workers, and hold in every period of their duration.
  */
 
-import type { JobRateLimit, OfJob } from "../../records.ts";
+import type { RateLimit } from "../../../rate-limit/machine.ts";
+import type { OfJob } from "../../records.ts";
 import { openQueue } from "../settle.ts";
 import type { Context, QueueState, State, Throttle } from "../state.ts";
 
@@ -13,7 +14,7 @@ export interface Throttled {
    * The worker's throttle, or null if it has none. The rate limit of the queue replaces it, if the queue has one. A
    * worker that leaves this out also ignores the command `throttle`.
    */
-  readonly throttle?: JobRateLimit | null | undefined;
+  readonly throttle?: RateLimit | null | undefined;
 }
 
 const currentPeriod = ({ row }: QueueState, { elapsedMs }: Context): Throttle | null =>
@@ -24,14 +25,14 @@ export function getThrottledMs(queue: QueueState, request: Throttled, context: C
   const period = currentPeriod(queue, context);
   if (period === null || request.throttle === undefined) return 0;
   // Only the command `throttle` reaches the maximum of Infinity.
-  const max = queue.row.limits.rateLimit ? Number.POSITIVE_INFINITY : request.throttle?.max;
+  const max = queue.row.limits.rateLimit ? Number.POSITIVE_INFINITY : request.throttle?.limit;
   return max !== undefined && period.starts >= max ? period.untilMs - context.elapsedMs : 0;
 }
 
-export function countThrottledStart(queue: QueueState, { throttle: limit }: Throttled, context: Context): void {
-  if (!limit || queue.row.limits.rateLimit) return;
-  const { starts = 0, untilMs = context.elapsedMs + limit.durationMs } = currentPeriod(queue, context) ?? {};
-  queue.update({ throttle: { untilMs, starts: starts + 1, isFull: starts + 1 >= limit.max } });
+export function countThrottledStart(queue: QueueState, { throttle: rate }: Throttled, context: Context): void {
+  if (!rate || queue.row.limits.rateLimit) return;
+  const { starts = 0, untilMs = context.elapsedMs + rate.windowMs } = currentPeriod(queue, context) ?? {};
+  queue.update({ throttle: { untilMs, starts: starts + 1, isFull: starts + 1 >= rate.limit } });
 }
 
 /**

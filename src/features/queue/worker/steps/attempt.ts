@@ -30,7 +30,7 @@ export const hashOf = (request: Request): string =>
 export function runAttempt(
   { job, clock }: { readonly job: StepOwner; readonly clock: Pick<Clock, "setTimer"> },
   step: Step,
-  { run, inContext, timeoutMs = Number.POSITIVE_INFINITY }: RunRequest,
+  { run, inContext, maxRunMs = Number.POSITIVE_INFINITY }: RunRequest,
   around: (run: () => unknown) => unknown,
 ): Promise<Attempted> {
   const call = async (signal: AbortSignal): Promise<Attempted> => {
@@ -41,12 +41,12 @@ export function runAttempt(
       return { error };
     }
   };
-  if (timeoutMs === Number.POSITIVE_INFINITY) return call(job.signal);
+  if (maxRunMs === Number.POSITIVE_INFINITY) return call(job.signal);
   return new Promise((resolve) => {
     const controller = new AbortController();
-    const timer = clock.setTimer(timeoutMs, () => {
-      const remedy = "If it needs more time, raise its `timeoutMs`.";
-      const error = new ConclaveError("TIMEOUT", `${describeCall(step)} was aborted after ${timeoutMs} ms. ${remedy}`);
+    const timer = clock.setTimer(maxRunMs, () => {
+      const remedy = "If it needs more time, raise its `maxRunMs`.";
+      const error = new ConclaveError("TIMEOUT", `${describeCall(step)} was aborted after ${maxRunMs} ms. ${remedy}`);
       resolve({ error, hasTimedOut: true });
       controller.abort(error);
     });

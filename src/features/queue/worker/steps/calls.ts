@@ -12,8 +12,8 @@ import { RECEIVE_OPTIONS, type ReceiveOptions, STEP_OPTIONS, type StepContext, t
 const NEVER = Number.POSITIVE_INFINITY;
 
 /** The arguments of a step, or of an undo. */
-export interface RunRequest extends Omit<StepOptions<unknown>, "timeoutMs"> {
-  readonly timeoutMs?: number | undefined;
+export interface RunRequest extends Omit<StepOptions<unknown>, "maxRunMs"> {
+  readonly maxRunMs?: number | undefined;
   run(context: StepContext): unknown;
   /** Calls a function in the async context of the step's caller. */
   inContext(run: () => unknown): unknown;
@@ -33,11 +33,11 @@ export function toStepRequest(name: string, run: RunRequest["run"], options: Ste
   if (typeof run !== "function")
     throw invalidArgument(`Step "${name}" needs a function, and not its result: job.step("${name}", () => …).`);
   checkOptions(`job.step("${name}")`, options, STEP_OPTIONS);
-  const { attempts = 1, timeoutMs = NEVER } = options;
+  const { attempts = 1, maxRunMs = NEVER } = options;
   if (!(Number.isSafeInteger(attempts) && attempts > 0))
     throw invalidArgument(`\`attempts\` of job.step("${name}") must be a positive integer, not ${attempts}.`);
-  if (!(timeoutMs > 0))
-    throw invalidArgument(`\`timeoutMs\` of job.step("${name}") must be more than 0. For no limit, leave it out.`);
+  if (!(maxRunMs > 0))
+    throw invalidArgument(`\`maxRunMs\` of job.step("${name}") must be more than 0. For no limit, leave it out.`);
   return { ...options, run, inContext: bindContext((inner) => inner()) };
 }
 

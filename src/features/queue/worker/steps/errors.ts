@@ -60,7 +60,7 @@ export const isMisplaced = (step: StepName): Error =>
 export const endsDuringWait = (wait: StepName): Error =>
   invalidArgument(
     `Something other than its job, such as a timer, has ended the function during ${describeCall(wait)}. Move that ` +
-      "into `job.step`. To limit the time, use `job.sleep`, or `timeoutMs` of a step or a receive.",
+      "into `job.step`. To limit the time, use `job.sleep`, `maxRunMs` of a step, or `timeoutMs` of a receive.",
   );
 
 export const endsBeforeReplay = (method: string): Error =>

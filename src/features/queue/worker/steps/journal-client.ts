@@ -7,7 +7,7 @@ import { type Resolvers, withResolvers } from "../../../../platform/runtime/asyn
 import type { Timer } from "../../../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../../../platform/runtime/process/tracing.ts";
 import { delayOf, type When } from "../../../../platform/when.ts";
-import { MAX_BYTES, MAX_ITEMS, MAX_STEPS_PER_COMMAND } from "../../bounds.ts";
+import { MAX_BYTES, MAX_JOBS, MAX_STEPS_PER_COMMAND } from "../../bounds.ts";
 import { decodeData, limitData } from "../../data.ts";
 import type { QueueAccess } from "../../feed.ts";
 import { keyOfStep, type Message, readJournal, type Step, type StoredStep } from "../../journal.ts";
@@ -240,7 +240,7 @@ export class JournalClient implements JournalAccess {
   #countBatch(): number {
     const kindOf = ({ step }: Write): string => {
       if (step?.child === undefined) return "step";
-      const isBounded = step.child.maxItems < MAX_ITEMS || step.child.maxBytes < MAX_BYTES;
+      const isBounded = step.child.maxJobs < MAX_JOBS || step.child.maxBytes < MAX_BYTES;
       return isBounded || this.#indexes.has(keyOfStep(step)) ? keyOfStep(step) : "child";
     };
     let bytes = 0;

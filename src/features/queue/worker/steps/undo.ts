@@ -23,12 +23,12 @@ export async function undoSteps(
   runStep: (name: StepName, request: RunRequest) => Promise<unknown>,
 ): Promise<FailedEnding | null> {
   let failure: FailedEnding | null = null;
-  for (const [step, { undo, inContext, timeoutMs }] of steps.toReversed()) {
+  for (const [step, { undo, inContext, maxRunMs }] of steps.toReversed()) {
     if (undo === undefined) return { error: hasLostUndo(step), isBlocking: true };
     const run = async (context: StepContext): Promise<void> => {
       await undo(guardResult({ ...toStepOutcome(step), ...context, stepIdempotencyKey: toIdempotencyKey(job, step) }));
     };
-    await runStep({ type: "undo", name: step.name, occurrence: step.occurrence }, { run, inContext, timeoutMs }).catch(
+    await runStep({ type: "undo", name: step.name, occurrence: step.occurrence }, { run, inContext, maxRunMs }).catch(
       (cause) => {
         const text = `The undo of ${describeCall(step)} has failed: ${describeThrown(cause)}`;
         failure ??= { error: new UnrecoverableError(text, { cause }) };

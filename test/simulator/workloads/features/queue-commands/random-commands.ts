@@ -43,9 +43,9 @@ const KEYS = ["k", "l"];
 /** The names of steps and of messages. */
 const NAMES = ["m", "n"];
 const CONSUMERS = ["t", "u", "v"];
-const BOUNDS = { maxItems: 40, maxBytes: 100_000 };
+const BOUNDS = { maxJobs: 40, maxBytes: 100_000 };
 const RETENTIONS = [{ count: 0 }, { count: 1 }, { ageMs: 500 }, {}];
-const RATE_LIMIT = { max: 2, durationMs: 300 };
+const RATE_LIMIT = { limit: 2, windowMs: 300 };
 /** The number of most recent attempts, and of most recently added jobs, to which commands refer. */
 const RECENT = 4;
 

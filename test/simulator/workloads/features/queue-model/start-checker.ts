@@ -9,10 +9,10 @@ import type { FeatureContext } from "../feature.ts";
 import { type BegunWork, compareAges, hasAncestorIn } from "./begun-work.ts";
 import { groupOf, identityOf, isInFlow, type ModelJob } from "./model-job.ts";
 
-/** The longest `durationMs` of a rate limit that this can check. */
+/** The longest `windowMs` of a rate limit that this can check. */
 export const MAX_DURATION_MS = 600;
 /**
- * The cluster is allowed to count a start against a rate limit for 1/20 of `durationMs` too long, and for another 1/20
+ * The cluster is allowed to count a start against a rate limit for 1/20 of `windowMs` too long, and for another 1/20
  * after a change of the limit.
  */
 const SLACK_MS = MAX_DURATION_MS / 10;
@@ -184,15 +184,15 @@ export class StartChecker {
 
   #forgetStarts(): void {
     for (const [scope, starts] of this.#starts) {
-      const durationMs = this.limitsOf(scope).rateLimit?.durationMs ?? 0;
-      for (const start of starts) start.isForgotten ||= this.#context.log.elapsedMs - start.atMs >= durationMs;
+      const windowMs = this.limitsOf(scope).rateLimit?.windowMs ?? 0;
+      for (const start of starts) start.isForgotten ||= this.#context.log.elapsedMs - start.atMs >= windowMs;
     }
   }
 
   #hasCapacity(scope: Scope, starts: number): boolean {
     const { concurrency, rateLimit } = this.limitsOf(scope);
     const active = [...this.jobs].filter((job) => job.state === "active" && (scope ?? groupOf(job)) === groupOf(job));
-    return active.length < (concurrency ?? Number.POSITIVE_INFINITY) && (!rateLimit || starts < rateLimit.max);
+    return active.length < (concurrency ?? Number.POSITIVE_INFINITY) && (!rateLimit || starts < rateLimit.limit);
   }
 
   /**
@@ -203,7 +203,7 @@ export class StartChecker {
     if ((this.#pauses.get(scope) ?? -1) >= this.#wakeMs) return false;
     const starts = this.#starts.get(scope) ?? [];
     const nowMs = Math.max(this.#wakeMs, starts.at(-1)?.atMs ?? 0);
-    const sinceMs = nowMs - (this.limitsOf(scope).rateLimit?.durationMs ?? 0) - SLACK_MS;
+    const sinceMs = nowMs - (this.limitsOf(scope).rateLimit?.windowMs ?? 0) - SLACK_MS;
     return this.#hasCapacity(scope, starts.filter(({ atMs }) => atMs >= sinceMs).length);
   }
 
