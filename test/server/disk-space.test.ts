@@ -136,12 +136,12 @@ test.virtual("jobs that never reach a file, or free less than the state takes, c
     await writeSnapshots();
     takeEvents("snapshot-taken");
     for (let i = 0; i < 4; i++) {
-      await client.queue("few").drain();
+      await client.queue("few").drain({ states: ["waiting"] });
       await sleep(1_000);
       await fill(client.queue("few"), 10);
     }
     assert.equal(takeEvents("snapshot-taken"), []);
-    await client.queue("backlog").drain();
+    await client.queue("backlog").drain({ states: ["waiting"] });
     await sleep(3_000);
     assert.is(takeEvents("snapshot-taken").length, 1);
   }),
@@ -153,7 +153,7 @@ async function drainMost(hosts: Nodes, freeBytes: number, isMeasured = true) {
   const { client, diskOf, writeSnapshots } = cluster;
   for (let i = 0; i < 20; i++) await Promise.all([fill(client.queue("scans"), 4), fill(client.queue("mails"), 1)]);
   await writeSnapshots();
-  await client.queue("scans").drain();
+  await client.queue("scans").drain({ states: ["waiting"] });
   diskOf("n1").freeBytes = freeBytes;
   return cluster;
 }
@@ -195,7 +195,8 @@ async function returnLate(hosts: Nodes, newJobs: number) {
   await writeSnapshots([follower]);
   await hosts.stop(follower);
   await fill(client.queue("new"), newJobs);
-  for (let i = 0; i < 10; i++) await fill(client.queue("scans"), 10).then(() => client.queue("scans").drain());
+  for (let i = 0; i < 10; i++)
+    await fill(client.queue("scans"), 10).then(() => client.queue("scans").drain({ states: ["waiting"] }));
   await writeSnapshots([leader]);
   await sleep(2_000);
   diskOf(follower).freeBytes = 20_000; // Deleting the log that it has kept adds about 400 kB.
@@ -230,7 +231,7 @@ for (const remedy of ["its disk has space", "the jobs are drained"]) {
         else
           await client
             .queue("new")
-            .drain()
+            .drain({ states: ["waiting"] })
             .then(() => sleep(15_000));
         await untilCurrent(follower);
       }),

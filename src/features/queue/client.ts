@@ -25,6 +25,7 @@ import { finishOperation } from "./caller/batches.ts";
 import { JOBS, type Release, STARTS_AND_JOBS, type Subject } from "./caller/call-order.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
 import { type FlowNode, type JobInfo, JobReader, type ListedJob, notFound } from "./caller/reader.ts";
+import { checkGroupLimits, checkQueueLimits, toAffectedGroup, toDrainedStates, toRetryFilter } from "./caller/scope.ts";
 import { type QueueEvent, subscribe } from "./caller/subscription.ts";
 import type { StepInfo } from "./caller/timeline.ts";
 import type { QueueClientOptions } from "./context.ts";
@@ -38,7 +39,6 @@ import {
   checkMaxRunMs,
   DELAY_OPTIONS,
   type DelayOptions,
-  DRAIN_OPTIONS,
   type DrainOptions,
   GET_FLOW_OPTIONS,
   GET_GROUPS_OPTIONS,
@@ -48,13 +48,11 @@ import {
   type GetJobsOptions,
   GROUP_OPTIONS,
   type GroupOptions,
-  JOB_LIMITS,
   type JobOptions,
   PAUSE_OPTIONS,
   type PauseOptions,
   type PushBulkOptions,
   type PushOptions,
-  QUEUE_LIMITS,
   QUEUE_OPTIONS,
   type QueueOptions,
   RETRY_ALL_OPTIONS,
@@ -67,7 +65,6 @@ import {
   type TakeOptions,
   toDuration,
   toId,
-  toSelectedGroup,
   toSentOptions,
 } from "./options.ts";
 import type { Queue, Schedule } from "./queue.ts";
@@ -246,7 +243,7 @@ export class WorkQueue<T> implements Queue<T> {
 
   async retryAll(options: RetryAllOptions = {}): Promise<number> {
     checkOptions("queue.retryAll", options, RETRY_ALL_OPTIONS);
-    const filter = { group: toAffectedGroup("queue.retryAll", options), name: options.name, reason: options.reason };
+    const filter = toRetryFilter(options);
     return this.#sweep({ ...filter, action: "retry", states: ["failed"], isSelective: true }, callOptionsOf(options));
   }
 
@@ -298,22 +295,21 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#operate(request, options, () => this.#machine.remove(request, options));
   }
 
-  async drain(given: DrainOptions = {}): Promise<number> {
-    checkOptions("queue.drain", given, DRAIN_OPTIONS);
-    const states = [...new Set(given.states ?? (["waiting", "delayed", "waiting-children"] as const))];
-    return this.#sweep({ action: "drain", group: toAffectedGroup("queue.drain", given), states }, callOptionsOf(given));
+  async drain(options: DrainOptions): Promise<number> {
+    const states = toDrainedStates(options);
+    const group = toAffectedGroup("queue.drain", options);
+    return this.#sweep({ action: "drain", group, states }, callOptionsOf(options));
   }
 
   async setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {
-    checkOptions("queue.setLimits", limits, QUEUE_LIMITS);
     checkOptions("queue.setLimits", options, CALL_OPTIONS);
-    const { concurrency = null, rateLimit = null, group = {} } = limits;
-    return this.#machine.setLimits({ queue: this.name, limits: { concurrency, rateLimit, group } }, options);
+    checkQueueLimits(limits);
+    return this.#machine.setLimits({ queue: this.name, limits }, options);
   }
 
-  async setGroupLimits(group: string | number, limits: JobLimits, options: CallOptions = {}): Promise<void> {
-    checkOptions("queue.setGroupLimits", limits, JOB_LIMITS);
+  async setGroupLimits(group: string | number, limits: JobLimits | null, options: CallOptions = {}): Promise<void> {
     checkOptions("queue.setGroupLimits", options, CALL_OPTIONS);
+    checkGroupLimits(limits);
     return this.#machine.setGroupLimits({ queue: this.name, group: toId(group), limits }, options);
   }
 
@@ -379,14 +375,4 @@ export class WorkQueue<T> implements Queue<T> {
   get #machine(): ClientOf<typeof queues> {
     return this.#client.machine();
   }
-}
-
-/**
- * Converts the option `group` of a call that affects all groups without it.
- *
- * @throws ConclaveError `INVALID_ARGUMENT` for an explicit `undefined`, which a missing variable would give
- */
-function toAffectedGroup(owner: string, options: GroupOptions): string | undefined {
-  if (options.group !== undefined || !("group" in options)) return toSelectedGroup(options.group);
-  throw invalidArgument(`The \`group\` of ${owner} is undefined. To select all groups, leave it out.`);
 }

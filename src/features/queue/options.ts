@@ -15,10 +15,8 @@ import type { DeduplicationOptions } from "./machine/deduplication.ts";
 import {
   type Backoff,
   type DefaultRetention,
-  type JobLimits,
   type JobState,
   type KeepJobs,
-  type QueueLimits,
   type SentOptions,
   withoutUndefined,
 } from "./records.ts";
@@ -364,15 +362,16 @@ export const GROUP_OPTIONS: OptionTypes<GroupOptions> = { ...CALL_OPTIONS, group
 
 /** Options of `drain`. A large queue takes several requests to drain, and `timeoutMs` applies to each request. */
 export interface DrainOptions extends GroupOptions {
-  /** Only jobs in these states. Default: waiting, delayed and waiting-children. */
-  readonly states?: readonly Exclude<JobState, "active">[];
+  /** The states whose jobs are deleted. Jobs that have not started are "waiting", "delayed" or "waiting-children". */
+  readonly states: readonly Exclude<JobState, "active">[];
 }
 
-export const DRAIN_OPTIONS: OptionTypes<DrainOptions> = { ...GROUP_OPTIONS, states: "string[]?" };
+/** `toDrainedStates` rejects options without `states`. */
+export const DRAIN_OPTIONS: OptionTypes<Partial<DrainOptions>> = { ...GROUP_OPTIONS, states: "string[]?" };
 
 /** Options of `retryAll`. Many jobs take several requests, and `timeoutMs` applies to each request. */
 export interface RetryAllOptions extends GroupOptions {
-  /** Retries only the jobs with this name. */
+  /** Retries only the jobs with this name. An explicit `undefined` is rejected, as for `group`. */
   readonly name?: string;
   /** @internal Retries only the jobs whose most recent error matches this text. */
   readonly reason?: string;
@@ -391,9 +390,6 @@ export interface PauseOptions extends GroupOptions {
 }
 
 export const PAUSE_OPTIONS: OptionTypes<PauseOptions> = { ...GROUP_OPTIONS, durationMs: "number?" };
-
-export const JOB_LIMITS: OptionTypes<JobLimits> = { concurrency: "number or null?", rateLimit: "object or null?" };
-export const QUEUE_LIMITS: OptionTypes<QueueLimits> = { ...JOB_LIMITS, group: JOB_LIMITS };
 
 /**
  * Converts an id to a string, so that 7 and "7" are the same id, as they are in BullMQ.

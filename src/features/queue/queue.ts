@@ -238,29 +238,30 @@ export interface Queue<T> {
    */
   remove(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
-   * Empties the queue: calls `remove` for each job that waits or is delayed. Returns the number of removed jobs,
-   * including descendants. Active jobs, unfinished jobs with steps and their children, schedules, and jobs that are added
-   * during the call stay.
+   * Calls `remove` for each job in the given `states`. Returns the number of removed jobs, including descendants. Active
+   * jobs, unfinished jobs with steps and their children, schedules, and jobs that are added during the call stay.
    *
    * A large queue is drained by several commands, and no job starts between them. The cluster finishes a drain that
    * has begun, even if this call fails or its process ends.
-   */
-  drain(options?: DrainOptions): Promise<number>;
-  /**
-   * Sets the limits of the whole queue, and the default limits of each group. The call replaces all limits of the
-   * previous call, so `{}` removes them. The cluster stores the limits, and applies them to all workers together.
-   * Active jobs continue.
    *
-   * @throws ConclaveError `INVALID_ARGUMENT`
+   * @throws ConclaveError `INVALID_ARGUMENT` without `states`
+   */
+  drain(options: DrainOptions): Promise<number>;
+  /**
+   * Changes the limits of the whole queue, and the default limits of each group. A limit that the call leaves out stays,
+   * and null removes a limit. The cluster stores the limits, and applies them to all workers together. Active jobs
+   * continue.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`, also if the call names no limit
    */
   setLimits(limits: QueueLimits, options?: CallOptions): Promise<void>;
   /**
-   * Overrides the default group limits of `setLimits` for one group. A limit of null means that the group has no such
-   * limit. `{}` returns the group to the defaults.
+   * Overrides the default group limits of `setLimits` for one group. A limit that the call leaves out stays, and a limit
+   * of null means that the group has no such limit. Null in place of `limits` returns the group to the defaults.
    *
-   * @throws ConclaveError `INVALID_ARGUMENT`, `QUOTA_EXCEEDED`
+   * @throws ConclaveError `INVALID_ARGUMENT`, also if the call names no limit; `QUOTA_EXCEEDED`
    */
-  setGroupLimits(group: string | number, limits: JobLimits, options?: CallOptions): Promise<void>;
+  setGroupLimits(group: string | number, limits: JobLimits | null, options?: CallOptions): Promise<void>;
   /** Returns the limits that `setLimits` has set. For the limits of single groups, use `getGroups`. */
   getLimits(options?: ReadOptions): Promise<QueueLimits>;
   /**

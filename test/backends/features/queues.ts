@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { Job, Queue, QueueEvent } from "../../../src/index.ts";
+import { UNSTARTED } from "../../support/job-states.ts";
 import { codeOf } from "../../support/network.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { type Feature, notSupported } from "../feature.ts";
@@ -224,8 +225,8 @@ export const queues: Feature = {
         { data: "other", group: "b" },
         { data: "parent", children: [{ data: "child", queue: "other" }] },
       ]);
-      assert.is(await queue.drain({ group: "a" }), 2);
-      assert.is(await queue.drain(), 3);
+      assert.is(await queue.drain({ group: "a", states: UNSTARTED }), 2);
+      assert.is(await queue.drain({ states: UNSTARTED }), 3);
       assert.equal(await queue.getJobCounts(), { ...NO_JOBS, active: 1 });
       assert.equal(await a.queue("other").getJobCounts(), NO_JOBS);
       await active.ack();
@@ -370,7 +371,7 @@ export const queueGroups: Feature = {
       const next = b.queue("work").take();
       await whenWaiting(queue, 1);
       assert.is(await waitingFor(queue, "a3"), "group-rate-limit");
-      await queue.setGroupLimits("a", {});
+      await queue.setGroupLimits("a", null);
       assert.equal([(await next).id, (await next).attempt], ["a3", 1]);
     });
 

@@ -10,6 +10,7 @@ import { outcomeOf } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { collectWarnings } from "../../support/warnings.ts";
+import { WITHOUT_LIMITS } from "./test-queues.ts";
 
 const test = virtualSuite("queue: capacity");
 
@@ -199,7 +200,7 @@ for (const { name, groups, limits } of BACKLOGS) {
       await using cluster = await start();
       for (const queue of ["parents", "children"]) collectWarnings(queue);
       const parents = cluster.client.queue("parents", ONE_ATTEMPT);
-      await parents.setLimits(limits);
+      await parents.setLimits({ ...WITHOUT_LIMITS, ...limits });
       const push = (i: number) => parents.push("x".repeat(40_000), { name: "parent", group: i % groups });
       let [count, starts, done] = [0, 0, 0];
       while ((await outcomeOf(push(count))) === "done") count++;
@@ -361,7 +362,7 @@ test("a cancelled job adds none of the jobs that wait for their turn, although c
   });
   const id = await queue.push(0);
   await sleep(LONG_MS);
-  await Promise.all([queue.cancel(id), other.drain()]);
+  await Promise.all([queue.cancel(id), other.drain({ states: ["waiting"] })]);
   assert.equal(await Promise.all(calls), ["done", "ABORTED", "ABORTED", "ABORTED"]);
 });
 
@@ -388,7 +389,7 @@ test("while a pushBulk waits for capacity, the same client can still read and dr
   );
   const id = await queue.push(0);
   await eventually("the wait", () => warnings.length > 0);
-  assert.equal([(await other.getJob("a"))?.state, await other.drain()], ["waiting", 1]);
+  assert.equal([(await other.getJob("a"))?.state, await other.drain({ states: ["waiting"] })], ["waiting", 1]);
   assert.equal(await queue.result(id), ["a", "b"]);
 });
 

@@ -8,6 +8,7 @@ import { type QueueChange, TRANSITIONS } from "../../../src/features/queue/trans
 import type { Queue, QueueEvent } from "../../../src/index.ts";
 import { MIN_QUOTA_BYTES } from "../../../src/platform/limits.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
+import { UNSTARTED } from "../../support/job-states.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -104,7 +105,7 @@ test("a subscriber that was away for too long learns of the gap before its next 
   await (await near.queue("q").take()).ack({ result: 7 });
   for (let round = 0; round < 2; round++) {
     await near.queue("busy").pushBulk(numbers(500).map(({ data }) => ({ data, id: `${data}`.padEnd(400) })));
-    await near.queue("busy").drain();
+    await near.queue("busy").drain({ states: UNSTARTED });
   }
   cluster.heal();
   assert.is(await result, 7);

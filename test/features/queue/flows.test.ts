@@ -4,6 +4,7 @@ import * as assert from "uvu/assert";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { ChildJob, Client, FlowNode, Job, Queue } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
+import { UNSTARTED } from "../../support/job-states.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -123,7 +124,7 @@ test("a child that is removed, drained or has lost its workers fails its parent"
   withQueues(async (top, parts, client) => {
     const ends = {
       removed: () => parts.remove("removed"),
-      drained: () => parts.drain(),
+      drained: () => parts.drain({ states: UNSTARTED }),
       stalled: () => client.queue("parts", { defaultJobOptions: { attempts: 1 } }).take({ visibilityTimeoutMs: 100 }),
     };
     for (const [id, end] of Object.entries(ends)) {
@@ -150,14 +151,14 @@ test("a child is not retried if an ancestor is no longer kept, unless the flow h
 test("removing a parent removes the descendants that have not started, and drain leaves no parent failed", () =>
   withQueues(async (top, parts) => {
     const children = [child("a", { queue: parts }), child("m", { children: [child("b", { queue: parts })] })];
-    for (const remove of [() => top.remove("p"), () => top.drain()]) {
+    for (const remove of [() => top.remove("p"), () => top.drain({ states: UNSTARTED })]) {
       await top.push(0, { id: "p", children });
       const active = await take(parts, "a");
       await remove();
       await top.push(0, { id: "p", children: [child("other", { delayMs: 1e6 })] });
       await active.ack();
       assert.is(await treeOf(top, "p"), "p waiting-children (other delayed)");
-      await top.drain();
+      await top.drain({ states: UNSTARTED });
       assert.equal([await countOpenJobs(top, parts), (await top.getJobCounts()).failed], [0, 0]);
     }
   }));

@@ -6,6 +6,7 @@ import * as assert from "uvu/assert";
 import type { AssignedJob } from "../../../src/features/queue/protocol.ts";
 import type { JobLimits, QueueLimits } from "../../../src/features/queue/records.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
+import { UNSTARTED } from "../../support/job-states.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
 import { EMPTY, TestQueues, VISIBILITY_TIMEOUT_MS, WITHOUT_LIMITS } from "./test-queues.ts";
@@ -19,10 +20,10 @@ class Groups extends TestQueues {
   }
 
   setLimits(limits: QueueLimits): void {
-    this.command("setLimits", { queue: "q", limits: { ...WITHOUT_LIMITS, ...limits } });
+    this.command("setLimits", { queue: "q", limits });
   }
 
-  setGroupLimits(group: string, limits: JobLimits): void {
+  setGroupLimits(group: string, limits: JobLimits | null): void {
     this.command("setGroupLimits", { queue: "q", group, limits });
   }
 }
@@ -81,8 +82,8 @@ test("a group has the default limits except for its own, and jobs without a grou
     ["a2", "b3", "d1", "-4"].map((id) => machine.job(id)?.waitingFor),
     ["group-concurrency", "group-rate-limit", "group-concurrency", "queue-concurrency"],
   );
-  machine.setGroupLimits("d", {});
-  machine.setLimits({});
+  machine.setGroupLimits("d", null);
+  machine.setLimits(WITHOUT_LIMITS);
   assert.is(idsOf(machine.takeAll()), "-4 d1 a2 b3");
 });
 
@@ -131,7 +132,7 @@ test("limits that change apply at once to more groups than one command updates",
   machine.advance(0);
   assert.is(machine.take("idle"), null);
   assert.is(machine.offeredJobs(), 0);
-  machine.setLimits({});
+  machine.setLimits(WITHOUT_LIMITS);
   machine.advance(0);
   assert.equal([machine.offeredJobs(), machine.runAll().length], [groups.length, groups.length]);
 });
@@ -219,8 +220,8 @@ test.virtual("groups and their jobs are listed in pages, and drain removes only 
   const [delayed] = await queue.getJobs({ state: "delayed" });
   assert.equal(await queue.getJobs({ state: "delayed", after: `${delayed?.cursor}` }), []);
   assert.is((await queue.getJobs({ state: "waiting", group: 1, limit: Number.POSITIVE_INFINITY })).length, 1_000);
-  assert.is(await queue.drain({ group: 1 }), 1_000);
-  const [removed, late] = await Promise.all([queue.drain(), queue.push(5)]);
+  assert.is(await queue.drain({ group: 1, states: UNSTARTED }), 1_000);
+  const [removed, late] = await Promise.all([queue.drain({ states: UNSTARTED }), queue.push(5)]);
   assert.equal(
     [removed, (await queue.getJob(late))?.state, (await queue.getSchedules()).length],
     [2_000, "waiting", 1],
@@ -230,13 +231,50 @@ test.virtual("groups and their jobs are listed in pages, and drain removes only 
   assert.equal(await queue.getLimits(), { group: { concurrency: 1 } });
   const invalid = [
     queue.drain({ states: ["active" as never] }),
-    queue.drain({ group: undefined as never }),
+    queue.drain({ group: undefined as never, states: UNSTARTED }),
     queue.setLimits({ concurrency: -1 }),
     queue.setLimits({ rateLimit: { max: 5, duration: 1_000 } as never }),
-    queue.setGroupLimits("", {}),
+    queue.setGroupLimits("", null),
     queue.push(0, { group: "" }),
   ];
   assert.equal(await Promise.all(invalid.map(codeOf)), Array(6).fill("INVALID_ARGUMENT"));
+});
+
+test.virtual("a call changes only the limits that it names, also if two clients call at the same time", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const [web, worker] = [cluster.client.queue("mails"), (await cluster.connect()).queue("mails")];
+  const rateLimit = { limit: 10, windowMs: 60_000 };
+  const ownLimits = async () => (await web.getGroups()).map((group) => group.ownLimits);
+  await Promise.all([
+    web.setLimits({ rateLimit, group: { concurrency: 2 } }),
+    worker.setLimits({ concurrency: 5, group: { rateLimit } }),
+    web.setGroupLimits("a", { rateLimit: null }),
+    worker.setGroupLimits("a", { concurrency: 7 }),
+  ]);
+  assert.equal(await web.getLimits(), { concurrency: 5, rateLimit, group: { concurrency: 2, rateLimit } });
+  assert.equal(await ownLimits(), [{ concurrency: 7, rateLimit: null }]);
+  await web.setLimits({ concurrency: undefined, rateLimit: null, group: { concurrency: null } });
+  assert.equal(await web.getLimits(), { concurrency: 5, group: { rateLimit } });
+  await web.setGroupLimits("a", null);
+  assert.equal(await ownLimits(), []);
+});
+
+test.virtual("a call that does not name what it changes is rejected with a remedy", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue("mails");
+  for (const [call, message] of [
+    [() => queue.setLimits({}), /names no limit.*concurrency: null/],
+    [() => queue.setLimits({ concurrency: undefined, group: {} }), /names no limit/],
+    [() => queue.setLimits({ group: { rateLimit: { max: 1, windowMs: 1 } as never } }), /Did you mean "limit"/],
+    [() => queue.setGroupLimits("a", {}), /setGroupLimits\(group, null\)/],
+    [() => queue.setGroupLimits("a", undefined as never), /must be an object/],
+    [() => queue.drain(undefined as never), /needs their states/],
+    [() => queue.drain({ group: "a" } as never), /needs their states/],
+    [() => queue.drain({ states: [] }), /needs their states/],
+    [() => queue.retryAll({ name: undefined as never }), /To select all names, leave it out/],
+  ] as const) {
+    assert.match(await call().then(String, String), message);
+  }
 });
 
 test.run();

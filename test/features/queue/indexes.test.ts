@@ -239,7 +239,7 @@ test("a machine that restarts after each command equals one that does not, and b
         assert.equal(viewOf(restarted), viewOf(machine));
       }
       machine.command("setLimits", { queue: "q", limits: WITHOUT_LIMITS });
-      for (const group of ["x", "y"]) machine.command("setGroupLimits", { queue: "q", group, limits: {} });
+      for (const group of ["x", "y"]) machine.command("setGroupLimits", { queue: "q", group, limits: null });
       // A blocked job has a back-off, and a job that fails has to wait for its children.
       for (let round = 0; round < 5; round++) {
         machine.advance(600_000);

@@ -3,6 +3,7 @@
 import * as assert from "uvu/assert";
 import type { ChildJob, Client, Job, Queue } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
+import { UNSTARTED } from "../../support/job-states.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -112,7 +113,7 @@ test("`cancel`, `remove` and `drain` of a parent reach the children that it has 
     for (const [end, state] of [
       [() => queue.cancel("p"), "failed"],
       [() => queue.remove("p"), "none"],
-      [() => queue.drain(), "none"],
+      [() => queue.drain({ states: UNSTARTED }), "none"],
     ] as const) {
       await grow(queue, [child("a", { queue: other })]);
       await (await take(other, "a")).waitForChildren([child("b")]);

@@ -6,6 +6,7 @@ import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { OperationStatus, RemovalScope } from "../../../src/features/queue/machine/operation-records.ts";
 import { State } from "../../../src/features/queue/machine/state.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
+import { UNSTARTED } from "../../support/job-states.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
 import { DEFAULTS, EMPTY, LIMITS, TestQueues } from "./test-queues.ts";
@@ -115,7 +116,7 @@ test.virtual.slow(
     assert.is((await queue.getFlow("p"))?.children.flatMap(({ children }) => children).length, 3_000);
     assert.equal([await queue.cancel("p"), (await queue.getJobCounts()).failed], [true, 3_011]);
     assert.equal([await queue.retry("p"), (await queue.getJobCounts()).failed], [true, 0]);
-    assert.is(await queue.drain(), 3_011);
+    assert.is(await queue.drain({ states: UNSTARTED }), 3_011);
   },
 );
 

@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { testCluster } from "../../../src/tools/testing/index.ts";
+import { UNSTARTED } from "../../support/job-states.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
 import { TestQueues } from "./test-queues.ts";
@@ -154,7 +155,7 @@ test.virtual(
       waiting.map(({ data }) => data),
       [...Array(1_700).keys(), 1_701],
     );
-    await Promise.all([queue.drain(), queue.push(-1, { id: 1_699 })]);
+    await Promise.all([queue.drain({ states: UNSTARTED }), queue.push(-1, { id: 1_699 })]);
     assert.is((await queue.getJob(1_699))?.data, -1, "a push after a drain is not a duplicate of a drained job");
   },
 );
@@ -183,7 +184,7 @@ test.virtual("calls do not wait for a pushBulk or a drain that they do not depen
   await Promise.all([queue.cancel(id), codeOf(queue.result(id))]);
   assert.ok((await queue.getJobCounts()).waiting < 2_500);
   await bulk;
-  const [draining, pushing] = [queue.drain(), queue.push(-1)];
+  const [draining, pushing] = [queue.drain({ states: UNSTARTED }), queue.push(-1)];
   assert.is(await Promise.race([draining, pushing]), await pushing);
   assert.equal([await draining, (await queue.getJobCounts()).waiting], [2_500, 1]);
 });

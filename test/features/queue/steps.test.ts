@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { type Job, UnrecoverableError } from "../../../src/index.ts";
+import { UNSTARTED } from "../../support/job-states.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -398,7 +399,7 @@ test("a full quota only delays the result of a step, also beyond `maxRunMs`", ()
       await start(run, { maxRunMs: 10_000 });
       await sleep(60_000);
       assert.equal([(await queue.getJob("a"))?.state, (await timeline()).length < 2_000], ["active", true]);
-      await ballast.drain();
+      await ballast.drain({ states: UNSTARTED });
       await queue.result("a");
       assert.is(ran.length, 2_000);
     },
@@ -476,7 +477,7 @@ test("`drain` keeps the jobs that have steps, and the children that they wait fo
     await start((job) => (job.id === "a" ? job.child("later", { data: null, delayMs: 60_000 }) : "result"));
     await waitsIn("later");
     await queue.push(null, { delayMs: DAY });
-    assert.equal([await queue.drain(), await queue.result("a")], [1, "result"]);
+    assert.equal([await queue.drain({ states: UNSTARTED }), await queue.result("a")], [1, "result"]);
   }));
 
 test("a journal is deleted with its job, and a job with steps is not replaced by deduplication", () =>

@@ -17,7 +17,7 @@ export const VISIBILITY_TIMEOUT_MS = 1_000;
 export const TAKE_OPTIONS = { first: 0, count: 1, visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS, defaultAttempts: 2 };
 export const DEFAULTS = { retention: DEFAULT_RETENTION };
 export const LIMITS = { maxJobs: 1_000, maxBytes: 1_000_000 };
-export const WITHOUT_LIMITS = { concurrency: null, rateLimit: null, group: {} };
+export const WITHOUT_LIMITS = { concurrency: null, rateLimit: null, group: { concurrency: null, rateLimit: null } };
 
 /** The machine, with methods for commands on the queue "q". */
 export class TestQueues extends TestMachine<typeof queues.commands, typeof queues.queries> {

@@ -70,6 +70,8 @@ export const QUEUE_SCRIPTS: Scripts = {
     });
     call("setGroupLimits", { queue: "a", group: "x", limits: { concurrency: 1 } });
     await work(log, prng, "a", 90);
+    call("setLimits", { queue: "a", limits: { rateLimit: null, group: { concurrency: 2 } } });
+    for (const limits of [{ rateLimit: null }, null]) call("setGroupLimits", { queue: "a", group: "x", limits });
     await work(log, prng, "b", 50);
     log.setQuota(log.state.stateBytes / 2);
     await work(log, prng, "b", 40);

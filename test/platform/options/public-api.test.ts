@@ -133,9 +133,9 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Queue.getGroups(options)": (o) => queue.getGroups(o),
     "Queue.drain(options)": (o) => queue.drain(o),
     "Queue.setLimits(limits)": (o) => queue.setLimits(o),
-    "Queue.setLimits(options)": (o) => queue.setLimits({}, o),
-    "Queue.setGroupLimits(limits)": (o) => queue.setGroupLimits("a", o),
-    "Queue.setGroupLimits(options)": (o) => queue.setGroupLimits("a", {}, o),
+    "Queue.setLimits(options)": (o) => queue.setLimits({ concurrency: 1 }, o),
+    "Queue.setGroupLimits(limits)": (o) => queue.setGroupLimits("a", o ?? 1), // Null is valid here.
+    "Queue.setGroupLimits(options)": (o) => queue.setGroupLimits("a", null, o),
     "Queue.getLimits(options)": (o) => queue.getLimits(o),
     "Queue.pause(options)": (o) => queue.pause(o),
     "Queue.resume(options)": (o) => queue.resume(o),

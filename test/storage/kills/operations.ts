@@ -176,7 +176,7 @@ export const OPERATIONS = {
       await trial.addJobs(2, trial.node("n2"));
       const { client } = trial.node("n2");
       for (let i = 0; i < 4; i++) await client.queue("other").push("x".repeat(12_000), { id: "same" });
-      await client.queue("other").drain();
+      await client.queue("other").drain({ states: ["waiting"] });
     },
     run: (trial) => catchUp(trial).then(() => trial.addJobs(1)),
   },

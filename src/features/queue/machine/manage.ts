@@ -6,6 +6,7 @@ import {
   createdAtOf,
   isFinished,
   type JobLimits,
+  namesLimit,
   type OfJob,
   type QueueLimits,
   stateOf,
@@ -76,32 +77,36 @@ export const manageCommands = {
 
   resume: (state: State, request: OfGroup, context: Context): void => changePause(state, request, () => null, context),
 
-  /**
-   * Changes the limits of a queue. A limit that the request leaves out stays, and null removes it. `group` replaces all
-   * default limits of the groups.
-   */
+  /** Changes the limits of a queue, and the defaults of its groups. A limit that is left out stays, and null removes it. */
   setLimits(state: State, request: OfQueue & { readonly limits: QueueLimits }, context: Context): void {
     const queue = openQueue(state, request.queue);
     const { row } = queue;
-    const { group = {}, ...own } = { ...row.limits, ...withoutUndefined(request.limits) };
-    const limits = { ...toStoredLimits(own), group: toStoredLimits(group) };
+    const group = toStoredLimits(changeLimits(row.limits.group, request.limits.group));
+    const limits = { ...toStoredLimits(changeLimits(row.limits, request.limits)), group };
     const hasChanged = JSON.stringify(limits.group) !== JSON.stringify(row.limits.group);
     const starts = recentStarts(row.starts, limits, context.elapsedMs);
     queue.update({ limits, starts, staleAfter: hasChanged ? "" : row.staleAfter });
     updateStaleGroups(queue, context);
   },
 
-  /** Replaces the limits with which one group overrides the defaults. */
+  /** Changes the limits with which one group overrides the defaults. With null, the group overrides none. */
   setGroupLimits(
     state: State,
-    { queue: name, group, limits }: OfQueue & { readonly group: string; readonly limits: JobLimits },
+    { queue: name, group, limits }: OfQueue & { readonly group: string; readonly limits: JobLimits | null },
     context: Context,
   ): void {
     const queue = openQueue(state, name);
-    const hasOwn = limits.concurrency !== undefined || limits.rateLimit !== undefined;
-    updateGroup(queue, { ...groupRow(queue, group), limits: hasOwn ? limits : null }, context);
+    const row = groupRow(queue, group);
+    const own = limits === null ? {} : changeLimits(row.limits, limits);
+    updateGroup(queue, { ...row, limits: namesLimit(own) ? own : null }, context);
   },
 };
+
+/** Replaces the limits that `changes` names. */
+function changeLimits(old: JobLimits | null | undefined, changes: JobLimits = {}): JobLimits {
+  const { concurrency = old?.concurrency, rateLimit = old?.rateLimit } = changes;
+  return withoutUndefined({ concurrency, rateLimit });
+}
 
 /** Drops the limits that are null or undefined. Returns undefined if no limit is left. */
 function toStoredLimits({ concurrency, rateLimit }: JobLimits): JobLimits | undefined {

@@ -1,7 +1,7 @@
 /** Commands that retry, cancel and remove jobs, send them messages, and empty, pause and limit queues. */
 
 import type { JobInfo } from "../../../features/queue/caller/reader.ts";
-import type { JobLimits } from "../../../features/queue/records.ts";
+import { type JobLimits, namesLimit } from "../../../features/queue/records.ts";
 import type { RateLimit } from "../../../features/rate-limit/machine.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
@@ -169,23 +169,19 @@ const KEPT_BY_DRAIN = "The next job of a schedule stays, and so do jobs that hav
 const drainQueue: ConsoleCommand = {
   name: "drain-queue",
   aliases: ["empty-queue"],
-  usage: "drain-queue QUEUE [STATE] [--group ID]",
-  help: "delete the waiting and delayed jobs, or all in STATE, except unfinished workflows",
-  words: [1, 2],
+  usage: "drain-queue QUEUE STATE... [--group ID]",
+  help: "delete the jobs in these states, except unfinished workflows",
+  words: [2, 1 + REMOVABLE_STATES.length],
   options: GROUP_OPTION,
-  complete: async (words, context) => (words.length === 2 ? REMOVABLE_STATES : completeQueue(words, context)),
-  run: async ({ words: [queue = "", text], options }, context) => {
+  complete: async (words, context) => (words.length >= 2 ? REMOVABLE_STATES : completeQueue(words, context)),
+  run: async ({ words: [queue = "", ...texts], options }, context) => {
     const { client, signal, print } = context;
     const group = options.get("--group");
-    const state = text === undefined ? undefined : parseState(text, REMOVABLE_STATES, "Active jobs can't be removed.");
-    const removed = await client.queue(queue).drain({
-      ...(state !== undefined && { states: [state] }),
-      ...(group !== undefined && { group }),
-      signal,
-    });
+    const states = texts.map((text) => parseState(text, REMOVABLE_STATES, "Active jobs can't be removed."));
+    const removed = await client.queue(queue).drain({ states, ...(group !== undefined && { group }), signal });
     const { counts } =
       (group === undefined ? await readQueue(queue, context) : await readGroup(queue, group, context)) ?? {};
-    const drained = OPEN_STATES.filter((one) => one !== "active" && one === (state ?? one));
+    const drained = OPEN_STATES.filter((one) => one !== "active" && states.includes(one));
     const left = drained.reduce((sum, one) => sum + (counts?.[one] ?? 0), 0);
     const rest = left === 0 ? "" : `, and left ${left}. ${KEPT_BY_DRAIN}`;
     print(onOneLine(`removed ${jobsText(removed)} of ${nameOfJobs(queue, group)}${rest}`));
@@ -233,6 +229,22 @@ function parseLimits(options: ReadonlyMap<string, string>): JobLimits {
   };
 }
 
+const hasDefault = (changed: JobLimits): boolean => Object.values(changed).includes(undefined);
+
+async function changeGroupLimits(
+  name: string,
+  group: string,
+  changed: JobLimits,
+  context: ConsoleContext,
+): Promise<void> {
+  const { client, signal } = context;
+  const setLimits = (limits: JobLimits | null) => client.queue(name).setGroupLimits(group, limits, { signal });
+  if (!hasDefault(changed)) return setLimits(changed);
+  // A group returns to the defaults only as a whole, so this sets its other limit again in the same batch of commands.
+  const kept = { ...(await readGroup(name, group, context))?.ownLimits, ...changed };
+  await Promise.all([setLimits(null), namesLimit(kept) && setLimits(kept)]);
+}
+
 const limitQueue: ConsoleCommand = {
   name: "limit-queue",
   usage: "limit-queue QUEUE [--group ID | --each-group] [--concurrency N] [--rate N/MS]",
@@ -245,18 +257,11 @@ const limitQueue: ConsoleCommand = {
     const [queue, group, changed] = [client.queue(name), options.get("--group"), parseLimits(options)];
     const isForEach = options.has("--each-group");
     if (group !== undefined && isForEach) throw invalidArgument("Give either --group or --each-group.");
-    let limits = await queue.getLimits({ signal });
-    if (group === undefined) {
-      await queue.setLimits(
-        { ...limits, ...(isForEach ? { group: { ...limits.group, ...changed } } : changed) },
-        { signal },
-      );
-      limits = await queue.getLimits({ signal });
-    } else {
-      const own = (await readGroup(name, group, context))?.ownLimits;
-      await queue.setGroupLimits(group, { ...own, ...changed }, { signal });
-      limits = (await readGroup(name, group, context))?.limits ?? limits.group ?? {};
-    }
+    if (group !== undefined) await changeGroupLimits(name, group, changed, context);
+    else if (hasDefault(changed)) throw invalidArgument('Only --group has a default. To lift a limit, give "none".');
+    else await queue.setLimits(isForEach ? { group: changed } : changed, { signal });
+    const all = await queue.getLimits({ signal });
+    const limits = group === undefined ? all : ((await readGroup(name, group, context))?.limits ?? all.group ?? {});
     print(onOneLine(`limits of ${nameOfJobs(name, group)}: ${limitsText(limits) || "none"}`));
     return { queue: name, limits };
   },

@@ -91,7 +91,7 @@ function emptyButtons(queue: string, counts: GroupInfo["counts"], group?: string
       `All of its jobs that wait or are delayed are deleted. There are ${count} now. Active and finished jobs stay, ` +
       "and so do jobs that have started steps, and their children. " +
       `${FLOW_CONSEQUENCE} This can't be undone.`,
-    command: commandOf("drain-queue", [queue], { "--group": group }),
+    command: commandOf("drain-queue", [queue, "waiting", "delayed", "waiting-children"], { "--group": group }),
   };
   return count === 0 ? [] : [button];
 }

@@ -15,6 +15,7 @@ import {
   textOf,
 } from "./feature.ts";
 import { MAX_CHANGES } from "./programs.ts";
+import { WITHOUT_LIMITS } from "./queue-commands/random-commands.ts";
 import { QueueModel } from "./queue-model/model.ts";
 import type { ModelJob } from "./queue-model/model-job.ts";
 import { Shortage } from "./queue-model/shortage.ts";
@@ -188,10 +189,10 @@ class GroupWorkload implements FeatureWorkload {
     this.#lastWorkers ??= this.#startWorkers(worker, run, MAX_CONCURRENCY);
     for (const [name, checker] of this.#model.queues) {
       if (checker.needsResume(null)) await getQueue(worker, name).resume();
-      if (checker.limitsOf("any group").concurrency === 0) await getQueue(worker, name).setLimits({});
+      if (checker.limitsOf("any group").concurrency === 0) await getQueue(worker, name).setLimits(WITHOUT_LIMITS);
       for (const group of GROUPS) {
         if (checker.needsResume(group)) await getQueue(worker, name).resume({ group });
-        if (checker.limitsOf(group).concurrency === 0) await getQueue(worker, name).setGroupLimits(group, {});
+        if (checker.limitsOf(group).concurrency === 0) await getQueue(worker, name).setGroupLimits(group, null);
       }
     }
     const [job] = [...this.#model.queues.values()].flatMap(({ jobs }) => [...jobs]);
@@ -212,14 +213,14 @@ class GroupWorkload implements FeatureWorkload {
     // Events carry results too, so this replaces all changes that the cluster keeps.
     const other = getQueue(worker, "other changes");
     await Promise.all(Array.from({ length: MAX_CHANGES }, () => other.push(null)));
-    await other.drain();
+    await other.drain({ states: ["waiting"] });
     this.#context.log.on("queues", (event, machine) => {
       if (event.type !== "command" || event.name !== "setLimits") return;
       if (!Array.from(machine.snapshot(), textOf).join("").includes(this.#resultPrefix)) return;
       this.#context.report("resources-released", "the state has the result of a job, although all were removed");
     });
     for (const queue of this.#mix.queues.map((name) => getQueue(worker, name))) {
-      await Promise.all([queue.setLimits({}), ...GROUPS.map((group) => queue.setGroupLimits(group, {}))]);
+      await Promise.all([queue.setLimits(WITHOUT_LIMITS), ...GROUPS.map((group) => queue.setGroupLimits(group, null))]);
     }
     // The timer of a queue might still apply the new limits.
     while (this.#mix.queues.some((name) => this.#context.log.timers.delayOf(`queues:queue ${name}`) === 0))
@@ -377,7 +378,7 @@ class GroupWorkload implements FeatureWorkload {
     for (let i = 0; i < SIMILAR_JOBS; i++) await queue.push(null, { group });
     const take = async () => (await queue.take({ ...OPTIONS, signal: abortAfter(worker, MAX_DELAY_MS) })).ack();
     const stopped = queue.setLimits({ group: { concurrency: 0 } });
-    await Promise.all([stopped.finally(() => queue.setLimits({})), take()]);
+    await Promise.all([stopped.finally(() => queue.setLimits({ group: { concurrency: null } })), take()]);
   }
 
   async #pause({ prng, sleep }: Worker, queue: Queue<unknown>): Promise<void> {
@@ -400,15 +401,16 @@ class GroupWorkload implements FeatureWorkload {
   }
 
   #setLimits(prng: Prng, queue: Queue<unknown>): Promise<void> {
-    const pickLimits = (scale: number): JobLimits => ({
-      ...(prng.chance(this.#mix.limitShare) && { concurrency: 1 + prng.below(2 * scale) }),
-      ...(prng.chance(this.#mix.limitShare) && {
-        rateLimit: { limit: scale + prng.below(3 * scale), windowMs: prng.pick([50, 200, MAX_DURATION_MS]) },
-      }),
-    });
-    if (prng.chance(0.5)) return queue.setLimits({ ...pickLimits(2), group: pickLimits(1) });
-    const special = prng.pick([{ concurrency: 0 }, { concurrency: null }, { rateLimit: null }, {}]);
-    return queue.setGroupLimits(prng.pick(GROUPS), prng.chance(0.4) ? special : pickLimits(1));
+    const pickLimits = (scale: number): JobLimits => {
+      const pickLimit = <Limit>(limit: Limit): Limit | null => (prng.chance(this.#mix.limitShare) ? limit : null);
+      const concurrency = pickLimit(1 + prng.below(2 * scale));
+      const windowMs = prng.pick([50, 200, MAX_DURATION_MS]);
+      const rateLimit = pickLimit({ limit: scale + prng.below(3 * scale), windowMs });
+      return prng.pick([{ concurrency }, { rateLimit }, { concurrency, rateLimit }]);
+    };
+    const [own, group] = [pickLimits(2), pickLimits(1)];
+    if (prng.chance(0.5)) return queue.setLimits(prng.pick([own, { group }, { ...own, group }]));
+    return queue.setGroupLimits(prng.pick(GROUPS), prng.chance(0.4) ? prng.pick([{ concurrency: 0 }, null]) : group);
   }
 
   #pickJob(prng: Prng, isWanted: (job: ModelJob) => boolean): ModelJob | undefined {

@@ -3,6 +3,7 @@
 import { type Job, type JobInfo, type Queue, UnrecoverableError } from "../../../../src/client.ts";
 import { MAX_BULK_SIZE } from "../../../../src/features/queue/machine/arguments.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
+import { UNSTARTED } from "../../../support/job-states.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 import { checkManyResults } from "./many-results.ts";
@@ -77,7 +78,7 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
     context.count("pushesContinued");
     const order = (await queue.getJobs({ state: "waiting" })).map(({ data }) => data).join();
     if (order !== "1,2,3") context.report("order-kept", `the jobs of pushBulk and push have the order ${order}`);
-    await queue.drain();
+    await queue.drain({ states: UNSTARTED });
   };
 
   const keepSome: Operation = async (worker, queue, name) => {

@@ -4,8 +4,10 @@
  */
 
 import type { Queue } from "../../../../src/client.ts";
+import { UNSTARTED } from "../../../support/job-states.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
+import { WITHOUT_LIMITS } from "./queue-commands/random-commands.ts";
 
 const OPTIONS = { defaultJobOptions: { removeOnComplete: true, removeOnFail: true } };
 const MAX_HOLD_MS = 300;
@@ -35,7 +37,7 @@ const WAYS_TO_ADD: readonly ((queue: Queue<null>, holdMs: number, worker: Worker
   },
   async (queue, holdMs, { sleep }) => {
     const [, id] = await Promise.all([queue.setLimits({ concurrency: 0 }), queue.push(null), sleep(holdMs)]);
-    await queue.setLimits({});
+    await queue.setLimits({ concurrency: null });
     return id;
   },
   async (queue, windowMs) => {
@@ -80,7 +82,7 @@ export const createQueueWaitWorkload: CreateFeatureWorkload = ({ report, transit
   const checkStart = async (worker: Worker, name: string, maxProbes: number): Promise<void> => {
     const { client, prng, sleep } = worker;
     const queue = client.queue<null>(name, OPTIONS);
-    await Promise.all([queue.drain(), queue.resume(), queue.setLimits({})]); // Undoes an operation that has failed.
+    await Promise.all([queue.drain({ states: UNSTARTED }), queue.resume(), queue.setLimits(WITHOUT_LIMITS)]); // Undoes an operation that has failed.
     const id = await prng.pick(WAYS_TO_ADD)(queue, 1 + prng.below(MAX_HOLD_MS), worker);
     for (let probes = 0; !started.has(id); ) {
       if (probes === maxProbes)

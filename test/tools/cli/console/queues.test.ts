@@ -4,6 +4,7 @@
 
 import * as assert from "uvu/assert";
 import type { ChildJob, Queue } from "../../../../src/client.ts";
+import { WITHOUT_LIMITS } from "../../../features/queue/test-queues.ts";
 import { codeOf, eventually } from "../../../support/network.ts";
 import { secretFor } from "../../../support/secrets.ts";
 import { virtualSuite } from "../../../support/suite.ts";
@@ -247,10 +248,10 @@ test("job says why a job is not running", () =>
     await mails.push("", { id: "third", group: "a" });
     for (const [limits, reason] of [
       [{ group: { rateLimit }, rateLimit }, "its group is at its rate limit"],
-      [{ rateLimit }, "the queue is at its rate limit"],
+      [{ group: { rateLimit: null } }, "the queue is at its rate limit"],
       [{ group: { concurrency: 1 } }, "its group is at its concurrency limit"],
-      [{ concurrency: 1 }, "the queue is at its concurrency limit"],
-      [{}, FOR_WORKER],
+      [{ ...WITHOUT_LIMITS, concurrency: 1 }, "the queue is at its concurrency limit"],
+      [WITHOUT_LIMITS, FOR_WORKER],
     ] as const) {
       await mails.setLimits(limits);
       assert.is(await why("third"), reason);
@@ -356,11 +357,11 @@ test("drain-queue empties a group, a queue, or one state, and leaves active jobs
     await mails.pushBulk(["a", "a", "b"].map((group) => ({ data: "", group })));
     await mails.take();
     await mails.push("", { children: [{ data: "", delayMs: 60_000 }] });
-    for (const rest of ["active", "fialed", '--group ""']) {
+    for (const rest of ["", "active", "fialed", 'waiting --group ""']) {
       assert.match((await run(`drain-queue mails ${rest}`))[0] ?? "", /^INVALID_ARGUMENT /, rest);
     }
-    assert.equal(await run("drain-queue mails --group a"), ["removed 1 job of the group a of mails"]);
-    assert.equal(await run("drain-queue mails"), ["removed 3 jobs of mails"]);
+    assert.equal(await run("drain-queue mails waiting --group a"), ["removed 1 job of the group a of mails"]);
+    assert.equal(await run("drain-queue mails waiting delayed waiting-children"), ["removed 3 jobs of mails"]);
     assert.equal(await run("drain-queue mails failed"), ["removed 2 jobs of mails"]);
     assert.is(withoutSizes(await run("queues"))[1], "mails | 0 | 1 | 0 | 0 | 0 | 1 | SIZE | SIZE | 0 | no");
   }));
@@ -453,7 +454,7 @@ test("the ids of groups, schedules and the jobs of a flow never control the term
     await queue.schedule(ESCAPES, "", { everyMs: 60_000 });
     for (const line of [
       ...["groups X", "jobs X --group X", "job X X", "flow X X", "schedules X", "remove-schedule X X"],
-      ...["limit-queue X --group X --rate none", "retry-jobs X --group X", "drain-queue X --group X"],
+      ...["limit-queue X --group X --rate none", "retry-jobs X --group X", "drain-queue X waiting --group X"],
     ]) {
       const text = (await run(line.replaceAll("X", `'${ESCAPES}'`))).join(" ");
       assert.ok(text.split(ESCAPED).length > 2, text);
@@ -495,7 +496,7 @@ test("a secret that may only read lists queues and jobs, and can't change them",
       "remove-job a/1 ann",
       "cancel-job a/1 ann",
       "pause-queue a/1",
-      "drain-queue a/1",
+      "drain-queue a/1 waiting",
       "limit-queue a/1 --rate none",
     ]) {
       assert.match((await run(line))[0] ?? "", /^FORBIDDEN /, line);

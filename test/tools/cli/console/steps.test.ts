@@ -194,7 +194,7 @@ test("the listings show blocked jobs with their error and the remedy, and retry-
     assert.match((await buttonsOf(client, "job orders 7"))["Retry"] ?? "", "has no stored result runs again");
     assert.match((await buttonsOf(client, "queues"))["Retry all"] ?? "", "There are 2 now.");
     assert.match((await buttonsOf(client, "queues"))["Empty"] ?? "", "jobs that have started steps");
-    assert.equal(await run("drain-queue orders"), [
+    assert.equal(await run("drain-queue orders waiting delayed waiting-children"), [
       "removed 0 jobs of orders, and left 3. The next job of a schedule stays, and so do jobs that have started steps, and their children",
     ]);
     assert.equal(await complete("retry-job orders "), ["7 ", "8 "]);

@@ -77,11 +77,8 @@ function obliterate(state: State, request: { readonly queue: string; readonly fo
   if (queue.lists.active.size > 0 && !request.force) return "has-active";
   for (const _ of deleteAll(queue, context)) if (state.batch.isFull) return "more";
   state.numbers.delete(queue.name, "");
-  manageCommands.setLimits(
-    state,
-    { queue: queue.name, limits: { concurrency: null, rateLimit: null, group: {} } },
-    context,
-  );
+  const none = { concurrency: null, rateLimit: null };
+  manageCommands.setLimits(state, { queue: queue.name, limits: { ...none, group: none } }, context);
   queue.update({ pause: null, throttle: null });
   return "done";
 }

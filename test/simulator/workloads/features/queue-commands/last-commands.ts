@@ -10,7 +10,7 @@ const CONSUMER = "last";
 export async function stopAdding(send: Send): Promise<void> {
   for (const queue of QUEUES) {
     await send("setLimits", { queue, limits: WITHOUT_LIMITS });
-    for (const group of GROUPS) await send("setGroupLimits", { queue, group, limits: {} });
+    for (const group of GROUPS) await send("setGroupLimits", { queue, group, limits: null });
     for (const id of REPEATED)
       for (const name of ["unschedule", "removeJobScheduler"] as const) await send(name, { queue, id });
   }

@@ -35,7 +35,7 @@ export const QUEUES = ["mixed", "mixed 2"] as const;
 export const GROUPS = ["x", "y"];
 /** The ids of the schedules, and of the job schedulers. */
 export const REPEATED = ["r", "s"];
-export const WITHOUT_LIMITS = { concurrency: null, rateLimit: null, group: {} };
+export const WITHOUT_LIMITS = { concurrency: null, rateLimit: null, group: { concurrency: null, rateLimit: null } };
 export const VISIBILITY_TIMEOUT_MS = 1_000;
 /** `push` gives numbers to the jobs that have no id. */
 export const IDS = [..."abcdef", "2"];
@@ -233,7 +233,7 @@ class Arguments {
         queue,
         limits: { ...this.#some(WITHOUT_LIMITS, 0.6), ...limits(), ...this.#some({ group: limits() }, 0.5) },
       }),
-      setGroupLimits: () => ({ queue, group: prng.pick(GROUPS), limits: limits() }),
+      setGroupLimits: () => ({ queue, group: prng.pick(GROUPS), limits: prng.chance(0.3) ? null : limits() }),
       throttle: () => ({ queue, durationMs: this.#delay(0.5) }),
       announce: () => ({ queue, text: "text" }),
       schedule: () => ({ ...repeated, ...this.#options(), everyMs: 500, missed: "last", data: "0", timeMs, limit: 3 }),

@@ -74,9 +74,12 @@ export class StartChecker {
     return { ...defaults, ...this.#limits.get(scope) };
   }
 
-  setLimits(scope: Scope, limits: QueueLimits): void {
+  /** Changes only the limits that are named. Null returns a group to the defaults. */
+  setLimits(scope: Scope, limits: QueueLimits | null): void {
     this.#forgetStarts();
-    this.#limits.set(scope, limits);
+    const old = this.#limits.get(scope);
+    if (limits === null) this.#limits.delete(scope);
+    else this.#limits.set(scope, { ...old, ...limits, group: { ...old?.group, ...limits.group } });
     this.#forgetStarts();
   }
 

@@ -9,6 +9,7 @@ import type { JobResponse } from "../../../../../src/features/queue/machine/quer
 import type { TakeResponse } from "../../../../../src/features/queue/machine/take.ts";
 import { type AssignedJob, consumerOf } from "../../../../../src/features/queue/protocol.ts";
 import { hasCode } from "../../../../../src/platform/errors.ts";
+import { UNSTARTED } from "../../../../support/job-states.ts";
 import type { Worker } from "../../../workload.ts";
 import { type FeatureContext, type FeatureWorkload, isExpected } from "../feature.ts";
 import type { MachineReader, ObservedMachineEvent } from "../log-observer.ts";
@@ -67,7 +68,7 @@ export class WorkflowWorkload implements FeatureWorkload {
     const job = prng.pick(prng.chance(0.85) ? open : recent);
     if (choice < 0.76) return this.#send(worker, job, prng.pick(MESSAGE_NAMES));
     if (choice < 0.81) await getQueue(worker).cancel(job.id);
-    else if (choice < 0.82) await getQueue(worker).drain();
+    else if (choice < 0.82) await getQueue(worker).drain({ states: UNSTARTED });
     else if (choice < 0.83) {
       job.isUnwanted = true;
       await getQueue(worker).remove(job.id);
