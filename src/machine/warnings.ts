@@ -29,6 +29,17 @@ export type MachineWarning =
       readonly job: string;
       readonly steps: string;
     }
+  /**
+   * The time of a schedule's next job has come, but its previous job has not finished. `schedule` and `state` describe
+   * the most recent case.
+   */
+  | {
+      readonly type: "schedule-blocked";
+      readonly queue: string;
+      readonly count: number;
+      readonly schedule: string;
+      readonly state: string;
+    }
   /** Failed jobs without the option `removeOnFail` were deleted early, because their history was full. */
   | { readonly type: "failed-jobs-evicted"; readonly queue: string; readonly count: number };
 
@@ -43,6 +54,15 @@ export function describeWarning(warning: MachineWarning): string {
       `${count === 1 ? `1 failed job of ${queue} was` : `${count} failed jobs of ${queue} were`} deleted early, ` +
       "because the history of finished jobs is full. To keep failed jobs, add them with `removeOnFail: false`."
     );
+  }
+  if (warning.type === "schedule-blocked") {
+    const more = count === 1 ? "" : ` ${count} more jobs of schedules are late.`;
+    const remedy =
+      warning.state === "waiting"
+        ? "Start more workers, resume the queue if it is paused, or end the schedule with `unschedule`."
+        : "Limit its jobs with `maxRunMs` and `attempts`, choose a longer interval, or pass `mayOverlap: true`.";
+    const problem = `can't add its next job, because its previous job is still ${warning.state}`;
+    return `The schedule "${warning.schedule}" of ${queue} ${problem}.${more} ${remedy}`;
   }
   const job = `"${warning.job}"`;
   if (warning.type === "steps-not-undone") {

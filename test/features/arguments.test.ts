@@ -172,11 +172,12 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
       missed: "all",
       data: bytes,
       timeMs: 1,
+      gapMs: 1,
       startAt: 1,
       endAt: 2,
       limit: 1,
     },
-    continueSchedule: { ...job, lastMs: 1, nextMs: 2 },
+    continueSchedule: { ...job, lastMs: 1, nextMs: 2, gapMs: 1 },
     schedules: { queue: "q" },
     unschedule: job,
     status: { queue: "q" },
@@ -324,7 +325,7 @@ test("a name can't contain the character 0", () => {
 
 test("the job of a schedule with the longest id can be acknowledged", () => {
   const machine = new TestMachine(queues);
-  const times = { cron: "* * * * *", timeZone: "UTC", missed: "all", timeMs: machine.timeMs } as const;
+  const times = { cron: "* * * * *", timeZone: "UTC", missed: "all", timeMs: machine.timeMs, gapMs: 1 } as const;
   machine.command("schedule", { queue: "q", id: "s".repeat(512), data: bytes, priority: 0, ...times });
   const { jobs } = machine.command("take", {
     queue: "q",

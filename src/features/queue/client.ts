@@ -16,13 +16,14 @@ import { nameCallers } from "../../platform/caller.ts";
 import type { DateObject } from "../../platform/codec/plain-value.ts";
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
-import { requireDelay, toTimeMs } from "../../platform/when.ts";
+import { requireDelay } from "../../platform/when.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { withTimeout } from "../shared/waiting.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../topics/client.ts";
 import { MAX_BYTES, MAX_JOBS } from "./bounds.ts";
 import { finishOperation } from "./caller/batches.ts";
 import { JOBS, type Release, STARTS_AND_JOBS, type Subject } from "./caller/call-order.ts";
+import { declareSchedule } from "./caller/declare-schedule.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
 import { type FlowNode, type JobInfo, JobReader, type ListedJob, notFound } from "./caller/reader.ts";
 import { checkGroupLimits, checkQueueLimits, toAffectedGroup, toDrainedStates, toRetryFilter } from "./caller/scope.ts";
@@ -69,7 +70,7 @@ import {
 } from "./options.ts";
 import type { Queue, Schedule } from "./queue.ts";
 import { DEFAULT_ATTEMPTS, type JobData, type JobLimits, type OfJob, type QueueLimits } from "./records.ts";
-import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
+import { toContinuation } from "./repetition.ts";
 import type { Caller } from "./worker/consumer.ts";
 import type { Job } from "./worker/job.ts";
 import { takeNext } from "./worker/take.ts";
@@ -202,25 +203,10 @@ export class WorkQueue<T> implements Queue<T> {
 
   async schedule(id: string, data: T, options: ScheduleOptions): Promise<void> {
     checkOptions("queue.schedule", options, SCHEDULE_OPTIONS);
-    const send = (): Promise<void> => this.#schedule(id, data, options);
-    return this.#client.callOrder.startSeveral(this.name, options, send, [`schedule ${id}`]);
-  }
-
-  async #schedule(id: string, data: T, options: ScheduleOptions): Promise<void> {
-    const repetition = toRepetition(options);
-    const next = await parseRepetition(repetition);
     const jobOptions = toSentOptions("queue.schedule", options, this.#defaultJobOptions);
-    const job = { data: this.#encode(data), ...jobOptions };
-    const { missed = "last", limit, endAt } = options;
-    const end = {
-      limit,
-      endAt: endAt === undefined ? undefined : Math.floor(toTimeMs("`endAt` of queue.schedule", endAt)),
-    };
-    const schedule = { queue: this.name, id, ...repetition, ...end, missed, ...job };
-    for (let afterMs: number | null = this.#client.environment.clock.timeMs(); afterMs !== null; ) {
-      const timeMs: number = next(afterMs);
-      afterMs = await translateRejections(this.#machine.schedule({ ...schedule, timeMs }, callOptionsOf(options)));
-    }
+    const job = { queue: this.name, id, data: this.#encode(data), ...jobOptions };
+    const send = (): Promise<void> => declareSchedule(this.#client, job, options);
+    return this.#client.callOrder.startSeveral(this.name, options, send, [`schedule ${id}`]);
   }
 
   async unschedule(id: string, options: CallOptions = {}): Promise<boolean> {

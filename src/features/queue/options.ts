@@ -253,13 +253,16 @@ export interface ScheduleOptions extends JobOptions, CallOptions {
    * `startAt` means every hour on the hour.
    */
   readonly everyMs?: number;
-  /** The schedule adds no job before this time. */
+  /**
+   * The schedule adds no job before this time, and none for times that have already passed. Pass a fixed time: an
+   * existing schedule with the same interval or cron expression keeps its first `startAt`, and the process gets a warning.
+   */
   readonly startAt?: Time;
   /** The schedule adds no job after this time. */
   readonly endAt?: Time;
   /**
    * The schedule adds at most this many jobs. Calling `schedule` again does not restart the count, unless the call
-   * changes `cron`, `timeZone`, `everyMs` or `startAt`.
+   * changes `cron`, `timeZone` or `everyMs`.
    */
   readonly limit?: number;
   /**

@@ -162,8 +162,11 @@ export interface Queue<T> {
   subscribe(onEvent: (event: QueueEvent) => void, options?: SubscribeOptions): Promise<Subscription>;
   /**
    * Adds a job at each time of a cron expression, or at intervals. Each scheduled time gets one job in the whole
-   * cluster. A job is added only when the schedule's previous job has finished, unless `mayOverlap` is set. Call this
-   * in every process at startup: the call creates the schedule, or changes the existing schedule with this id.
+   * cluster. A job is added only when the schedule's previous job has finished, unless `mayOverlap` is set. If that
+   * delays a job, the leader warns.
+   *
+   * Call this in every process at startup: the call creates the schedule, or changes the existing schedule with this id.
+   * With the same `everyMs`, or the same `cron` and `timeZone`, the schedule keeps its times and its count.
    *
    * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` if the data has more than 64 KiB, `BUSY` if the queue has
    * 1,000 schedules

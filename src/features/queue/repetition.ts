@@ -27,5 +27,7 @@ export async function parseRepetition(repetition: Repetition): Promise<(afterMs:
 /** Returns the arguments of the command `continueSchedule`. @throws if this host does not know the time zone */
 export async function toContinuation(queue: string, schedule: PendingSchedule) {
   const { id, lastMs, afterMs } = schedule;
-  return { queue, id, lastMs, nextMs: (await parseRepetition(schedule))(afterMs) };
+  const next = await parseRepetition(schedule);
+  const nextMs = next(afterMs);
+  return { queue, id, lastMs, nextMs, gapMs: next(nextMs) - nextMs };
 }

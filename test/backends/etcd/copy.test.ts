@@ -174,7 +174,9 @@ test.virtual("a copy names what it can't move, and fails before it copies unless
   await client.put("\x01k", "v");
   await client.queue("mails").push("now");
   await client.queue("mails").push("later", { delayMs: DAY_MS });
-  await client.machine(queues).schedule({ ...SCHEDULE, queue: "reports", id: "daily", timeMs: Date.now() + DAY_MS });
+  await client
+    .machine(queues)
+    .schedule({ ...SCHEDULE, queue: "reports", id: "daily", timeMs: Date.now() + DAY_MS, gapMs: DAY_MS });
   await client.actor(page, "home").visit();
   await client.command(Uint8Array.of(1));
   await client.space(RATE_LIMITS).put("api\0window\0#3", "7");

@@ -159,20 +159,15 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
     return { queue: "q", id, serial, consumer: this.#consumers.get(token) ?? "", token };
   }
 
+  /** Returns null, or the time after which the client has to try again. */
   schedule(timeMs: number, options: Partial<ScheduleRequest> = {}): number | null {
     const request = { cron: "* * * * *", timeZone: "UTC", missed: "last", priority: 0, ...options } as const;
-    return this.command("schedule", {
-      queue: "q",
-      id: "s",
-      data: new Uint8Array([4]),
-      timeMs,
-      ...DEFAULTS,
-      ...request,
-    });
+    const job = { queue: "q", id: "s", data: new Uint8Array([4]), ...DEFAULTS };
+    return this.command("schedule", { ...job, timeMs, gapMs: 60_000, ...request })?.doneMs ?? null;
   }
 
   continueSchedule(lastMs: number, nextMs: number): boolean {
-    return this.command("continueSchedule", { queue: "q", id: "s", lastMs, nextMs });
+    return this.command("continueSchedule", { queue: "q", id: "s", lastMs, nextMs, gapMs: 60_000 });
   }
 
   /** Advances the clock and the time of day. */

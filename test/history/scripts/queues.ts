@@ -517,10 +517,11 @@ function repeatJobs(log: ScriptedLog): void {
     ...MISSED_RUNS.map((missed) => ({ missed, cron: "* * * * *", timeZone: "Europe/Berlin" })),
     { everyMs: 60_000, limit: 2, mayOverlap: true },
     { everyMs: 60_000, startAt: log.timeMs, endAt: log.timeMs + 120_000 },
+    { id: "4", everyMs: 60_000, startAt: log.timeMs + 1 },
   ];
   const declare = (timeMs: number): void => {
     for (const [i, kind] of kinds.entries())
-      call("schedule", { queue, id: `${i}`, data: "0", missed: "all", timeMs, ...kind });
+      call("schedule", { queue, id: `${i}`, data: "0", missed: "all", timeMs, gapMs: 60_000, ...kind });
   };
   const firstMs = log.timeMs + 60_000;
   declare(firstMs + 60_000);
@@ -536,6 +537,7 @@ function repeatJobs(log: ScriptedLog): void {
           id: schedule.id,
           lastMs: schedule.lastMs,
           nextMs: schedule.afterMs + 60_000,
+          gapMs: 60_000,
         });
       if (round !== 3) ack({ queue, id, token, consumer: consumerOf(`${round}`, i) });
     }

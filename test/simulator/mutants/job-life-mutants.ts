@@ -166,7 +166,7 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/schedules.ts",
-        find: "previous !== undefined && options.mayOverlap !== true",
+        find: "previousJobOf(queue, schedule) !== undefined",
         replace: "false",
       },
     ],

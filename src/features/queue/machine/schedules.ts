@@ -16,6 +16,7 @@ import {
   type PendingSchedule,
   type Repetition,
   type SentOptions,
+  stateOf,
 } from "../records.ts";
 import { addJob, checkBytes } from "./lifecycle.ts";
 import { openQueue } from "./settle.ts";
@@ -27,8 +28,10 @@ const MAX_SCHEDULES = 1_000;
 const MAX_ITEM_BYTES = 64 * 1024;
 /** With `missed: "skip"`, a job is deleted if no worker has taken it this long after its time. */
 const MISSED_AFTER_MS = 60_000;
+/** A job that waits for a worker causes no warning before this time, because workers restart at each deployment. */
+const MIN_UNTAKEN_MS = 60_000;
 
-export interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleRow, "missed" | "data" | "timeMs"> {
+export interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleRow, "missed" | "data" | "timeMs" | "gapMs"> {
   readonly cron?: string | undefined;
   readonly timeZone?: string | undefined;
   readonly everyMs?: number | undefined;
@@ -37,30 +40,49 @@ export interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleRow, "
   readonly limit?: number | undefined;
 }
 
+/** The facts with which a client has to compute the first time of a schedule again. */
+export interface ScheduleCorrection {
+  /** The `startAt` that applies. */
+  readonly startAt: number | undefined;
+  /** The time of the schedule's most recent job. The first time must be later. */
+  readonly doneMs: number;
+}
+
+interface Continuation extends OfJob, Pick<ScheduleRow, "gapMs"> {
+  readonly lastMs: number;
+  readonly nextMs: number;
+}
+
 export const scheduleCommands = {
   /**
-   * Creates or changes a schedule, whose first time is `timeMs`. Returns null on success.
+   * Creates or changes a schedule, whose first time is `timeMs`. Returns null on success. A schedule whose interval or
+   * cron expression is unchanged keeps its `startAt`, its next time and its count.
    *
-   * If the client's clock is behind, the schedule might already have added a job for `timeMs`. Then the command changes
-   * nothing, and returns the time of the schedule's most recent job. The client has to try again with a later `timeMs`.
+   * The command changes nothing, and returns a correction, if `timeMs` is based on another `startAt`. It also does so if
+   * the schedule has already added a job for `timeMs`, because the client's clock is behind.
    */
-  schedule(state: State, { queue: name, id, ...request }: ScheduleRequest, context: Context): number | null {
-    const { cron, timeZone, everyMs, startAt, missed, data, timeMs, ...others } = request;
+  schedule(
+    state: State,
+    { queue: name, id, ...request }: ScheduleRequest,
+    context: Context,
+  ): ScheduleCorrection | null {
+    const { cron, timeZone, everyMs, startAt, missed, data, timeMs, gapMs, ...others } = request;
     const { endAt = Number.POSITIVE_INFINITY, limit = Number.POSITIVE_INFINITY, ...options } = others;
     checkBytes("data", data, MAX_ITEM_BYTES);
     const repetition = toRepetition(request);
     const queue = openQueue(state, name);
     const current = state.schedules.get(name, id);
-    // Accepts an earlier next time, because the stored time might come from a client whose clock was ahead.
-    const isEarlier = current?.isAdded === false && timeMs < current.timeMs && timeMs > context.loggedAt;
-    const isSame = current !== undefined && JSON.stringify(current.repetition) === JSON.stringify(repetition);
-    const isKept = isSame && (current.isAdded ? queue.job(jobIdOf(id, current.timeMs)) !== undefined : !isEarlier);
+    const isSame = current !== undefined && hasSameInterval(current.repetition, repetition);
+    const isKept = isSame && keepsNextTime(queue, current, timeMs, context);
     const doneMs = state.lastRuns.doneUntil(joinNames(name, id));
-    if (!isKept && timeMs <= doneMs) return doneMs;
+    if (isSame && current.repetition.startAt !== startAt) return { startAt: current.repetition.startAt, doneMs };
+    if (!isKept && timeMs <= doneMs) return { startAt, doneMs };
     if (current === undefined && state.schedules.countOf(name) >= MAX_SCHEDULES) {
       throw full("schedules", { schedules: MAX_SCHEDULES }, "Delete some with `unschedule`, or use another queue.");
     }
-    const time = isKept ? { timeMs: current.timeMs, isAdded: current.isAdded } : { timeMs, isAdded: false };
+    const time = isKept
+      ? { timeMs: current.timeMs, gapMs: current.gapMs, isAdded: current.isAdded }
+      : { timeMs, gapMs, isAdded: false };
     const count = isSame ? current.count : 0;
     state.schedules.put(name, { id, repetition, missed, data, options, endAt, limit, count, ...time });
     addJobWhenDue(queue, id, context);
@@ -71,17 +93,13 @@ export const scheduleCommands = {
    * Sets the next time of a schedule. The client that has taken the job for `lastMs` computes that time. Returns false
    * if the client must not run that job, for example because `missed: "skip"` has deleted it.
    */
-  continueSchedule(
-    state: State,
-    { queue: name, id, lastMs, nextMs }: OfJob & { readonly lastMs: number; readonly nextMs: number },
-    context: Context,
-  ): boolean {
+  continueSchedule(state: State, { queue: name, id, lastMs, nextMs, gapMs }: Continuation, context: Context): boolean {
     checkInteger("nextMs", nextMs, lastMs + 1, Number.MAX_SAFE_INTEGER);
     const queue = openQueue(state, name);
     const schedule = state.schedules.get(name, id);
     const job = jobIdOf(id, lastMs);
     if (schedule?.isAdded === true && schedule.timeMs === lastMs) {
-      state.schedules.put(name, { ...schedule, timeMs: nextMs, isAdded: false });
+      state.schedules.put(name, { ...schedule, timeMs: nextMs, gapMs, isAdded: false });
       const isSkipped = schedule.missed === "skip" && context.loggedAt - lastMs > MISSED_AFTER_MS;
       const skipped = isSkipped ? queue.job(job) : undefined;
       if (skipped !== undefined) transition(queue, "skipped", skipped, context);
@@ -99,7 +117,11 @@ export const scheduleCommands = {
 
   /** Runs when the timer of a schedule has fired. */
   scheduleDue(state: State, { queue: name, id }: OfJob, context: Context): void {
-    addJobWhenDue(openQueue(state, name), id, context);
+    const queue = openQueue(state, name);
+    const blocker = findBlocker(queue, id, context);
+    if (blocker !== undefined)
+      context.warn({ type: "schedule-blocked", queue: name, count: 1, schedule: id, state: stateOf(blocker) });
+    addJobWhenDue(queue, id, context);
   },
 };
 
@@ -110,8 +132,35 @@ function toRepetition({ cron, timeZone, everyMs, startAt }: Pick<ScheduleRequest
   throw invalid("A schedule needs either `cron` with `timeZone`, or `everyMs`.");
 }
 
+const hasSameInterval = (a: Repetition, b: Repetition): boolean =>
+  a.cron === b.cron && a.timeZone === b.timeZone && a.everyMs === b.everyMs;
+
+/** Returns false if a schedule that is declared again takes its next time from the new declaration. */
+function keepsNextTime(queue: QueueState, current: ScheduleRow, timeMs: number, context: Context): boolean {
+  if (current.isAdded) return queue.job(jobIdOf(current.id, current.timeMs)) !== undefined;
+  // A higher `limit` or a later `endAt` must not add jobs for the times at which the schedule had ended.
+  if (hasEnded(current)) return false;
+  // Accepts an earlier next time, because the stored time might come from a client whose clock was ahead.
+  return timeMs >= current.timeMs || timeMs <= context.loggedAt;
+}
+
 /** Returns true if a schedule adds no further job. It stays, so that calling `schedule` again does not restart it. */
 export const hasEnded = ({ count, limit, timeMs, endAt }: ScheduleRow): boolean => count >= limit || timeMs > endAt;
+
+/** Returns the unfinished job for which the next job of a schedule has to wait, if there is one. */
+function previousJobOf(queue: QueueState, { id, options }: ScheduleRow): OpenJob | undefined {
+  const previous = queue.identified.ofIdentity({ options: { schedule: id } }, "newest");
+  return options.mayOverlap === true ? undefined : previous;
+}
+
+/** Returns the job that keeps a schedule from adding its next job, now that the timer for that job has fired. */
+function findBlocker(queue: QueueState, id: string, context: Context): OpenJob | undefined {
+  const schedule = queue.state.schedules.get(queue.name, id);
+  if (schedule === undefined) return undefined;
+  const { isAdded, timeMs, gapMs } = schedule;
+  if (isAdded) return hasEnded({ ...schedule, timeMs: timeMs + gapMs }) ? undefined : queue.job(jobIdOf(id, timeMs));
+  return hasEnded(schedule) || timeMs > context.loggedAt ? undefined : previousJobOf(queue, schedule);
+}
 
 /**
  * Adds the next job of a schedule if its time has come by the leader's clock. Otherwise sets a timer for that time. The
@@ -121,14 +170,15 @@ function addJobWhenDue(queue: QueueState, id: string, context: Context): void {
   const { state, name } = queue;
   const schedule = state.schedules.get(name, id);
   if (schedule === undefined || schedule.isAdded || hasEnded(schedule)) return;
-  const { data, options, timeMs, count } = schedule;
+  const { data, options, timeMs, gapMs, count } = schedule;
   const leftMs = timeMs - context.loggedAt;
   if (leftMs > 0) {
     context.setTimer(scheduleTimer(name, id), leftMs, "scheduleDue", { queue: name, id });
     return;
   }
-  const previous = queue.identified.ofIdentity({ options: { schedule: id } }, "newest");
-  if (previous !== undefined && options.mayOverlap !== true) return;
+  if (previousJobOf(queue, schedule) !== undefined) return;
+  // If a worker takes the job in time, `continueSchedule` replaces this timer. Otherwise it causes a warning.
+  context.setTimer(scheduleTimer(name, id), Math.max(gapMs, MIN_UNTAKEN_MS), "scheduleDue", { queue: name, id });
   state.schedules.put(name, { ...schedule, isAdded: true, count: count + 1 });
   state.lastRuns.record(joinNames(name, id), { doneMs: timeMs, owner: null }, context);
   const job = jobIdOf(id, timeMs);

@@ -108,10 +108,12 @@ export interface ScheduleRow extends Row {
   /** The schedule adds no job for a time after `endAt`, and at most `limit` jobs. Both can be Infinity. */
   readonly endAt: number;
   readonly limit: number;
-  /** The number of jobs that the schedule has added since its repetition was set. */
+  /** The number of jobs that the schedule has added since its interval or cron expression was set. */
   readonly count: number;
   /** The time of the next job, in milliseconds since 1970. */
   readonly timeMs: number;
+  /** The time from `timeMs` to the schedule's following time. */
+  readonly gapMs: number;
   /** True if the job for `timeMs` was added, and no client has sent the following time yet. */
   readonly isAdded: boolean;
 }

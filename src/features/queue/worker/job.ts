@@ -116,6 +116,11 @@ export interface Job<T> {
   /** The time at which the job was added, in milliseconds since 1970, by the clock of the cluster's leader. */
   readonly createdAt: number;
   /**
+   * The time for which a schedule has added the job, in milliseconds since 1970. It is the same in each attempt, however
+   * late the job runs. A job that replaces several missed times has the first of them. Null for a job of `push`.
+   */
+  readonly scheduledAt: number | null;
+  /**
    * A number that is larger than in every earlier attempt. Send it along with your writes, so that a database can
    * reject late writes of an earlier attempt.
    */

@@ -26,7 +26,7 @@ import type { Recorded, SentStep } from "../machine/journal.ts";
 import type { Descendant } from "../machine/new-jobs.ts";
 import { type CalledChild, type ChildJob, DELAY_OPTIONS, type DelayOptions, toDuration } from "../options.ts";
 import type { Ack, AssignedJob, JournalStart, OfConsumer, Report } from "../protocol.ts";
-import type { JobState, PendingSchedule, SentOptions, TakeTerms } from "../records.ts";
+import { type JobState, type PendingSchedule, type SentOptions, scheduledAtOf, type TakeTerms } from "../records.ts";
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
 import { Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import { ACK_OPTIONS, type AckOptions, DISPOSED, type Job, NACK_OPTIONS, type NackOptions } from "./job.ts";
@@ -83,6 +83,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   readonly damage: MissingPayload | null;
   readonly needsProbe: boolean;
   readonly createdAt: number;
+  readonly scheduledAt: number | null;
   attempt: number;
   readonly maxAttempts: number;
   readonly fencingToken: number;
@@ -125,6 +126,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     this.damage = isMissingPayload(data) ? data : null;
     this.needsProbe = assigned.needsProbe === true;
     this.createdAt = assigned.createdAt;
+    this.scheduledAt = scheduledAtOf(id);
     this.attempt = assigned.attempt;
     this.maxAttempts = assigned.attempts ?? request.defaultAttempts;
     this.fencingToken = token;

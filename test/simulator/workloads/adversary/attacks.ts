@@ -111,7 +111,7 @@ const ARGS: Readonly<Record<string, object>> = {
   },
   locks: { ...PAGE, owner: "a", permits: 1, value: VALUE, wait: true, ttlMs: TTL_MS, count: 10 },
   queues: {
-    ...{ ...PAGE, id: "a", data: BYTES, delayMs: 0, maxJobs: 3, maxBytes: 1_000, durationMs: TTL_MS },
+    ...{ ...PAGE, id: "a", data: BYTES, delayMs: 0, maxJobs: 3, maxBytes: 1_000, durationMs: TTL_MS, gapMs: TTL_MS },
     ...{ jobs: [{ id: "b", data: BYTES, delayMs: 0 }], progress: BYTES, state: "waiting", cursor: null },
     ...{ rows: [{ id: "b", data: BYTES, delayMs: 0, maxJobs: 3, maxBytes: 1_000, receipt: "a" }] },
     ...{

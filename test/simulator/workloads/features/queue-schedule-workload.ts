@@ -95,7 +95,7 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = (context) => {
     await queue.schedule("tick", null, options);
     await using _running = queue.work(() => sleep(2 * SHORT_INTERVAL_MS), { concurrency: 2, onError: () => {} });
     await sleep(MAX_WAIT_MS / 2);
-    await queue.schedule("tick", null, options); // This must not restart the count.
+    await queue.schedule("tick", null, { ...options, startAt: startAt + SHORT_INTERVAL_MS / 2 }); // This must neither move it nor restart the count.
     await sleep(MAX_WAIT_MS / 4);
   };
 

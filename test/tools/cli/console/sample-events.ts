@@ -142,6 +142,10 @@ const SAMPLES: Samples = {
       reason: "its worker has died, or was silent for `visibilityTimeoutMs`",
     },
   ],
+  "schedule-blocked": [
+    { type: "schedule-blocked", queue: "reports", count: 1, schedule: "daily", state: "waiting" },
+    { type: "schedule-blocked", queue: "reports", count: 12, schedule: "often", state: "active" },
+  ],
   "steps-not-undone": [
     { type: "steps-not-undone", queue: "orders", count: 1, job: "order-7", steps: '"ship", "charge"' },
     { type: "steps-not-undone", queue: "orders", count: 40, job: "order-57", steps: '"charge"' },

@@ -18,6 +18,7 @@ import { requireDelay, toWhen } from "../../../../platform/when.ts";
 import type { Origin, Stops } from "../../capacity.ts";
 import { decodeData, type EncodedResult, encodeData, encodeResult, limitProgress } from "../../data.ts";
 import { type ChildJob, DELAY_OPTIONS } from "../../options.ts";
+import { scheduledAtOf } from "../../records.ts";
 import { toChildResult, toChildValue } from "../child-results.ts";
 import { type AckOptions, DISPOSED, type Job } from "../job.ts";
 import { INTERRUPTIONS, interruptionError, JobSignal } from "../job-signal.ts";
@@ -175,6 +176,7 @@ function runJob(sent: SentJob, signal: JobSignal, progress: Progress, stops: Sto
   });
   const job: Job<unknown> & Origin = {
     ...{ queue, id, name, group, createdAt, attempt, maxAttempts, fencingToken, stops },
+    scheduledAt: scheduledAtOf(id),
     signal: signal.signal,
     data: decodeData("data", sent.data),
     progress: async (value) => progress.set(limitProgress(encodeData("progress", value))),

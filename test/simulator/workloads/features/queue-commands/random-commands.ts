@@ -236,10 +236,20 @@ class Arguments {
       setGroupLimits: () => ({ queue, group: prng.pick(GROUPS), limits: prng.chance(0.3) ? null : limits() }),
       throttle: () => ({ queue, durationMs: this.#delay(0.5) }),
       announce: () => ({ queue, text: "text" }),
-      schedule: () => ({ ...repeated, ...this.#options(), everyMs: 500, missed: "last", data: "0", timeMs, limit: 3 }),
+      schedule: () => ({
+        ...repeated,
+        ...this.#options(),
+        everyMs: 500,
+        missed: "last",
+        data: "0",
+        timeMs,
+        gapMs: 500,
+        limit: 3,
+        ...this.#some({ startAt: timeMs }, 0.3),
+      }),
       continueSchedule: () => {
         const [, id = "r", lastMs = 0] = this.#attempts.findLast((one) => one.id.includes(":"))?.id.split(":") ?? [];
-        return { queue, id, lastMs: Number(lastMs), nextMs: Number(lastMs) + 500 };
+        return { queue, id, lastMs: Number(lastMs), nextMs: Number(lastMs) + 500, gapMs: 500 };
       },
       unschedule: () => repeated,
       addSchedulerJob: () => ({

@@ -12,7 +12,12 @@ export function checkSchedules({ transitions, report }: FeatureContext): void {
   transitions.on((event, emitted) => {
     if (event.type === "command" && event.name === "schedule" && event.result.type === "done") {
       const request = event.args as ScheduleRequest;
-      if (event.result.value === null) schedules.set(request.queue, request);
+      const old = schedules.get(request.queue);
+      const hasMoved = old !== undefined && old.everyMs === request.everyMs && old.startAt !== request.startAt;
+      if (event.result.value === null) {
+        if (hasMoved) report("schedule-exact", `the schedule of ${request.queue} has got another startAt`);
+        schedules.set(request.queue, request);
+      }
     }
     for (const { queue, type, id, to } of emitted.filter(({ id }) => id.startsWith("schedule:"))) {
       if (to === null || to === "completed" || to === "failed") unfinished.delete(queue);
