@@ -11,6 +11,7 @@ import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { TIME, type Time, WHEN, type When } from "../../platform/when.ts";
 import { MISSED_RUNS, type MissedRuns } from "../schedule/last-runs.ts";
+import { notFinite } from "../shared/checks.ts";
 import type { DeduplicationOptions } from "./machine/deduplication.ts";
 import {
   type Backoff,
@@ -400,7 +401,8 @@ export const PAUSE_OPTIONS: OptionTypes<PauseOptions> = { ...GROUP_OPTIONS, dura
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
 export function toId(id: string | number): string {
-  if (typeof id === "string" || typeof id === "number") return String(id);
+  if (typeof id === "string" || Number.isFinite(id)) return String(id);
+  if (typeof id === "number") throw notFinite("An id or a group", id);
   throw invalidArgument(
     `An id must be a string or a number, not ${id === null ? id : typeof id}. For a job, pass \`job.id\`.`,
   );

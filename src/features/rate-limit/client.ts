@@ -7,7 +7,7 @@ import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { KeySpace } from "../key-value/client.ts";
 import { prefixOf } from "../key-value/spaces.ts";
-import { SEPARATOR } from "../shared/checks.ts";
+import { notFinite, SEPARATOR } from "../shared/checks.ts";
 import type { RateLimit, RateLimitRequest, RateLimitResult } from "./machine.ts";
 
 export const RATE_LIMIT_OPTIONS: OptionTypes<RateLimit> = { limit: "number", windowMs: "number" };
@@ -18,6 +18,7 @@ export interface RateLimiter {
    * Checks whether a call is allowed, and counts it if so.
    *
    * @param key the thing to limit, such as the name of a user. Each key has its own limit. It can be any value
+   * except NaN and Infinity
    * @param cost the number of calls to count, an integer up to `limit`. With 0, nothing is counted. Default 1
    * @throws ConclaveError `INVALID_ARGUMENT` if an argument is out of range
    */
@@ -35,6 +36,7 @@ export function limitOfKey(key: string): number | null {
 export const rateLimiter = (store: KeySpace, name: string, { limit, windowMs }: RateLimit): RateLimiter => ({
   take: async (key, cost = 1, options = {}) => {
     checkOptions("rateLimiter.take", options, CALL_OPTIONS);
+    if (typeof key === "number" && !Number.isFinite(key)) throw notFinite("The key of rateLimiter.take", key);
     if (typeof cost !== "number")
       throw invalidArgument("The cost of rateLimiter.take must be a number. Options are the third argument.");
     // The key includes the numbers, so limiters with the same name and different numbers are counted separately.

@@ -4,7 +4,7 @@
  */
 
 import { Rejection } from "../../machine/typed/definition.ts";
-import { invalidArgument } from "../../platform/errors.ts";
+import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { fitsWithSuffix } from "../../platform/limits.ts";
 
 /** The longest name of a lock, a queue and the like, in UTF-16 units. */
@@ -52,3 +52,7 @@ export const joinNames = (outer: string, inner: string): string => outer + SEPAR
 
 /** Returns the name at the start of a key or topic. */
 export const nameOf = (key: string): string => key.split(SEPARATOR, 1)[0] ?? key;
+
+/** Returns the error for NaN or Infinity as an id. All failed conversions would otherwise share that one id. */
+export const notFinite = (subject: string, id: number): ConclaveError =>
+  invalidArgument(`${subject} can't be ${id}. Check the value from which this number was computed.`);

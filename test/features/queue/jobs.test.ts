@@ -181,4 +181,24 @@ test("a schedule with an interval adds jobs with its options, and a repeated cal
   assert.is(await codeOf(queue.schedule("tick", null, { everyMs: 5, cron: "@daily" })), "INVALID_ARGUMENT");
 });
 
+test("NaN and Infinity are no ids, groups or keys of rate limiters", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue("work");
+  for (const id of [Number.NaN, Number.POSITIVE_INFINITY]) {
+    for (const call of [
+      () => queue.push(0, { id }),
+      () => queue.pushBulk([{ data: 0, group: id }]),
+      () => queue.push(0, { children: [{ data: 0, id }] }),
+      () => queue.send("a", "message", true, { id }),
+      () => queue.cancel(id),
+      () => queue.drain({ group: id, states: ["waiting"] }),
+      () => queue.setGroupLimits(id, null),
+      () => queue.removeDeduplicationId(id as never),
+      () => cluster.client.rateLimiter("api", { limit: 1, windowMs: 1 }).take(id),
+    ]) {
+      assert.match(await call().then(String, String), `can't be ${id}`);
+    }
+  }
+});
+
 test.run();
