@@ -33,7 +33,7 @@ export interface JobOptions {
   readonly group?: string | number | null;
   /**
    * If true, the job starts only when all ordered jobs that were added to its group before it have finished. It also
-   * waits while an earlier job is delayed, or is between two attempts. An ordered job ignores `priority`. Default
+   * waits while an earlier job is delayed, or is between two attempts. An ordered job has no `priority`. Default
    * false.
    */
   readonly ordered?: boolean;
@@ -232,7 +232,10 @@ export const PUSH_BULK_OPTIONS: OptionTypes<PushBulkOptions> = {
 };
 
 /** Options of `push`. */
-export interface PushOptions extends NewJobOptions, PushBulkOptions {}
+export interface PushOptions extends NewJobOptions, PushBulkOptions {
+  /** Limits only this call, which adds the job. The time limit of the job itself is `maxRunMs`. */
+  readonly timeoutMs?: number;
+}
 
 export const PUSH_OPTIONS: OptionTypes<PushOptions> = { ...PUSH_BULK_OPTIONS, ...NEW_JOB_OPTIONS };
 

@@ -201,4 +201,12 @@ test("NaN and Infinity are no ids, groups or keys of rate limiters", async () =>
   }
 });
 
+test("an option of a job that can't take effect is rejected, but a default priority is not", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue("work", { defaultJobOptions: { priority: 1 } });
+  assert.match(await queue.push(0, { ordered: true, priority: 2 }).catch(String), /has no `priority`/);
+  assert.match(await queue.push(0, { deduplication: { id: "a", extend: true } }).catch(String), /Add `ttlMs`/);
+  assert.is(await queue.push(0, { id: "a", ordered: true }), "a");
+});
+
 test.run();

@@ -320,7 +320,7 @@ class GroupWorkload implements FeatureWorkload {
     return {
       ...{ data: this.#createData(prng), id: `${this.#created}`, delayMs: pickDelay(prng, 0.15) },
       ...(prng.chance(0.8) && { group: prng.pick(GROUPS) }),
-      ...{ ordered: prng.chance(this.#orderedShare), priority: prng.pick([0, 0, 1]) },
+      ...(prng.chance(this.#orderedShare) ? { ordered: true } : { priority: prng.pick([0, 0, 1]) }),
       ...{ attempts: prng.pick([1, 1, 2, 3]), backoff: pickDelay(prng, 0.5) },
       ...pickRetention(prng),
       ...(prng.chance(0.2) && { maxRunMs: MAX_RUN_MS / 5 }),
