@@ -12,7 +12,7 @@ import { startSite } from "./site.ts";
 const test = virtualSuite("pages: viewers and private broadcasts");
 
 const VIEWER = { allow: { actors: { read: ["match/"] } } };
-const TRICKS = ["state", "row", "schedule", "destroy", "send", "broadcast", "call", "nested"] as const;
+const TRICKS = ["state", "row", "schedule", "cancel", "destroy", "send", "broadcast", "call", "nested"] as const;
 
 const match: AnyActor = defineActor({
   name: "match",
@@ -41,6 +41,7 @@ function play(context: ActorContext<{ score: number }>, trick: Trick): unknown {
     state: () => context.state.score++,
     row: () => context.rows.set("a", 1),
     schedule: () => context.schedule({ delayMs: 0 }, "goal"),
+    cancel: () => context.cancel("a"),
     destroy: () => context.destroy(),
     send: () => Object(context.send(match, "other")).goal(),
     broadcast: () => context.broadcast("forged"),

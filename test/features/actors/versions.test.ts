@@ -150,4 +150,8 @@ for (const [returned, conversion] of Object.entries<() => unknown>({
   }
 }
 
+test("an upgrade without a higher version is rejected, because it would never run", () => {
+  assert.throws(() => defineActor({ ...oneWay, version: 1 }), /needs a `version` from 2 on for its `upgrade`/);
+});
+
 test.run();

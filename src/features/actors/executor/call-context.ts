@@ -202,6 +202,7 @@ export class CallContext implements ActorContext<object> {
 
   readonly cancel = (id: string): boolean => {
     if (!this.#checkRunning()) return false;
+    if (this.#options.timers === null) throw readOnlyError(this.#options.run.call, "cancel calls");
     const left = this.#timers.filter((timer) => timer.id !== id);
     const existed = left.length < this.#timers.length;
     this.#timers = left;

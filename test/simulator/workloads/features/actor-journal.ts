@@ -89,7 +89,7 @@ export function createJournal({ version, hasDowngrade, onRun, getSavedLength, sh
     name: TYPE,
     version,
     state: createState,
-    upgrade: (old: JournalState) => convert(old, version),
+    ...(version > 1 && { upgrade: (old: JournalState) => convert(old, version) }),
     ...(hasDowngrade && { downgrade: (state: JournalState) => convert(state, 1) }),
     methods: {
       async add(context, call: string, durationMs: number, _padding?: string) {
