@@ -99,7 +99,7 @@ async function missJobEvents(cluster: TestCluster): Promise<void> {
     await mails.pushBulk(
       Array.from({ length: 500 }, (_, i) => ({ id: `${i}`.padEnd(400), data: i, delayMs: 600_000 })),
     );
-    await mails.drain({ states: ["waiting"] });
+    await mails.drain({ states: ["delayed"] });
   }
   cluster.heal();
 }
