@@ -258,8 +258,9 @@ export interface ScheduleOptions extends JobOptions, CallOptions {
    */
   readonly everyMs?: number;
   /**
-   * The schedule adds no job before this time, and none for times that have already passed. Pass a fixed time: an
-   * existing schedule with the same interval or cron expression keeps its first `startAt`, and the process gets a warning.
+   * The schedule adds no job before this time, and none for times that have already passed. Pass a fixed time, because
+   * a schedule with an unchanged interval or cron expression keeps its first `startAt`. If a later `startAt` would have
+   * moved the schedule, the process gets a warning.
    */
   readonly startAt?: Time;
   /** The schedule adds no job after this time. */

@@ -34,8 +34,8 @@ test("a schedule keeps its first startAt and its count, and warns with remedies 
     await cluster.advanceTime(DAY_MS);
   }
   assert.equal(times, [firstMs, firstMs + 7 * DAY_MS]);
-  const [, suggested = ""] = /new Date\("(.*)"\).*`unschedule`/.exec(warnings.splice(0)[0] ?? "") ?? [];
-  assert.is(Date.parse(suggested), firstMs);
+  const [, suggested = ""] = /`startAt: (\d+)`.*`unschedule`/.exec(warnings.splice(0)[0] ?? "") ?? [];
+  assert.is(Number(suggested), firstMs);
   await queue.unschedule("weekly");
   await declare(firstMs + 17 * DAY_MS);
   await cluster.advanceTime(2 * DAY_MS);

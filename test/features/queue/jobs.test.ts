@@ -181,7 +181,7 @@ test("a schedule with an interval adds jobs with its options, and a repeated cal
   assert.is(await codeOf(queue.schedule("tick", null, { everyMs: 5, cron: "@daily" })), "INVALID_ARGUMENT");
 });
 
-test("NaN and Infinity are no ids, groups or keys of rate limiters", async () => {
+test("NaN and Infinity are rejected as ids, groups and keys of rate limiters", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const queue = cluster.client.queue("work");
   for (const id of [Number.NaN, Number.POSITIVE_INFINITY]) {

@@ -42,7 +42,8 @@ export async function declareSchedule(
 
 function warnOfKeptStart({ environment }: QueueClientOptions, { queue, id }: OfJob, startAt: number | undefined): void {
   const problem = `The schedule "${id}" already exists with another \`startAt\`, and keeps its times and its count.`;
-  const accept = startAt === undefined ? "Leave `startAt` out" : `Pass \`startAt: new Date("${formatTime(startAt)}")\``;
+  const accept =
+    startAt === undefined ? "Leave `startAt` out" : `Pass \`startAt: ${startAt}\` (${formatTime(startAt)})`;
   const move = "To move or restart the schedule, call `unschedule` once, and not at each start.";
   warnOfQueue(environment, "schedule-start-kept", queue, `${problem} ${accept} to agree with it. ${move}`);
 }

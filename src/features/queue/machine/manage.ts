@@ -77,7 +77,7 @@ export const manageCommands = {
 
   resume: (state: State, request: OfGroup, context: Context): void => changePause(state, request, () => null, context),
 
-  /** Changes the limits of a queue, and the defaults of its groups. A limit that is left out stays, and null removes it. */
+  /** Changes the limits of a queue, and its groups' defaults. A limit that is left out stays, and null removes it. */
   setLimits(state: State, request: OfQueue & { readonly limits: QueueLimits }, context: Context): void {
     const queue = openQueue(state, request.queue);
     const { row } = queue;
