@@ -155,7 +155,6 @@ export class FunctionWorker<T> implements QueueWorker {
   async close(options: { readonly timeoutMs?: number } = {}): Promise<void> {
     checkOptions("worker.close", options, { timeoutMs: "number?" });
     const { timeoutMs } = options;
-    if (Number.isNaN(timeoutMs)) throw invalidArgument("`timeoutMs` of worker.close must not be NaN.");
     this.#stop();
     if (await this.#isAwaitedByJob("close")) return;
     if (timeoutMs === undefined) return this.#ended.promise;
