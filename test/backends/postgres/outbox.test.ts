@@ -227,7 +227,7 @@ slow("each call right after a commit finds the job, although no notification arr
     cancel: [(queue) => queue.cancel("a"), true],
     promote: [(queue) => queue.changeDelay("a", { delayMs: 0 }), true],
     updateData: [(queue) => queue.updateData("a", 2), true],
-    drain: [(queue) => queue.drain({ states: ["waiting"] }), 1],
+    drain: [(queue) => queue.drain({ states: ["delayed"] }), 1],
     id: [(queue) => queue.push(2, { id: "a" }).then(async () => (await queue.getJob("a"))?.data), 1],
     deduplication: [(queue) => queue.push(2, { deduplication: { id: "d" } }), "a"],
   };

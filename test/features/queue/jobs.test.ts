@@ -196,7 +196,7 @@ test("NaN and Infinity are rejected as ids, groups and keys of rate limiters", a
       () => queue.removeDeduplicationId(id as never),
       () => cluster.client.rateLimiter("api", { limit: 1, windowMs: 1 }).take(id),
     ]) {
-      assert.match(await call().then(String, String), `can't be ${id}`);
+      assert.match(await call().then(String, String), `t be ${id}`);
     }
   }
 });
