@@ -48,7 +48,7 @@ export interface ScheduleCorrection {
   readonly doneMs: number;
 }
 
-interface Continuation extends OfJob, Pick<ScheduleRow, "gapMs"> {
+export interface Continuation extends OfJob, Pick<ScheduleRow, "gapMs"> {
   readonly lastMs: number;
   readonly nextMs: number;
 }
