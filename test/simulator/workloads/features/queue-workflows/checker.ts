@@ -139,7 +139,7 @@ export class WorkflowChecker implements RunListener {
     else if (call.type === "receive") this.#checkReceived(key, call, outcome, stored.dueMs);
     else if (call.type === "child") this.#checkChild(key, outcome);
     else if (call.type === "step") {
-      const expected = stored.reason?.includes("`timeoutMs`") && stored.hasFailed ? TIMED_OUT : undefined;
+      const expected = stored.reason?.includes("`maxRunMs`") && stored.hasFailed ? TIMED_OUT : undefined;
       if (outcome !== (expected ?? outcomeOfStep(key, stored.token)))
         this.#report("replays-equal", `gets "${outcome}" from ${key}, which token ${stored.token} has stored`);
     }

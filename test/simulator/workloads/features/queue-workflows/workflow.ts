@@ -12,7 +12,7 @@ interface Step extends Work {
   readonly type: "step";
   readonly name: string;
   readonly undo: Work | null;
-  readonly options: { readonly attempts?: number; readonly timeoutMs?: number };
+  readonly options: { readonly attempts?: number; readonly maxRunMs?: number };
 }
 
 /** `ms` is the duration of a sleep, or the timeout of a receive. Only a receive uses `index`. */
@@ -126,7 +126,7 @@ export function createProgram(prng: Prng, depth = MAX_DEPTH): Program {
   function createStep(failureChance: number): Step {
     const options = {
       ...(prng.chance(0.3) && { attempts: prng.pick([1, 2, MANY_FAILURES]) }),
-      ...(prng.chance(0.2) && { timeoutMs: 1 + prng.below(MAX_STEP_MS / 2) }),
+      ...(prng.chance(0.2) && { maxRunMs: 1 + prng.below(MAX_STEP_MS / 2) }),
     };
     const undo = prng.chance(undoChance) ? createWork(0.3) : null;
     return { type: "step", name: prng.pick(NAMES), ...createWork(failureChance), undo, options };
