@@ -40,15 +40,6 @@ export function withCaller(error: unknown): unknown {
   return Object.defineProperties(Object.setPrototypeOf(copy, Object.getPrototypeOf(error)), fields);
 }
 
-/**
- * Resolves with true if an async function with this name awaits the returned promise, directly or through other async
- * functions. The stack of the runtime has only a few of them, so false proves nothing.
- */
-export async function isAwaitedBy(name: string): Promise<boolean> {
-  await null; // The callers have not reached their `await` yet.
-  return String(new Error().stack).includes(name);
-}
-
 /** Settles like a call, one microtask later. It does not use `catch`, in whose callback Bun knows no callers. */
 export async function nameCaller<T>(call: Promise<T>): Promise<T> {
   try {

@@ -2,12 +2,11 @@
 
 import * as assert from "uvu/assert";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
-import type { Job, Queue, QueueEvent, QueueWorker } from "../../../src/index.ts";
+import type { Job, Queue, QueueEvent } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { collectWarnings } from "../../support/warnings.ts";
 import { isolate, whenAborted, withClients } from "../clients.ts";
 
 const test = virtualSuite("queue: worker");
@@ -264,29 +263,5 @@ test("the concurrency of a worker goes up and down while it runs, and while it i
     void worker.pause();
     calls.endAll();
   }));
-
-for (const method of ["close", "pause"] as const) {
-  test(`a job that awaits ${method} of its own worker completes with a warning, and other callers wait without one`, () =>
-    withClients({ nodes: 1 }, async ([a]) => {
-      const [queue, warnings] = [a.queue<string>("work"), collectWarnings("work")];
-      const own: QueueWorker = queue.work(async () => {
-        await sleep(1);
-        await own[method]();
-      });
-      await queue.result(await queue.push("awaits"), { timeoutMs: 1_000 });
-      assert.match(warnings.splice(0)[0] ?? "", `void worker.${method}()`);
-      const started = Promise.withResolvers<void>();
-      const slow: QueueWorker = queue.work(async () => {
-        void slow[method]();
-        started.resolve();
-        await sleep(20_000);
-      });
-      const id = await queue.push("does not await");
-      await started.promise;
-      a.queue("other").work(() => slow[method]());
-      await a.queue("other").result(await a.queue("other").push(null));
-      assert.equal([(await queue.getJob(id))?.state, warnings], ["completed", []]);
-    }));
-}
 
 test.run();

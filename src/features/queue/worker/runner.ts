@@ -33,7 +33,6 @@ export class Runner<T> {
 
   constructor(
     environment: ClientEnvironment,
-    queue: string,
     sendAck: SendAck,
     run: Work<T>,
     failures: Failures<T>,
@@ -44,8 +43,7 @@ export class Runner<T> {
     this.#failures = failures;
     const { wrapHandler = (handler) => handler } = environment;
     if (typeof run === "function") {
-      const runToEnd = createRunToEnd(queue, run);
-      this.#call = wrapHandler(bindContext((job: TakenJob<T>) => callFunction(job, runToEnd, onLateEnd)));
+      this.#call = wrapHandler(bindContext((job: TakenJob<T>) => callFunction(job, run, onLateEnd)));
     } else {
       const threads = new ThreadPool(environment, run, onLateEnd);
       this.threads = threads;
@@ -183,26 +181,7 @@ export class Runner<T> {
 const toOutcome = (ending: Ending): Outcome =>
   "error" in ending ? { ...ending, ...toThrown(ending.error) } : encodeResult(ending.value);
 
-/** The name under which the jobs of a queue appear in async stacks. */
-export const frameOfJobs = (queue: string): string => `job of "${queue}"`;
-
-type RunToEnd<T> = (job: TakenJob<T>, finish: (ending: Ending) => void) => Promise<void>;
-
-/** Returns an async function with the name of `frameOfJobs`, which awaits the function of a worker. */
-function createRunToEnd<T>(queue: string, run: (job: Job<T>) => unknown): RunToEnd<T> {
-  const runToEnd: RunToEnd<T> = async (job, finish) => {
-    let ending: Ending;
-    try {
-      ending = { value: await job.runFunction(run) };
-    } catch (error) {
-      ending = { error };
-    }
-    finish(ending);
-  };
-  return Object.defineProperty(runToEnd, "name", { value: frameOfJobs(queue) });
-}
-
-function callFunction<T>(job: TakenJob<T>, runToEnd: RunToEnd<T>, report: OnLateEnd): Promise<Outcome> {
+function callFunction<T>(job: TakenJob<T>, run: (job: Job<T>) => unknown, report: OnLateEnd): Promise<Outcome> {
   return new Promise((resolve) => {
     const onEnd = (ending: Ending): void => {
       job.finish(); // Before the encoding, which can take long.
@@ -211,7 +190,12 @@ function callFunction<T>(job: TakenJob<T>, runToEnd: RunToEnd<T>, report: OnLate
     const onLateEnd = (ending: Ending) =>
       report({ id: job.id, serial: job.serial, token: job.fencingToken }, toOutcome(ending));
     const finish = (ending: Ending): void => (job.steps === null ? onEnd(ending) : job.steps.finish(ending));
+    const onThrow = (error: unknown): void => finish({ error });
     job.start({ onAbandon: () => resolve({}), ends: { onEnd, onLateEnd } });
-    void runToEnd(job, finish);
+    try {
+      Promise.resolve(job.runFunction(run)).then((value) => finish({ value }), onThrow);
+    } catch (error) {
+      onThrow(error);
+    }
   });
 }

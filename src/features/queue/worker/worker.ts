@@ -3,7 +3,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { waitAtMost } from "../../../client/lease.ts";
-import { isAwaitedBy, nameCallers } from "../../../platform/caller.ts";
+import { nameCallers } from "../../../platform/caller.ts";
 import { hasCode, invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { checkOptions } from "../../../platform/options.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
@@ -17,7 +17,7 @@ import { batchAcks } from "./completions.ts";
 import type { Caller } from "./consumer.ts";
 import { Failures } from "./failures.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
-import { frameOfJobs, Runner, type Work } from "./runner.ts";
+import { Runner, type Work } from "./runner.ts";
 import { takeAgain, takeNext, unblockJobs } from "./take.ts";
 import type { TakenJob } from "./taken-job.ts";
 import type { Outcome } from "./threads/pool.ts";
@@ -49,7 +49,7 @@ export interface QueueWorker {
    * Jobs also stop waiting for capacity: a `push` with `from` fails, and a job whose result does not fit is given back.
    * Only a job that must not start again keeps waiting until its result fits.
    *
-   * A job of this worker can call `close`, but must not await it, because the job would wait for itself.
+   * A job of this worker must not await `close`, because the job would wait for itself.
    */
   close(options?: { readonly timeoutMs?: number }): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
@@ -101,14 +101,7 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#caller = caller;
     this.#failures = new Failures(client, queue, bindCallbacks(options));
     const sendAck = batchAcks(client, queue, caller);
-    this.#runner = new Runner(
-      environment,
-      queue,
-      sendAck,
-      run,
-      this.#failures,
-      (...late) => void this.#endLate(...late),
-    );
+    this.#runner = new Runner(environment, sendAck, run, this.#failures, (...late) => void this.#endLate(...late));
     this.#turns = new Turns(environment.clock);
     this.setConcurrency(concurrency);
     this.#registrations = [
@@ -139,11 +132,11 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#adjustSlots();
   }
 
-  async pause(): Promise<void> {
+  pause(): Promise<void> {
     this.#pause ??= withResolvers();
     const { promise } = this.#pause;
     this.#adjustSlots();
-    if (!(await this.#isAwaitedByJob("pause"))) await promise;
+    return promise;
   }
 
   resume(): void {
@@ -156,7 +149,6 @@ export class FunctionWorker<T> implements QueueWorker {
     checkOptions("worker.close", options, { timeoutMs: "number?" });
     const { timeoutMs } = options;
     this.#stop();
-    if (await this.#isAwaitedByJob("close")) return;
     if (timeoutMs === undefined) return this.#ended.promise;
     await new Promise<void>((resolve, reject) => {
       const timer = this.#client.environment.clock.setTimer(timeoutMs, () => {
@@ -168,14 +160,6 @@ export class FunctionWorker<T> implements QueueWorker {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
-  }
-
-  /** Warns and returns true if a job awaits a call that waits for all jobs, and so would wait for itself forever. */
-  async #isAwaitedByJob(method: "pause" | "close"): Promise<boolean> {
-    if (!(await isAwaitedBy(frameOfJobs(this.#caller.options.queue)))) return false;
-    const text = `A job awaits \`worker.${method}()\`, which would wait for that job. The call returns before the jobs have ended.`;
-    this.#failures.warn("job-awaits-worker", `${text} In a job, write \`void worker.${method}()\`.`);
-    return true;
   }
 
   /** Gives all jobs back. First waits briefly for the responses to completions that are in flight. */
