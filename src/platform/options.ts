@@ -5,7 +5,6 @@
 
 import { isDateObject, isObject, isPlainObject } from "./codec/plain-value.ts";
 import { invalidArgument } from "./errors.ts";
-import { formatTime } from "./runtime/clock.ts";
 import { redact } from "./security/redact.ts";
 
 interface TypesByName {
@@ -126,9 +125,7 @@ const isTimeLike = (ms: number): boolean => ms > MIN_TIME_LIKE_MS && ms < MAX_TI
 export function checkDuration(name: string, ms: number, remedy = "Subtract the current time from it."): void {
   if (Number.isNaN(ms)) throw invalidArgument(`${name} must not be NaN.`);
   if (!isTimeLike(ms)) return;
-  throw invalidArgument(
-    `${name} is ${ms}, which is over 50 years, and looks like the time ${formatTime(ms)}. ${remedy}`,
-  );
+  throw invalidArgument(`${name} is ${ms}, which is over 50 years, and looks like the time since 1970. ${remedy}`);
 }
 
 /** @param prefix the path of nested options, such as "tls." */
@@ -161,7 +158,8 @@ function checkValue(owner: string, name: string, value: unknown, type: Type): vo
     if (typeof type === "string" && !type.endsWith("?"))
       throw invalidArgument(`The option "${name}" of ${owner} is missing.`);
   } else if (typeof type === "string") {
-    if (hasType(value, type)) return typeof value === "number" ? checkNumber(owner, name, value, type) : undefined;
+    if (typeof value === "number" && type.includes("number")) checkNumber(owner, name, value);
+    if (hasType(value, type)) return;
     const actual = Array.isArray(value) ? `[${[...new Set(value.map(typeOf))].join(", ")}]` : typeOf(value);
     throw invalidArgument(
       `The option "${name}" of ${owner} must have the type ${type.replace("?", "")}, not ${actual}.`,
@@ -179,9 +177,8 @@ function checkValue(owner: string, name: string, value: unknown, type: Type): vo
 }
 
 /** Rejects NaN, and a timestamp in an option that is a duration. The names of such options end in "Ms". */
-function checkNumber(owner: string, name: string, value: number, type: string): void {
-  const isWrong = Number.isNaN(value) || (isTimeLike(value) && name.endsWith("Ms"));
-  if (!isWrong || type.startsWith("unknown")) return;
+function checkNumber(owner: string, name: string, value: number): void {
+  if (!Number.isNaN(value) && !(isTimeLike(value) && name.endsWith("Ms"))) return;
   const remedy = name === "delayMs" ? 'Pass a time as `at`, or `Infinity` for "never".' : undefined;
   checkDuration(`\`${name}\` of ${owner}`, value, remedy);
 }
