@@ -24,6 +24,12 @@ interface ClientRateLimitInfo {
   readonly resetTime: Date | undefined;
 }
 
+/** Options of `RateLimitStore`. */
+export interface RateLimitStoreOptions {
+  /** Stores with the same prefix share their counters. Default: "express-rate-limit". */
+  readonly prefix?: string;
+}
+
 /**
  * A store for `express-rate-limit`. Each limiter needs a store of its own, with its own prefix.
  *
@@ -47,8 +53,7 @@ export class RateLimitStore {
     nameCallers(RateLimitStore.prototype);
   }
 
-  /** @param options.prefix stores with the same prefix share their counters. Default "express-rate-limit" */
-  constructor(client: Client | EtcdClient, options: { readonly prefix?: string } = {}) {
+  constructor(client: Client | EtcdClient, options: RateLimitStoreOptions = {}) {
     checkOptions("RateLimitStore", options, { prefix: "string?" });
     const { prefix = "express-rate-limit" } = options;
     this.#windows = new Windows(client.space(RATE_LIMITS), prefix);

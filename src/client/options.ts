@@ -94,8 +94,13 @@ export interface CallOptions {
   readonly signal?: AbortSignal;
 }
 
-/** The options of calls that wait without a deadline. */
-export const SIGNAL_OPTIONS: OptionTypes<Pick<CallOptions, "signal">> = { signal: "AbortSignal?" };
+/** Options of calls that wait without a deadline. */
+export interface SignalOptions {
+  /** Ends the call with `ABORTED`. */
+  readonly signal?: AbortSignal;
+}
+
+export const SIGNAL_OPTIONS: OptionTypes<SignalOptions> = { signal: "AbortSignal?" };
 
 export const CALL_OPTIONS: OptionTypes<CallOptions> = { timeoutMs: "number?", signal: "AbortSignal?" };
 

@@ -15,6 +15,7 @@ import {
   READ_OPTIONS,
   type ReadOptions,
   SIGNAL_OPTIONS,
+  type SignalOptions,
   WATCH_OPTIONS,
   type WatchOptions,
 } from "../client/options.ts";
@@ -41,6 +42,7 @@ import {
   RUN_SINGLETON_OPTIONS,
   SEMAPHORE_OPTIONS,
   type SemaphoreOptions,
+  type SingletonOptions,
 } from "./lock/client.ts";
 import { type OnceOptions, runOnce } from "./once/client.ts";
 import { RATE_LIMIT_OPTIONS, type RateLimiter, rateLimiter } from "./rate-limit/client.ts";
@@ -366,7 +368,7 @@ export abstract class BaseClient implements KeyValueStore {
    *
    * @throws ConclaveError `TIMEOUT`, `ABORTED`, `CLOSED`
    */
-  elect(name: string, options: ElectOptions & Pick<LockOptions, "timeoutMs"> = {}): Promise<Leadership> {
+  elect(name: string, options: ElectOptions = {}): Promise<Leadership> {
     return rejectInvalid("elect", options, ELECT_OPTIONS) ?? this.#locks.elect(name, options);
   }
 
@@ -382,10 +384,7 @@ export abstract class BaseClient implements KeyValueStore {
    * }
    * ```
    */
-  watchElection(
-    name: string,
-    options: { readonly signal?: AbortSignal } = {},
-  ): AsyncIterableIterator<ElectedLeader | null> {
+  watchElection(name: string, options: SignalOptions = {}): AsyncIterableIterator<ElectedLeader | null> {
     checkOptions("watchElection", options, SIGNAL_OPTIONS);
     return closableIterator(options.signal, (signal) => this.#locks.observe(name, signal));
   }
@@ -418,7 +417,7 @@ export abstract class BaseClient implements KeyValueStore {
   runSingleton<T>(
     name: string,
     run: (context: LeaderContext) => Promise<T> | T,
-    options: ElectOptions = {},
+    options: SingletonOptions = {},
   ): Promise<T | undefined> {
     const start = (signal?: AbortSignal) =>
       this.#locks.runSingleton(name, run, signal ? { ...options, signal } : options);

@@ -29,6 +29,9 @@ export interface BootstrapReplicasOptions extends Pick<ReplicaOptions, "discover
   readonly forceNewCluster?: string | undefined;
 }
 
+/** The options of `bootstrap`: for fixed hosts, or for replicas. */
+export type BootstrapOptions = Omit<FixedHostsOptions, "joinUrls" | "forceNewCluster"> | BootstrapReplicasOptions;
+
 const BOOTSTRAP_REPLICAS_OPTIONS: OptionTypes<BootstrapReplicasOptions> = {
   discover: REPLICA_OPTIONS.discover,
   forceNewCluster: "string?",
@@ -60,9 +63,7 @@ const BOOTSTRAP_REPLICAS_OPTIONS: OptionTypes<BootstrapReplicasOptions> = {
  * `DATA_FOREIGN`, `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`, `MACHINE_MISSING` if the backup needs the option
  * `machine`; with `discover` also `UNREACHABLE` and `UNKNOWN_OUTCOME`
  */
-export async function bootstrap(
-  options: Omit<FixedHostsOptions, "joinUrls" | "forceNewCluster"> | BootstrapReplicasOptions,
-): Promise<void> {
+export async function bootstrap(options: BootstrapOptions): Promise<void> {
   if (isReplica<BootstrapReplicasOptions>(options)) return void (await nameCaller(bootstrapReplicas(options)));
   checkOptions<FixedHostsOptions>("bootstrap", options, FIXED_HOSTS_OPTIONS);
   if ("joinUrls" in options && options.joinUrls !== undefined) {

@@ -25,4 +25,10 @@ test("the page has the declarations of the sources", () => {
   assert.fixture(readFileSync(PAGE, "utf8"), page, "If you meant to change the API, run this file with API=write.");
 });
 
+test("the types of options are exported", () => {
+  const hidden = readFileSync(PAGE, "utf8").match(/(?<=^interface )\w+Options\b/gm);
+  // The first is a part of other types, and the others describe what other packages pass or receive.
+  assert.equal(hidden, ["ExpiryOptions", "StoreOptions", "SpanOptions"]);
+});
+
 test.run();

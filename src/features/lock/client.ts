@@ -77,8 +77,8 @@ export interface Lock {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-/** Options of `elect` and `runSingleton`. */
-export interface ElectOptions {
+/** Options of `runSingleton`. It has no `timeoutMs`, because it waits again after each lost leadership. */
+export interface SingletonOptions {
   /** The value that `watchElection` shows while this client leads, such as its address. At most 16 KiB when encoded. */
   readonly value?: unknown;
   /**
@@ -96,12 +96,12 @@ export interface ElectOptions {
 /** Names the value in errors. The client checks it, so that all backends reject it with the same message. */
 const ELECTION_VALUE = "value of the election";
 
-export const RUN_SINGLETON_OPTIONS: OptionTypes<ElectOptions> = { value: "unknown?", ...LEASE_OPTIONS };
+export const RUN_SINGLETON_OPTIONS: OptionTypes<SingletonOptions> = { value: "unknown?", ...LEASE_OPTIONS };
 
-/** The options of `elect`. `runSingleton` has no `timeoutMs`, because it waits again after each lost leadership. */
-export type TimedElectOptions = ElectOptions & Pick<LockOptions, "timeoutMs">;
+/** Options of `elect`. */
+export interface ElectOptions extends SingletonOptions, Pick<LockOptions, "timeoutMs"> {}
 
-export const ELECT_OPTIONS: OptionTypes<TimedElectOptions> = { ...RUN_SINGLETON_OPTIONS, timeoutMs: "number?" };
+export const ELECT_OPTIONS: OptionTypes<ElectOptions> = { ...RUN_SINGLETON_OPTIONS, timeoutMs: "number?" };
 
 /** The leadership of an election, until it is released. */
 export interface Leadership extends Lock {
@@ -205,7 +205,7 @@ export class Locks {
     return new AcquiredLock(await withTimeout(this.#clock, options, `the semaphore "${name}"`, acquire), name);
   }
 
-  async elect(name: string, options: TimedElectOptions): Promise<Leadership> {
+  async elect(name: string, options: ElectOptions): Promise<Leadership> {
     const held = await withTimeout(this.#clock, options, `the election "${name}"`, async (signal) =>
       this.#elect(name, options, signal),
     );
@@ -221,7 +221,7 @@ export class Locks {
 
   async #elect(
     name: string,
-    { value = null, ttlMs }: ElectOptions,
+    { value = null, ttlMs }: SingletonOptions,
     signal?: AbortSignal,
     what?: string,
   ): Promise<HeldLock> {
@@ -236,7 +236,7 @@ export class Locks {
   async runSingleton<T>(
     name: string,
     run: (context: LeaderContext) => Promise<T> | T,
-    options: ElectOptions,
+    options: SingletonOptions,
   ): Promise<T | undefined> {
     const { closing } = this.#work;
     if (this.#leases.isClosing) throw closedError();
@@ -257,7 +257,7 @@ export class Locks {
   async #runWhenElected<T>(
     name: string,
     run: (context: LeaderContext) => Promise<T> | T,
-    options: ElectOptions,
+    options: SingletonOptions,
     stopped: AbortSignal,
   ): Promise<T> {
     const what = `The singleton "${name}"`;

@@ -5,6 +5,7 @@
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { closedError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
+import type { SignalOptions } from "../../client/options.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -185,7 +186,7 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#machine.counts({ queue: this.name }, options);
   }
 
-  watchJob(id: string | number, options: { readonly signal?: AbortSignal } = {}): AsyncIterableIterator<JobInfo<T>> {
+  watchJob(id: string | number, options: SignalOptions = {}): AsyncIterableIterator<JobInfo<T>> {
     checkOptions("queue.watchJob", options, SIGNAL_OPTIONS);
     return closableIterator(options.signal, (ended) => this.#reader.watchJob(toId(id), ended));
   }

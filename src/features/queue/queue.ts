@@ -1,6 +1,6 @@
 /** The interface of a work queue. */
 
-import type { CallOptions, ReadOptions } from "../../client/options.ts";
+import type { CallOptions, ReadOptions, SignalOptions } from "../../client/options.ts";
 import type { DateObject } from "../../platform/codec/plain-value.ts";
 import type { SubscribeOptions, Subscription } from "../topics/client.ts";
 import type { FlowNode, JobInfo, ListedJob } from "./caller/reader.ts";
@@ -141,7 +141,7 @@ export interface Queue<T> {
    *
    * @throws ConclaveError `JOB_NOT_FOUND`, `ABORTED`, `CLOSED`
    */
-  watchJob(id: string | number, options?: { readonly signal?: AbortSignal }): AsyncIterableIterator<JobInfo<T>>;
+  watchJob(id: string | number, options?: SignalOptions): AsyncIterableIterator<JobInfo<T>>;
   /**
    * Waits until a job has finished, and returns the return value of the worker's function. If the job is removed at
    * once, as with `removeOnComplete: true`, its result is still available for a minute.

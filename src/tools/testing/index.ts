@@ -12,4 +12,4 @@
  * ```
  */
 
-export { type TestCluster, type TestClusterOptions, testCluster } from "./test-cluster.ts";
+export { type AdvanceTimeOptions, type TestCluster, type TestClusterOptions, testCluster } from "./test-cluster.ts";

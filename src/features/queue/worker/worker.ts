@@ -24,6 +24,12 @@ import type { Outcome } from "./threads/pool.ts";
 import type { LateAttempt } from "./threads/protocol.ts";
 import type { WorkOptions } from "./work-options.ts";
 
+/** Options of `QueueWorker.close`. */
+export interface WorkerCloseOptions {
+  /** The longest time to wait for running jobs. Default: no limit. */
+  readonly timeoutMs?: number;
+}
+
 /** Runs a function for each job of a queue, as returned by `queue.work`. */
 export interface QueueWorker {
   /** The maximum number of jobs that this worker runs at the same time. */
@@ -51,7 +57,7 @@ export interface QueueWorker {
    *
    * A job of this worker must not await `close`, because the job would wait for itself.
    */
-  close(options?: { readonly timeoutMs?: number }): Promise<void>;
+  close(options?: WorkerCloseOptions): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
 }
 
@@ -145,7 +151,7 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#adjustSlots();
   }
 
-  async close(options: { readonly timeoutMs?: number } = {}): Promise<void> {
+  async close(options: WorkerCloseOptions = {}): Promise<void> {
     checkOptions("worker.close", options, { timeoutMs: "number?" });
     const { timeoutMs } = options;
     this.#stop();
