@@ -8,6 +8,9 @@
  * the command. New work is rejected first, so that accepted work can still finish, and even then some capacity remains
  * for other names.
  *
+ * *Evictable* data does not count as used, so it never causes a rejection. It lives in the free memory, and shrinks
+ * after each entry until it fits there again, see `divideFreeMemory`.
+ *
  * All fractions of the quotas are in this file, and `guides/reference/limits.md` explains them.
  */
 
@@ -42,7 +45,12 @@ export const UNLIMITED: Quota = {
   capacity: {
     historyBytes: Number.POSITIVE_INFINITY,
     historyPayloadBytes: Number.POSITIVE_INFINITY,
-    cacheBytes: Number.POSITIVE_INFINITY,
+    evictableBytes: {
+      caches: Number.POSITIVE_INFINITY,
+      limiters: Number.POSITIVE_INFINITY,
+      failures: Number.POSITIVE_INFINITY,
+    },
+    failureDiskBytes: Number.POSITIVE_INFINITY,
   },
   findShortage: () => null,
 };
@@ -78,14 +86,20 @@ export interface Share {
   readonly bytes: number;
 }
 
+/** The kinds of evictable data. `failures` are the failed jobs that have the default retention. */
+export type EvictableKind = "caches" | "limiters" | "failures";
+type EvictableSizes = Readonly<Record<EvictableKind, number>>;
+
 /** The capacity for data that can be dropped. */
 export interface Capacity {
-  /** The largest size of each history of changes or of finished jobs, and of each rate limiter. */
+  /** The largest size of each history of changes or of completed jobs. */
   readonly historyBytes: number;
   /** The largest size of the payloads in such a history. */
   readonly historyPayloadBytes: number;
-  /** The largest size of all caches together. */
-  readonly cacheBytes: number;
+  /** The largest size of each kind of evictable data. */
+  readonly evictableBytes: EvictableSizes;
+  /** The largest size of the evictable failed jobs together with their payloads. */
+  readonly failureDiskBytes: number;
 }
 
 /** Aborts a command that would exceed the quota. */
@@ -104,9 +118,11 @@ const SHARES: Readonly<Record<WorkKind, number>> = { new: 0.75, "follow-up": 0.9
 const MIN_NAME_SHARE = 0.1;
 /** Each machine is guaranteed a capacity of this share of the memory quota, even if other machines leave less. */
 const MIN_MACHINE_SHARE = 0.05;
-/** The share of the free memory that all caches can fill. */
-const CACHE_SHARE = 0.9;
-/** The maximum share for auxiliary data: a history, a rate limiter, or the sessions and leases of clients. */
+/** The share of the free memory, and of the free disk quota, that all evictable data together can fill. */
+const EVICTABLE_SHARE = 0.9;
+/** Rate limiters can fill this share of the free memory even if failed jobs leave less. */
+const MIN_LIMITER_SHARE = 0.05;
+/** The maximum share for auxiliary data: a history, or the sessions and leases of clients. */
 const SMALL_SHARE = 0.1;
 /** Nodes warn when this share of a quota is used, which is before it rejects new work. */
 export const WARNING_SHARE = 0.7;
@@ -119,10 +135,6 @@ export const clientBytesOf = (quotaBytes: number): number => quotaBytes * SMALL_
 
 /** Returns the maximum number of sessions or leases, if each takes `bytes`. */
 export const maxCountOf = (quotaBytes: number, bytes: number): number => Math.floor(clientBytesOf(quotaBytes) / bytes);
-
-/** Returns true if less than a tenth of the memory quota is free. */
-export const isNearlyFull = ({ bytes, capacity }: Pick<Quota, "bytes" | "capacity">): boolean =>
-  capacity.cacheBytes < bytes * SMALL_SHARE * CACHE_SHARE;
 
 /** The replicated part of the disk quota. */
 export interface DiskQuota {
@@ -141,9 +153,11 @@ export const DEFAULT_DISK_QUOTA: DiskQuota = {
 
 /** The sizes that a quota needs from its replicated state. */
 export interface Usage {
-  /** Returns the size of the whole state. Caches do not count, because they can be evicted. */
+  /** Returns the size of the state without its evictable data. */
   usedBytes(): number;
+  /** Returns the size of the payloads without those of evictable data. */
   payloadBytes(): number;
+  evictableBytes(kind: EvictableKind): number;
   timers(): DeferredSizes;
   attachments(): DeferredSizes;
 }
@@ -159,8 +173,28 @@ const KEPT_HISTORY_BYTES = 4 * 1024 * 1024;
  * Returns the largest size of a history without its payloads. Snapshots contain the history, so it could otherwise fill
  * a small disk quota, and keep an empty queue from getting jobs.
  */
-export const historyBytesOnDisk = (capacity: Omit<Capacity, "cacheBytes">): number =>
+export const historyBytesOnDisk = (capacity: Pick<Capacity, "historyBytes" | "historyPayloadBytes">): number =>
   Math.min(capacity.historyBytes, capacity.historyPayloadBytes);
+
+/**
+ * Divides one budget among the kinds of evictable data. Failed jobs can take all of it, so they shrink last. Caches and
+ * rate limiters share the rest, and the larger of the two shrinks first, so that a flood of one can't empty the other.
+ *
+ * Rate limiters keep a minimum, because a limiter without memory rejects all users once one user has reached the limit.
+ * That minimum is outside of the budget, so that a flood of keys never deletes a failed job.
+ */
+function divideFreeMemory(quotaBytes: number, freeBytes: number, usage: Usage): EvictableSizes {
+  const budgetBytes = freeBytes * EVICTABLE_SHARE;
+  const minBytes = historyShareOf(quotaBytes, 0);
+  const restBytes = Math.max(0, budgetBytes - usage.evictableBytes("failures"));
+  const besideCaches = restBytes - Math.min(usage.evictableBytes("caches"), restBytes / 2);
+  const limiters = Math.max(besideCaches, freeBytes * MIN_LIMITER_SHARE, minBytes);
+  return {
+    caches: Math.max(0, restBytes - Math.min(usage.evictableBytes("limiters"), limiters)),
+    limiters,
+    failures: Math.max(budgetBytes, minBytes),
+  };
+}
 
 export class StateQuota implements Quota {
   bytes = Number.POSITIVE_INFINITY;
@@ -189,10 +223,12 @@ export class StateQuota implements Quota {
     const freeBytes = Math.max(0, this.bytes - usedBytes);
     const freeDiskBytes = this.disk.bytes - usedBytes - this.#usage.payloadBytes();
     const minPayloadBytes = Math.min(historyShareOf(this.disk.maxBytes, 0), KEPT_HISTORY_BYTES);
+    const historyPayloadBytes = Math.max(historyShareOf(this.disk.bytes, freeDiskBytes), minPayloadBytes);
     return {
       historyBytes: historyShareOf(this.bytes, freeBytes),
-      historyPayloadBytes: Math.max(historyShareOf(this.disk.bytes, freeDiskBytes), minPayloadBytes),
-      cacheBytes: freeBytes * CACHE_SHARE,
+      historyPayloadBytes,
+      evictableBytes: divideFreeMemory(this.bytes, freeBytes, this.#usage),
+      failureDiskBytes: Math.max(freeDiskBytes * EVICTABLE_SHARE, historyPayloadBytes),
     };
   }
 

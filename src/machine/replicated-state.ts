@@ -50,7 +50,8 @@ export class ReplicatedState {
   #sessions = new ClientSessions();
   readonly #quota = new StateQuota({
     usedBytes: () => this.stateBytes,
-    payloadBytes: () => this.payloadBytes,
+    payloadBytes: () => this.#usedPayloadBytes,
+    evictableBytes: (kind) => this.#machine.evictableBytes(kind),
     timers: () => this.#deadlines.sizes,
     attachments: () => this.#leases.sizes,
   });
@@ -143,16 +144,15 @@ export class ReplicatedState {
     return this.#revocations;
   }
 
-  /** The estimated memory of the state, without caches. */
-  get stateBytes(): number {
-    const { bytes, cacheBytes } = this.#machine;
+  /** The estimated memory of the whole state. */
+  get totalBytes(): number {
     const clientBytes = this.#sessions.bytes + this.#leases.bytes + this.#revocations.bytes;
-    return bytes - cacheBytes + clientBytes + this.#deadlines.sizes.bytes;
+    return this.#machine.bytes + clientBytes + this.#deadlines.sizes.bytes;
   }
 
-  /** The memory of the caches. */
-  get cacheBytes(): number {
-    return this.#machine.cacheBytes;
+  /** The part of `totalBytes` that counts toward the quota, which is all but the evictable data. */
+  get stateBytes(): number {
+    return this.totalBytes - this.#machine.evictableBytes();
   }
 
   get quota(): Quota {
@@ -174,9 +174,13 @@ export class ReplicatedState {
     return this.#runner.addedPayloadBytes;
   }
 
-  /** An estimate of the state's size on a disk: its payloads, and the rest as a snapshot. */
+  /** Estimates the state's size on a disk, without evictable data: its payloads, and the rest as a snapshot. */
   get diskBytes(): number {
-    return this.stateBytes + this.payloadBytes;
+    return this.stateBytes + this.#usedPayloadBytes;
+  }
+
+  get #usedPayloadBytes(): number {
+    return this.payloadBytes - this.#machine.evictablePayloadBytes;
   }
 
   /** The limit of `diskBytes`. */
@@ -232,7 +236,7 @@ export class ReplicatedState {
     this.#runner.beginEntry(index, this.#version.active, this.#deadlines, this.#leases, this.#revocations);
     this.#leases.beginEntry(index, this.#quota.bytes);
     const applied = this.#applyData(index, decoded, times.timeMs);
-    this.#machine.trim(this.#quota.capacity, () => this.#runner.nextContext());
+    this.#runner.trim();
     // Without a history there is no timer, so a cluster that has nothing to forget writes nothing.
     if (!this.#deadlines.has("timer", HISTORY_TIMER) && this.#machine.hasHistory) {
       this.#deadlines.set("timer", HISTORY_TIMER, AGING_PERIOD_MS);

@@ -3,10 +3,12 @@
  * replicated state. `server/machine-warnings.ts` turns them into events.
  */
 
-import { shorten } from "../platform/errors.ts";
+import { QUOTA_REMEDY, shorten } from "../platform/errors.ts";
+
+export type MachineWarning = JobWarning | KeyWarning;
 
 /** A warning about `count` jobs. `queue` is "" if the jobs belong to several queues. */
-export type MachineWarning =
+type JobWarning =
   /**
    * Jobs have failed for good, and no worker has seen that: their worker has died, or one of their children has failed.
    * `job` and `reason` are those of the most recent job.
@@ -40,19 +42,38 @@ export type MachineWarning =
       readonly schedule: string;
       readonly state: string;
     }
-  /** Failed jobs without the option `removeOnFail` were deleted early, because their history was full. */
+  /** Failed jobs without the option `removeOnFail` were deleted early, because a quota had no space for them. */
   | { readonly type: "failed-jobs-evicted"; readonly queue: string; readonly count: number };
+
+/** A cache or a rate limiter has evicted `count` keys. `name` is "" if the keys belong to several of them. */
+type KeyWarning =
+  | { readonly type: "cache-full"; readonly name: string; readonly count: number }
+  | { readonly type: "rate-limiter-full"; readonly name: string; readonly count: number };
 
 const MAX_REASON_LENGTH = 300;
 
 /** Returns the text of a warning, for logs and process warnings. */
 export function describeWarning(warning: MachineWarning): string {
+  if ("queue" in warning) return describeJobWarning(warning);
+  const { type, name, count } = warning;
+  if (type === "cache-full") {
+    const cache = name === "" ? "Further caches have" : `The cache "${name}" has`;
+    return `${cache} begun to evict keys, because memory is short. ${QUOTA_REMEDY}`;
+  }
+  const limiter = name === "" ? "Further rate limiters are" : `The rate limiter "${name}" is`;
+  return (
+    `${limiter} no longer exact, because memory was short for ${count === 1 ? "1 key" : `${count} keys`}. ` +
+    `It can reject calls too early. ${QUOTA_REMEDY}`
+  );
+}
+
+function describeJobWarning(warning: JobWarning): string {
   const { count } = warning;
   const queue = warning.queue === "" ? "further queues" : `the queue "${warning.queue}"`;
   if (warning.type === "failed-jobs-evicted") {
     return (
       `${count === 1 ? `1 failed job of ${queue} was` : `${count} failed jobs of ${queue} were`} deleted early, ` +
-      "because the history of finished jobs is full. To keep failed jobs, add them with `removeOnFail: false`."
+      "because memory or disk space is short. Give every node more, or add jobs with `removeOnFail: false`."
     );
   }
   if (warning.type === "schedule-blocked") {

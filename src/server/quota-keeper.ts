@@ -160,7 +160,7 @@ export class QuotaKeeper {
   /** Emits the warnings about both quotas, after entries were applied. */
   run(): void {
     const { replicated, onEvent } = this.#context;
-    const { stateBytes, quotaBytes, payloadBytes, diskQuotaBytes } = replicated;
+    const { stateBytes, quotaBytes, diskBytes, diskQuotaBytes } = replicated;
     this.#memoryWarning.update(stateBytes / quotaBytes, (change, owner) => {
       onEvent(
         change === "exceeded"
@@ -168,7 +168,6 @@ export class QuotaKeeper {
           : { type: `quota-${change}`, stateBytes, quotaBytes },
       );
     });
-    const diskBytes = stateBytes + payloadBytes;
     this.#diskWarning.update(diskBytes / diskQuotaBytes, (change, owner) => {
       onEvent(
         change === "exceeded"

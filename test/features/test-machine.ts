@@ -5,7 +5,7 @@ import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { WAITS_ACTOR } from "../../src/features/queue/waits/idle-workers.ts";
 import { predictTake } from "../../src/features/queue/waits/leader.ts";
 import { type ApplyContext, type Attachments, Machines, type Timers } from "../../src/machine/index.ts";
-import { UNLIMITED } from "../../src/machine/quota.ts";
+import { type Quota, UNLIMITED } from "../../src/machine/quota.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import type { PayloadHandle } from "../../src/platform/codec/payload.ts";
 import { decodeValue } from "../../src/platform/codec/value-codec.ts";
@@ -187,4 +187,10 @@ function resultIn(bytes: Uint8Array): unknown {
   const result: CallResult = decodeCallResult(bytes);
   if (result.type === "done") return result.value;
   throw new RejectedCall(result.code, { cause: result.message });
+}
+
+/** Returns a quota that rejects nothing, and has this memory for completed jobs, and again for failed jobs. */
+export function quotaForHistory(bytes: number): Quota {
+  const evictableBytes = { ...UNLIMITED.capacity.evictableBytes, failures: bytes };
+  return { ...UNLIMITED, capacity: { ...UNLIMITED.capacity, historyBytes: bytes, evictableBytes } };
 }

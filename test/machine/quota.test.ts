@@ -16,9 +16,11 @@ const NONE = new DeferredSizes(() => undefined);
 /** A state that consists of the sizes of its names, such as "queues/mail". */
 class Fixture {
   readonly sizes = new Map<string, number>();
+  evictable = { caches: 0, limiters: 0, failures: 0 };
   readonly quota = new StateQuota({
     usedBytes: () => this.#sum(""),
     payloadBytes: () => 0,
+    evictableBytes: (kind) => this.evictable[kind],
     timers: () => NONE,
     attachments: () => NONE,
   });
@@ -76,15 +78,32 @@ test("a flood of names leaves capacity for their accepted work", () => {
   assert.is(state.grow("queues/0", 0.02 * QUOTA_BYTES, "follow-up"), null);
 });
 
-test("a history gets 10 % of the free capacity, or 1 % of the quota if that is more, and caches get 90 % of it", () => {
+test("a history gets 10 % of the free capacity, or 1 % of the quota if that is more", () => {
   const state = new Fixture();
   state.quota.setDisk({ bytes: QUOTA_BYTES + 10_000_000, maxBytes: 20_000_000 });
   state.sizes.set("queues/mail", QUOTA_BYTES - 10_000);
-  assert.equal(state.quota.capacity, { historyBytes: 1_000, historyPayloadBytes: 1_001_000, cacheBytes: 9_000 });
+  const getSizes = () => [state.quota.capacity.historyBytes, state.quota.capacity.historyPayloadBytes];
+  assert.equal(getSizes(), [1_000, 1_001_000]);
   state.sizes.set("queues/mail", 2 * QUOTA_BYTES);
-  assert.equal(state.quota.capacity, { historyBytes: 320, historyPayloadBytes: 996_800, cacheBytes: 0 });
+  assert.equal(getSizes(), [320, 996_800]);
   state.quota.setDisk({ bytes: 0, maxBytes: 20_000_000 });
   assert.is(state.quota.capacity.historyPayloadBytes, 200_000, "a disk quota that has fallen leaves that 1 %");
+});
+
+test("evictable data shares 90 % of the free memory, of which failed jobs can take all", () => {
+  const state = new Fixture();
+  state.sizes.set("queues/mail", QUOTA_BYTES - 10_000);
+  const divide = (caches: number, limiters: number, failures: number): number[] => {
+    state.evictable = { caches, limiters, failures };
+    return Object.values(state.quota.capacity.evictableBytes);
+  };
+  assert.equal(divide(0, 0, 0), [9_000, 9_000, 9_000]);
+  assert.equal(divide(9_000, 1_000, 2_000), [6_000, 3_500, 9_000], "the larger cache shrinks");
+  assert.equal(divide(1_000, 9_000, 2_000), [1_000, 6_000, 9_000], "the larger limiter shrinks");
+  assert.equal(divide(9_000, 9_000, 2_000), [3_500, 3_500, 9_000]);
+  assert.equal(divide(9_000, 9_000, 20_000), [0, 500, 9_000], "limiters keep 5 % of the free memory");
+  state.sizes.set("queues/mail", 2 * QUOTA_BYTES);
+  assert.equal(divide(9_000, 9_000, 9_000), [0, 320, 320], "a full cluster leaves 1 % of the quota");
 });
 
 test("a command that does not grow passes, also if the quota was lowered below the size of the state", () => {

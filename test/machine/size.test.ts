@@ -8,7 +8,7 @@ import { runInNewContext } from "node:vm";
 import * as assert from "uvu/assert";
 import { encodeCommand, type Value } from "../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { CACHES, ONCE } from "../../src/features/key-value/spaces.ts";
+import { CACHES, ONCE, RATE_LIMITS } from "../../src/features/key-value/spaces.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { queues } from "../../src/features/queue/machine/machine.ts";
 import type { NewJob } from "../../src/features/queue/machine/producers.ts";
@@ -65,6 +65,10 @@ const entryOf = (i: number) => ({ data: `${i}`.padEnd(20), delayMs: 0, createdAt
 const add = (job: object, queue = "mail"): Uint8Array =>
   call(queues, "push", { queue, jobs: [job], ...BOUNDS, isFromBullmq: true });
 const thing = (i: number, value: unknown): Uint8Array => call(things, "set", [`id ${i}`, value]);
+function take(limiter: string, i: number): Uint8Array {
+  const args = encodeValue({ type: "take", limit: 3, windowMs: 1e9, cost: 1 });
+  return encodeCommand({ op: "update", key: `${limiter}\0rate\0${`${i}`.padStart(40, "0")}`, args }, RATE_LIMITS);
+}
 const savedActor = (i: number) => ({
   state: new Uint8Array(30),
   timers: [],
@@ -81,8 +85,15 @@ const FLOODS: Readonly<Record<string, (i: number) => Uint8Array>> = {
   "binary values": (i) => put(`k${i}`, new Uint8Array(10)),
   "expiring keys": (i) => put(`k${i}`, `${i}`, 1e9),
   "cached keys": (i) => put(`keyv\0k${i}`, `${i}`, 1e9, CACHES),
+  "keys of a rate limiter": (i) => take("logins", i),
+  "rate limiters": (i) => take(`limiter ${i}`, i),
   "names of a space": (i) => put(`job ${i}\0`, "done", 1e9, ONCE),
   jobs: (i) => push(i),
+  "failed jobs": withJob(2, (job) => call(queues, "cancel", { queue: "mail", id: jobOf(`${job}`).id })),
+  "queues with a failed job": (i) =>
+    i % 2 === 1
+      ? push(i, {}, `queue ${i}`)
+      : call(queues, "cancel", { queue: `queue ${i - 1}`, id: jobOf(`${i - 1}`).id }),
   "delayed jobs": (i) => push(i, { delayMs: 1e9 }),
   "ordered jobs": (i) => push(i, { ordered: true }),
   "deduplicated jobs": (i) => push(i, { deduplication: { id: `user ${i}` } }),
@@ -127,7 +138,7 @@ async function getMemory(): Promise<number> {
 function newState(): { readonly replicated: ReplicatedState; getBytes(): number } {
   const machines = new Machines(new KeyValueMachine(NO_HISTORY), [...BUILT_IN_MACHINES, things]);
   const replicated = new ReplicatedState(machines, ({ error }) => assert.unreachable(error));
-  return { replicated, getBytes: () => replicated.stateBytes + machines.cacheBytes };
+  return { replicated, getBytes: () => replicated.totalBytes };
 }
 
 /** Applies commands until the estimated size of the state is `bytes`. */

@@ -191,7 +191,7 @@ test.virtual.slow(
 );
 
 test.virtual(
-  "finished jobs take a small part of the quota, and a busy queue loses its own, and not those of a quiet one",
+  "completed jobs take a small part of the quota, and a busy queue loses its own, and not those of a quiet one",
   () =>
     withNodes({}, async (hosts) => {
       const client = await startOne(hosts, ON_DISK);
@@ -200,12 +200,10 @@ test.virtual(
       await (await quiet.take()).ack({ result: 7 });
       for (let i = 0; i < 30; i++) {
         await busy.push(new Uint8Array(QUOTA_BYTES / 200), { attempts: 1 });
-        const job = await busy.take();
-        await (i % 2 === 0 ? job.nack() : job.ack());
+        await (await busy.take()).ack();
       }
-      const { completed, failed } = await busy.getJobCounts();
-      assert.ok(completed > 0 && failed > 0, `${completed} completed, ${failed} failed`);
-      assert.ok((completed + failed) / 200 < 0.1);
+      const { completed } = await busy.getJobCounts();
+      assert.ok(completed > 0 && completed / 200 < 0.1, `${completed} completed`);
       assert.equal([(await quiet.getJob("a"))?.data, await quiet.result("a")], ["kept", 7]);
     }),
 );

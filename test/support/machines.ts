@@ -41,7 +41,8 @@ export const clusterWithMachines = ({
 export const stubMachine = (overrides: Partial<RawMachine> = {}): RawMachine => ({
   bytes: 0,
   payloadBytes: 0,
-  cacheBytes: 0,
+  evictableBytes: () => 0,
+  evictablePayloadBytes: 0,
   trim() {},
   hasHistory: false,
   ageHistory() {},

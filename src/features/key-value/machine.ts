@@ -11,7 +11,7 @@ import type {
   SnapshotLoader,
   Topic,
 } from "../../machine/machine.ts";
-import { type Capacity, historyBytesOnDisk, OverQuota, type Quota, type WorkKind } from "../../machine/quota.ts";
+import { type Capacity, type EvictableKind, historyBytesOnDisk, OverQuota } from "../../machine/quota.ts";
 import type { Metric } from "../../platform/codec/prometheus.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
@@ -28,6 +28,7 @@ import {
   type TransactionCommand,
   type UpdateCommand,
 } from "./commands.ts";
+import { evictKeys, type Space, type UpdateContext } from "./eviction.ts";
 import {
   dueAfter,
   entryValueBytes,
@@ -56,56 +57,25 @@ import {
   type KeyValueResults,
 } from "./responses.ts";
 import { copyValue, emptyState, type KeyValueState, newFeed, StateReader, writeSnapshot } from "./state.ts";
-import type { Group, Replacement, SpaceKind } from "./usage.ts";
+import type { Replacement } from "./usage.ts";
 
 /** The `Work` of finding and deleting one key, expressed as the bytes that could be copied in the same time. */
 const FOUND_KEY_BYTES = 128;
 /** A page ends when it has this size, even if its limit allows more keys. */
 const MAX_PAGE_BYTES = 2 * 1024 * 1024;
-/**
- * The maximum number of cached keys that are evicted after one log entry. The limit is exceeded only as far as
- * necessary to offset the growth that this log entry has caused.
- */
-const MAX_EVICTED = 10_000;
 /** The limits of the change history that the program's own key-value store keeps for watches. */
 export const FEED_BOUNDS: FeedBounds = { maxCount: 65_536, maxBytes: 8 * 1024 * 1024 };
-
-/**
- * A function that reads and writes keys of one `Group` within a single command, like a script in Redis. It runs on
- * every node, so it must be deterministic.
- *
- * @param args come from a client, so the function has to check them
- * @returns the result for the client
- * @throws to reject the command with `INVALID_ARGUMENT`. It must not throw after its first write
- */
-type Update = (key: string, args: unknown, context: UpdateContext) => unknown;
-
-/** The view of a key space that an `Update` function gets. */
-export interface UpdateContext {
-  /** The cluster's `elapsedMs`. */
-  readonly nowMs: number;
-  readonly quota: Pick<Quota, "bytes" | "capacity">;
-  /** The group of the key. */
-  readonly group: Readonly<Group>;
-  find(key: string): StoredEntry | undefined;
-  /** Makes all changes, or none. @throws OverQuota */
-  write(writes: readonly Write[], kind: WorkKind): void;
-}
-
-/** The space of a feature. */
-export interface Space extends SpaceKind {
-  readonly update?: Update;
-}
 
 /** The state machine of the key-value store, or of the key space of a feature. */
 export class KeyValueMachine implements NamedMachine {
   readonly payloadBytes = 0;
+  readonly evictablePayloadBytes = 0;
   readonly #feedBounds: FeedBounds;
   readonly #space: Space;
   #state: KeyValueState;
   #work = new Work(0);
-  /** `cacheBytes` before the log entry that is being applied. */
-  #cacheBytesBefore = 0;
+  /** `evictableBytes` before the log entry that is being applied. */
+  #evictableBytesBefore = 0;
   #feedOwner: FeedOwner = { machine: "", onChange: () => {} };
 
   /** @param feedBounds must be the same on all nodes */
@@ -119,15 +89,23 @@ export class KeyValueMachine implements NamedMachine {
     return this.#state.usage.bytes + this.#state.changes.memoryBytes;
   }
 
-  get cacheBytes(): number {
-    return this.#state.usage.cacheBytes;
+  evictableBytes(kind?: EvictableKind): number {
+    return kind === undefined || kind === this.#space.eviction?.kind ? this.#state.usage.evictableBytes : 0;
   }
 
   trim(capacity: Capacity, getContext: () => ApplyContext): void {
-    const { cacheBytes } = capacity;
+    const { eviction } = this.#space;
     this.#state.changes.trim(historyBytesOnDisk(capacity), this.#feedOwner);
-    if (this.cacheBytes > cacheBytes) this.#evict(cacheBytes, getContext());
-    this.#cacheBytesBefore = this.cacheBytes;
+    if (eviction === undefined) return;
+    const maxBytes = capacity.evictableBytes[eviction.kind];
+    if (this.evictableBytes() > maxBytes) {
+      const context = getContext();
+      const sizes = { maxBytes, bytesBefore: this.#evictableBytesBefore };
+      evictKeys(eviction, this.#state.usage, sizes, this.#toUpdateContext(context));
+      // This timer only causes the next entry, because caches and rate limiters have no empty key.
+      if (this.evictableBytes() > maxBytes) context.timers.set(this.#idOf(""), 0);
+    }
+    this.#evictableBytesBefore = this.evictableBytes();
   }
 
   get hasHistory(): boolean {
@@ -252,7 +230,7 @@ export class KeyValueMachine implements NamedMachine {
         this.#state = reader.finish();
         // Resets the work, because after an older snapshot the same log entry is applied again.
         this.#work = new Work(0);
-        this.#cacheBytesBefore = this.cacheBytes;
+        this.#evictableBytesBefore = this.evictableBytes();
       },
     };
   }
@@ -297,24 +275,16 @@ export class KeyValueMachine implements NamedMachine {
   }
 
   /** Makes all changes of a transaction, or none. The quota counts their total growth for the key that grows most. */
-  #putAll(writes: readonly Write[], entries: PlanContext["entries"], context: ApplyContext, kind?: WorkKind): void {
+  #putAll(writes: readonly Write[], entries: PlanContext["entries"], context: ApplyContext): void {
     const replacements = writes.map((write, i) => this.#prepare(write, entries.get(write.key), context, i));
     const growth = replacements.reduce((sum, one) => sum + one.growth, 0);
-    this.#admit(growth, replacements.toSorted((a, b) => b.growth - a.growth)[0]?.key ?? "", context, kind);
+    this.#admit(growth, replacements.toSorted((a, b) => b.growth - a.growth)[0]?.key ?? "", context);
     for (const [i, one] of replacements.entries())
       this.#replace(one, writes[i]?.expiry, context, i + 1 < writes.length);
   }
 
   #delete(entry: StoredEntry, context: ApplyContext): void {
     this.#replace(this.#state.usage.measure(entry.key, entry, undefined), undefined, context);
-  }
-
-  #evict(maxBytes: number, context: ApplyContext): void {
-    for (let count = 0; this.cacheBytes > maxBytes; count++) {
-      const entry = this.#state.usage.oldestCached;
-      if (entry === undefined || (count >= MAX_EVICTED && this.cacheBytes <= this.#cacheBytesBefore)) return;
-      this.#delete(entry, context);
-    }
   }
 
   /**
@@ -335,12 +305,12 @@ export class KeyValueMachine implements NamedMachine {
   }
 
   /** Checks that the bytes fit into the quota. @throws OverQuota */
-  #admit(bytes: number, key: string, { quota }: ApplyContext, kind: WorkKind = "new"): void {
-    const { name: machine, isCache = false } = this.#space;
-    if (bytes <= 0 || isCache) return; // A cache evicts entries instead.
+  #admit(bytes: number, key: string, { quota }: ApplyContext): void {
+    const { name: machine, eviction } = this.#space;
+    if (bytes <= 0 || eviction !== undefined) return;
     const { usage } = this.#state;
-    const claim = { machine, machineBytes: usage.bytes, bytes, payloadBytes: 0, share: () => usage.shareOf(key) };
-    const shortage = quota.findShortage(kind, claim);
+    const claim = { machine, machineBytes: usage.bytes, bytes, payloadBytes: 0, share: () => usage.groupOf(key) };
+    const shortage = quota.findShortage("new", claim);
     if (shortage !== null) throw new OverQuota(shortage);
   }
 
@@ -401,21 +371,23 @@ export class KeyValueMachine implements NamedMachine {
   #update({ key, args }: UpdateCommand, context: ApplyContext): Uint8Array {
     const { update } = this.#space;
     if (update === undefined) return encodeRejected({ code: "INVALID_ARGUMENT", message: 'unknown command "update"' });
-    const access: UpdateContext = {
-      nowMs: context.elapsedMs,
-      quota: context.quota,
-      group: this.#state.usage.getGroup(key),
-      find: (one) => this.#find(one, context),
-      write: (writes, kind) => this.#putAll(writes, this.#entries, context, kind),
-    };
     let result: unknown;
     try {
-      result = update(key, decodeUntrusted(args), access);
+      result = update(key, decodeUntrusted(args), this.#toUpdateContext(context));
     } catch (error) {
-      if (error instanceof OverQuota) throw error;
       return encodeRejected({ code: "INVALID_ARGUMENT", message: messageOf(error) });
     }
     return encodeUpdateResult(encodeValue(result));
+  }
+
+  #toUpdateContext(context: ApplyContext): UpdateContext {
+    return {
+      nowMs: context.elapsedMs,
+      quotaBytes: context.quota.bytes,
+      find: (key) => this.#find(key, context),
+      write: (write) => void this.#put(write, this.#entries.get(write.key), context),
+      warn: (warning) => context.warn?.(warning),
+    };
   }
 
   #list({ prefix, after, limit }: KeyValueQuery & { readonly op: "list" }, time: QueryTime): KeyValuePage {

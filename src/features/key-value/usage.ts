@@ -1,36 +1,44 @@
 /** The memory that the keys of a space take, for the quota, and the order in which they are evicted. */
 
 import { deferredId, sizeOfDeferred } from "../../machine/deferred-sizes.ts";
-import type { Share } from "../../machine/quota.ts";
+import type { EvictableKind, Share } from "../../machine/quota.ts";
 import { BINARY_BYTES, sizeOfText } from "../../machine/size.ts";
 import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
 import { nameOf } from "../shared/checks.ts";
 import { hasTwoByteText, type StoredEntry } from "./plan.ts";
-import { groupOf } from "./spaces.ts";
 
 /** The memory of an entry's object, and of its slot in the tree. */
 const ENTRY_BYTES = 96;
-/** Memory estimates: a `Name` object, the eviction tree of a cache, and one entry's slot in that tree. */
-const NAME_BYTES = 192;
-const CACHE_BYTES = 384;
-const CACHE_ENTRY_BYTES = 40;
+/** Memory estimates: a `Group` object, one of its trees, and one entry's slot in such a tree. */
+const GROUP_BYTES = 192;
+const RANK_BYTES = 384;
+const RANKED_ENTRY_BYTES = 40;
 
 export interface SpaceKind {
   /** "" for the program's own key-value store. */
   readonly name: string;
-  /** If true, old keys are evicted when the space is full, and new keys are never rejected. */
-  readonly isCache?: boolean;
-  /** Set if the space bounds each `Group` of keys by itself. Returns true for an entry that may be evicted. */
-  readonly isEvictable?: (entry: StoredEntry) => boolean;
+  /** Set if the space never rejects a key, and evicts keys when memory is short. */
+  readonly eviction?: EvictionOrder;
 }
 
-/** The keys that have the same prefix up to their last separator. */
-export interface Group {
-  bytes: number;
-  count: number;
-  /** The keys that may be evicted, by their revision. */
-  readonly evictable: Tree<number, string>;
+/** The largest group of a space loses its keys first. Within a group, the keys are sorted by rank and by revision. */
+export interface EvictionOrder {
+  readonly kind: Exclude<EvictableKind, "failures">;
+  readonly rankCount: number;
+  groupOf(key: string): string;
+  rankOf(entry: StoredEntry): number;
 }
+
+/** The keys of one name, such as a cache, or of one result of `EvictionOrder.groupOf`. */
+export interface Group extends Share {
+  bytes: number;
+  /** For each rank, its entries by their revision. Empty unless the space evicts keys. */
+  readonly ranks: readonly Tree<number, StoredEntry>[];
+}
+
+/** Returns the least recently written entry of a rank. */
+export const oldestOf = ({ ranks }: Group, rank: number): StoredEntry | undefined =>
+  ranks[rank]?.get(ranks[rank].minKey() ?? 0);
 
 /** The entries of a key before and after a change. */
 export interface Replacement {
@@ -42,28 +50,18 @@ export interface Replacement {
   readonly expiryGrowth: number;
 }
 
-interface Name extends Share {
-  bytes: number;
-  /** In a cache: the entries by their revision. */
-  readonly entries: Tree<number, StoredEntry> | null;
-}
-
 export class SpaceUsage {
   readonly #space: SpaceKind;
   #bytes = 0;
   #expiryBytes = 0;
-  /**
-   * The memory of each name, such as a cache. Null in the program's own store, whose keys do not start with names.
-   */
-  readonly #names: Map<string, Name> | null;
-  /** The caches, sorted by size with the largest last. Null unless this is the space of caches. */
-  readonly #caches: Tree<Name, undefined> | null;
+  /** Empty in the program's own store, whose keys do not start with names. */
   readonly #groups = new Map<string, Group>();
+  /** The groups, with the largest last. Null unless the space evicts keys. */
+  readonly #bySize: Tree<Group, undefined> | null;
 
   constructor(space: SpaceKind) {
     this.#space = space;
-    this.#names = space.name === "" ? null : new Map();
-    this.#caches = space.isCache === true ? emptyTree(compareNames) : null;
+    this.#bySize = space.eviction === undefined ? null : emptyTree(compareGroups);
   }
 
   /** The memory of all entries, without their timers and lease attachments, which the replicated state counts. */
@@ -71,76 +69,58 @@ export class SpaceUsage {
     return this.#bytes;
   }
 
-  /** See `StateMachine.cacheBytes`. */
-  get cacheBytes(): number {
-    return this.#caches === null ? 0 : this.#bytes + this.#expiryBytes;
+  /** See `RawMachine.evictableBytes`. */
+  get evictableBytes(): number {
+    return this.#bySize === null ? 0 : this.#bytes + this.#expiryBytes;
   }
 
-  /** The next entry to evict, which is the least recently written entry of the largest cache. */
-  get oldestCached(): StoredEntry | undefined {
-    const entries = this.#caches?.maxKey()?.entries;
-    return entries?.get(entries.minKey() ?? 0);
+  /** The group that loses the next key. */
+  get largestGroup(): Group | undefined {
+    return this.#bySize?.maxKey();
   }
 
   /** Measures a change of a key. An entry is undefined if the key does not exist. */
   measure(key: string, before: StoredEntry | undefined, after: StoredEntry | undefined): Replacement {
     const added = Number(after !== undefined) - Number(before !== undefined);
     const expiring = Number(after?.due !== undefined) - Number(before?.due !== undefined);
-    const isOrdered = this.#caches !== null || this.#space.isEvictable !== undefined;
-    const keyBytes = added === 0 ? 0 : ENTRY_BYTES + (isOrdered ? CACHE_ENTRY_BYTES : 0) + sizeOfText(key);
+    const keyBytes = added === 0 ? 0 : ENTRY_BYTES + (this.#bySize === null ? 0 : RANKED_ENTRY_BYTES) + sizeOfText(key);
     const expiryGrowth = expiring === 0 ? 0 : expiring * sizeOfDeferred(deferredId(this.#space.name, key));
     const growth = added * keyBytes + sizeOfValue(after) - sizeOfValue(before) + expiryGrowth;
     return { key, before, after, growth, expiryGrowth };
   }
 
-  /** Returns the name that a key belongs to, such as a cache, with its memory; null in the program's own store. */
-  shareOf(key: string): Share | null {
-    if (this.#names === null) return null;
-    const name = nameOf(key);
-    return this.#names.get(name) ?? { name, bytes: 0 };
-  }
-
-  /** Returns the group of a key. It is empty unless the space has `isEvictable`. */
-  getGroup(key: string): Group {
-    return this.#groups.get(groupOf(key)) ?? { bytes: 0, count: 0, evictable: emptyTree() };
+  /** Returns the group of a key with its memory; null in the program's own store. */
+  groupOf(key: string): Group | null {
+    const { name: space, eviction } = this.#space;
+    if (space === "") return null;
+    const name = eviction?.groupOf(key) ?? nameOf(key);
+    const known = this.#groups.get(name);
+    return known ?? { name, bytes: 0, ranks: Array.from({ length: eviction?.rankCount ?? 0 }, () => emptyTree()) };
   }
 
   /** Counts a change that was made. */
-  record(replacement: Replacement): void {
-    const { key, before, after, growth, expiryGrowth } = replacement;
-    if (this.#space.isEvictable !== undefined) this.#recordInGroup(replacement);
+  record({ key, before, after, growth, expiryGrowth }: Replacement): void {
     this.#bytes += growth - expiryGrowth;
     this.#expiryBytes += expiryGrowth;
-    const entries = this.#names === null ? null : this.#resize(this.#names, nameOf(key), growth).entries;
-    if (before !== undefined) entries?.delete(before.revision);
-    if (after !== undefined) entries?.set(after.revision, after);
+    const group = this.groupOf(key);
+    if (group === null) return;
+    if (growth !== 0) this.#resize(group, growth);
+    const { eviction } = this.#space;
+    if (eviction === undefined) return;
+    if (before !== undefined) group.ranks[eviction.rankOf(before)]?.delete(before.revision);
+    if (after !== undefined) group.ranks[eviction.rankOf(after)]?.set(after.revision, after);
   }
 
-  #recordInGroup({ key, before, after, growth }: Replacement): void {
-    const group = this.getGroup(key);
+  #resize(group: Group, growth: number): void {
     const countBefore = this.#groups.size;
+    this.#bySize?.delete(group);
     group.bytes += growth;
-    group.count += Number(after !== undefined) - Number(before !== undefined);
-    if (before !== undefined) group.evictable.delete(before.revision);
-    if (after !== undefined && this.#space.isEvictable?.(after) === true) group.evictable.set(after.revision, key);
-    if (group.count === 0) this.#groups.delete(groupOf(key));
-    else this.#groups.set(groupOf(key), group);
-    this.#bytes += (this.#groups.size - countBefore) * (NAME_BYTES + CACHE_BYTES);
-  }
-
-  #resize(names: Map<string, Name>, text: string, growth: number): Name {
-    const caches = this.#caches;
-    const name = names.get(text) ?? { name: text, bytes: 0, entries: caches === null ? null : emptyTree() };
-    const countBefore = names.size;
-    caches?.delete(name);
-    name.bytes += growth;
-    if (name.bytes === 0) names.delete(text);
+    if (group.bytes === 0) this.#groups.delete(group.name);
     else {
-      names.set(text, name);
-      caches?.set(name, undefined);
+      this.#groups.set(group.name, group);
+      this.#bySize?.set(group, undefined);
     }
-    this.#bytes += (names.size - countBefore) * (NAME_BYTES + (caches === null ? 0 : CACHE_BYTES));
-    return name;
+    this.#bytes += (this.#groups.size - countBefore) * (GROUP_BYTES + group.ranks.length * RANK_BYTES);
   }
 }
 
@@ -150,5 +130,5 @@ function sizeOfValue(entry: StoredEntry | undefined): number {
   return typeof value === "string" ? sizeOfText(value, hasTwoByteText(entry)) : BINARY_BYTES + value.byteLength;
 }
 
-const compareNames = (a: Name, b: Name): number =>
+const compareGroups = (a: Group, b: Group): number =>
   a.bytes - b.bytes || (a.name < b.name ? -1 : Number(a.name > b.name));

@@ -68,7 +68,7 @@ export interface JobOptions {
    * Default: the newest 10,000 jobs are kept for 24 hours, as long as the cluster has spare capacity.
    */
   readonly removeOnComplete?: boolean | number | KeepJobs;
-  /** Like `removeOnComplete`, for failed jobs. The default keeps the newest 10,000 jobs for 14 days. */
+  /** Like `removeOnComplete`, for failed jobs. The default keeps all of them for 14 days, unless other data needs their memory or disk space. */
   readonly removeOnFail?: boolean | number | KeepJobs;
 }
 

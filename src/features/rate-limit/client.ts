@@ -25,14 +25,6 @@ export interface RateLimiter {
   take(key?: unknown, cost?: number, options?: CallOptions): Promise<RateLimitResult>;
 }
 
-/**
- * Reads the `limit` from the stored key of a bucket. Returns null for the key of a fixed window, which has no limit.
- */
-export function limitOfKey(key: string): number | null {
-  const [, limit] = /^(\d+)\/\d+$/.exec(key.split(SEPARATOR)[1] ?? "") ?? [];
-  return limit === undefined ? null : Number(limit);
-}
-
 export const rateLimiter = (store: KeySpace, name: string, { limit, windowMs }: RateLimit): RateLimiter => ({
   take: async (key, cost = 1, options = {}) => {
     checkOptions("rateLimiter.take", options, CALL_OPTIONS);

@@ -9,7 +9,7 @@ import { validateArgs } from "../../machine/typed/validate-args.ts";
 import { MAX_KEY_TTL_MS } from "../key-value/commands.ts";
 import { type StoredEntry, toEntry } from "../key-value/plan.ts";
 import { COUNT, declare, fields, integer } from "../shared/arguments.ts";
-import { checkInteger, invalid } from "../shared/checks.ts";
+import { checkInteger, invalid, SEPARATOR } from "../shared/checks.ts";
 
 /** A rate of `limit` calls or jobs in `windowMs`. Both are integers. */
 export interface RateLimit {
@@ -101,17 +101,8 @@ function checkRequest(args: unknown): RateLimitRequest {
   throw invalid(`rateLimiter: the type of the request must be one of ${Object.keys(FIELDS).join(", ")}.`);
 }
 
-/**
- * Computes the decision for a request, and the new value of its key.
- *
- * @param isShared true if several keys share this entry. A request must then not lower its count or shorten its window
- */
-export function updateRateLimit(
-  current: StoredEntry | undefined,
-  args: unknown,
-  nowMs: number,
-  isShared = false,
-): RateLimitUpdate {
+/** Computes the decision for a request, and the new value of its key. */
+export function updateRateLimit(current: StoredEntry | undefined, args: unknown, nowMs: number): RateLimitUpdate {
   if (current !== undefined && current.value.length > VALUE_LENGTH) {
     throw invalid("The key has a value that is neither a bucket nor a window.");
   }
@@ -131,13 +122,28 @@ export function updateRateLimit(
     case "prolong":
       return prolong(current, request.ttlMs, nowMs);
     case "add":
+      return add(toWindow(current, nowMs), request.count, request.ttlMs);
     case "set":
-      return (request.type === "add" ? add : set)(toWindow(current, nowMs), request.count, request.ttlMs, isShared);
+      return set(request.count, request.ttlMs);
     case "read":
       return { result: toWindow(current, nowMs) };
     case "takeBack":
       return takeBack(toWindow(current, nowMs));
   }
+}
+
+/**
+ * Reads the `limit` from the stored key of a bucket. Returns null for the key of a fixed window, which has no limit.
+ */
+export function limitOfKey(key: string): number | null {
+  const [, limit] = /^(\d+)\/\d+$/.exec(key.split(SEPARATOR)[1] ?? "") ?? [];
+  return limit === undefined ? null : Number(limit);
+}
+
+/** Returns the level of a bucket, or the count of a window. */
+export function fullnessOf(entry: StoredEntry, nowMs: number): number {
+  const limit = limitOfKey(entry.key);
+  return limit === null ? (toWindow(entry, nowMs) as Window).count : levelOf(entry, limit, Math.floor(nowMs));
 }
 
 /**
@@ -182,18 +188,15 @@ function prolong(window: StoredEntry | undefined, ttlMs: number, nowMs: number):
   return { result: leftMs, next: { value: String(window.value), ttlMs: leftMs }, call: "sets" };
 }
 
-function add(window: Window | null, by: number, ttlMs: number | null, isShared: boolean): RateLimitUpdate {
-  const sum = (window?.count ?? 0) + (isShared ? Math.max(0, by) : by);
+function add(window: Window | null, by: number, ttlMs: number | null): RateLimitUpdate {
+  const sum = (window?.count ?? 0) + by;
   const count = Math.max(Number.MIN_SAFE_INTEGER, Math.min(sum, Number.MAX_SAFE_INTEGER));
   const leftMs = window?.leftMs ?? null;
   const next: Next = { value: String(count), ttlMs: leftMs === null ? (ttlMs ?? undefined) : "keep" };
   return { result: { count, leftMs: leftMs ?? ttlMs }, next, call: "counts" };
 }
 
-function set(window: Window | null, given: number, ttlMs: number | null, isShared: boolean): RateLimitUpdate {
-  const least = isShared ? window : null;
-  const count = Math.max(given, least?.count ?? given);
-  const leftMs = ttlMs === null ? null : Math.max(ttlMs, least?.leftMs ?? 0);
+function set(count: number, leftMs: number | null): RateLimitUpdate {
   return { result: { count, leftMs }, next: { value: String(count), ttlMs: leftMs ?? undefined }, call: "sets" };
 }
 

@@ -1,100 +1,107 @@
 /**
- * Decides in which entry a call is counted, so that a flood of keys takes bounded memory, and no call fails. The keys
- * of one limiter form a `Group` of the key space. If a new key does not fit, one of two things happens:
+ * Decides in which entry a key is counted, so that a flood of keys takes bounded memory, and no call fails. A call always
+ * gives its key an entry of its own. When memory is short, the largest limiter loses entries in one of two ways:
  *
- * - The oldest key that had only one call is evicted. A flood of distinct keys therefore does not lock out new keys.
- * - If most keys had several calls, the new key is counted in an entry that several keys share. A flood therefore never
- * resets the count of an active key.
+ * - The oldest key that had only one call is forgotten. A flood of distinct keys therefore does not lock out new keys.
+ * - If most keys had several calls, the oldest of these is merged into an entry that several keys share, and that keeps
+ *   the highest count. A flood therefore never resets the count of an active key.
  *
- * When a key gets its own entry, that entry starts as a copy of the shared entry, because the key's earlier calls might
- * have been counted there.
+ * A key's own entry starts as a copy of its shared entry, because the key's earlier calls might have been merged there.
  */
 
-import { isNearlyFull, OverQuota } from "../../machine/quota.ts";
-import type { Space, UpdateContext } from "../key-value/machine.ts";
+import type { Space, UpdateContext } from "../key-value/eviction.ts";
 import type { StoredEntry, Write } from "../key-value/plan.ts";
 import { groupOf, RATE_LIMITS } from "../key-value/spaces.ts";
+import { type Group, oldestOf } from "../key-value/usage.ts";
 import { invalid } from "../shared/checks.ts";
-import { type Next, type RateLimitUpdate, updateRateLimit, VALUE_LENGTH } from "./machine.ts";
+import { fullnessOf, type Next, updateRateLimit, VALUE_LENGTH } from "./machine.ts";
 
-/** Marks a key that had only one call, and so may be evicted. It is the last character of the padded value. */
+/** Marks a key that had only one call. It is the last character of the padded value. */
 const FIRST_CALL = "*";
-/** A key is evicted only if the limiter has at least this many evictable keys. */
-const MIN_EVICTABLE = 16;
-/** A limiter has one shared entry for each 32 KiB of the quota. */
-const QUOTA_BYTES_PER_SHARED = 32 * 1024;
+/** A key is forgotten only if the limiter has at least this many keys that had only one call. */
+const MIN_FORGETTABLE = 16;
+/** A limiter has one shared entry for each 128 KiB of the quota. They then fit twice into the memory of a full cluster. */
+const QUOTA_BYTES_PER_SHARED = 128 * 1024;
 /** A shared window without an end would block other keys permanently. It ends after this time. */
 const SHARED_TTL_MS = 24 * 60 * 60 * 1_000;
 
-const isEvictable = ({ value }: StoredEntry): boolean => value[VALUE_LENGTH - 1] === FIRST_CALL;
+const Rank = { oneCall: 0, severalCalls: 1, shared: 2 } as const;
+
+const hadOneCall = ({ value }: StoredEntry): boolean => value[VALUE_LENGTH - 1] === FIRST_CALL;
 
 /** Returns true for the key of an entry that several keys share. */
 export const isSharedKey = (key: string): boolean => key[groupOf(key).length] === "#";
 
-export const RATE_LIMIT_SPACE: Space = { name: RATE_LIMITS, isEvictable, update };
+function rankOf(entry: StoredEntry): number {
+  if (isSharedKey(entry.key)) return Rank.shared;
+  return hadOneCall(entry) ? Rank.oneCall : Rank.severalCalls;
+}
+
+export const RATE_LIMIT_SPACE: Space = {
+  name: RATE_LIMITS,
+  eviction: { kind: "limiters", rankCount: Object.keys(Rank).length, groupOf, rankOf, evict },
+  update,
+};
 
 function update(key: string, args: unknown, context: UpdateContext): unknown {
-  const group = groupOf(key);
-  if (group === "") throw invalid("The key must start with the name of a limiter.");
+  if (groupOf(key) === "") throw invalid("The key must start with the name of a limiter.");
   const own = context.find(key);
   if (own !== undefined) {
     const { result, next, call } = updateRateLimit(own, args, context.nowMs);
-    const isFirst = call === undefined && isEvictable(own);
+    const isFirst = call === undefined && hadOneCall(own);
     const unchanged: Next = { value: String(own.value), ttlMs: "keep" };
-    if (next !== undefined || isFirst !== isEvictable(own)) {
-      context.write([toWrite(key, next ?? unchanged, isFirst)], "accepted");
-    }
+    if (next !== undefined || isFirst !== hadOneCall(own)) context.write(toWrite(key, next ?? unchanged, isFirst));
     return result;
   }
-
-  const sharedCount = Math.ceil(context.quota.bytes / QUOTA_BYTES_PER_SHARED);
-  const sharedKey = `${group}#${(Number.parseInt(key.slice(-8), 16) || 0) % sharedCount}`;
-  const lastKey = `${group}#`; // The fallback entry for all keys, if not even their shared entry fits into the quota.
-  const shared = context.find(sharedKey) ?? context.find(lastKey);
-  const outcome = updateRateLimit(shared, args, context.nowMs);
-  if (outcome.next === undefined || outcome.call === undefined) return outcome.result;
-  if (tryAdd(key, outcome.next, outcome.call, shared, context)) return outcome.result;
-
-  const { result, next } = updateRateLimit(shared, args, context.nowMs, true);
-  if (next === undefined) return result;
-  const endlessMs = Math.max(SHARED_TTL_MS, typeof shared?.due === "number" ? shared.due - context.nowMs : 0);
-  const writeTo = (target: string): Write[] => {
-    const { value, ttlMs = endlessMs } = target === shared?.key ? next : inherit(next, shared, context.nowMs);
-    return [toWrite(target, { value, ttlMs }, false)];
-  };
-  // The remaining capacity is reserved for the individual keys of other limiters.
-  const mayShare = shared?.key === sharedKey || !isNearlyFull(context.quota);
-  if (!mayShare || !tryWrite(writeTo(sharedKey), context)) context.write(writeTo(lastKey), "accepted");
+  const shared = findShared(key, context);
+  const { result, next, call } = updateRateLimit(shared, args, context.nowMs);
+  if (next !== undefined && call !== undefined) {
+    context.write(toWrite(key, inherit(next, shared, context.nowMs), call === "counts"));
+  }
   return result;
 }
 
-/** Gives a key an entry of its own. Returns false if the entry does not fit, and no key can be evicted. */
-function tryAdd(
-  key: string,
-  next: Next,
-  call: RateLimitUpdate["call"],
-  shared: StoredEntry | undefined,
-  context: UpdateContext,
-): boolean {
-  const { quota, nowMs, group } = context;
-  const write = toWrite(key, inherit(next, shared, nowMs), call === "counts");
-  if (group.bytes < quota.capacity.historyBytes && tryWrite([write], context)) return true;
-  const { evictable, count } = group;
-  if (evictable.size < Math.max(MIN_EVICTABLE, count / 2)) return false;
-  const oldest = evictable.get(evictable.minKey() ?? 0) ?? "";
-  return tryWrite([{ key: oldest, value: null }, write], context);
+function evict(limiter: Group, context: UpdateContext): void {
+  const [oneCall = 0, severalCalls = 0] = limiter.ranks.map(({ size }) => size);
+  if (oneCall >= Math.max(MIN_FORGETTABLE, severalCalls)) {
+    context.write({ key: (oldestOf(limiter, Rank.oneCall) as StoredEntry).key, value: null });
+    return;
+  }
+  const oldest = oldestOf(limiter, Rank.severalCalls) ?? oldestOf(limiter, Rank.oneCall) ?? oldestShared(limiter);
+  const entry = context.find(oldest.key); // Deletes an entry that has expired.
+  if (entry === undefined) return;
+  context.write({ key: entry.key, value: null });
+  if (entry.key !== lastKeyOf(entry.key)) merge(entry, context);
 }
 
-/** Returns false if the quota is full. */
-function tryWrite(writes: readonly Write[], context: UpdateContext): boolean {
-  try {
-    context.write(writes, "new");
-    return true;
-  } catch (error) {
-    if (error instanceof OverQuota) return false;
-    throw error;
-  }
+/** Returns the entry of `lastKeyOf` only if it is the only entry. */
+function oldestShared({ name, ranks }: Group): StoredEntry {
+  const [oldest, next] = ranks[Rank.shared]?.values() ?? [];
+  return (oldest?.key === lastKeyOf(name) ? (next ?? oldest) : oldest) as StoredEntry;
 }
+
+/** Raises the shared entry of a key to at least the count and the time to live of the key's deleted entry. */
+function merge(entry: StoredEntry, context: UpdateContext): void {
+  const { nowMs } = context;
+  const shared = findShared(entry.key, context) ?? entry;
+  const fuller = fullnessOf(shared, nowMs) > fullnessOf(entry, nowMs) ? shared : entry;
+  const ttlsMs = [entry, shared].map(({ due }) => (typeof due === "number" ? due - nowMs : SHARED_TTL_MS));
+  const next = { value: String(fuller.value), ttlMs: Math.max(1, ...ttlsMs) };
+  context.write(toWrite(sharedKeyOf(entry.key, context), next, false));
+}
+
+/** Returns the key of the entry that all keys of a limiter share, if not even its shared entries fit. */
+const lastKeyOf = (key: string): string => `${groupOf(key)}#`;
+
+/** Returns the key of the entry into which an entry is merged. */
+function sharedKeyOf(key: string, { quotaBytes }: UpdateContext): string {
+  if (isSharedKey(key)) return lastKeyOf(key);
+  const sharedCount = Math.ceil(quotaBytes / QUOTA_BYTES_PER_SHARED);
+  return `${lastKeyOf(key)}${(Number.parseInt(key.slice(-8), 16) || 0) % sharedCount}`;
+}
+
+const findShared = (key: string, context: UpdateContext): StoredEntry | undefined =>
+  context.find(sharedKeyOf(key, context)) ?? context.find(lastKeyOf(key));
 
 /** When a key's own entry is copied from a shared window, makes the copy end at the same time as that window. */
 const inherit = (next: Next, shared: StoredEntry | undefined, nowMs: number): Next =>

@@ -30,12 +30,21 @@ export class MachineQuota implements QuotaReader {
     return this.#getCapacity().historyPayloadBytes;
   }
 
+  get failureBytes(): number {
+    return this.#getCapacity().evictableBytes.failures;
+  }
+
+  get failureDiskBytes(): number {
+    return this.#getCapacity().failureDiskBytes;
+  }
+
   findShortage(kind: WorkKind, name: string, growth: Growth): QuotaOwner | null {
     return this.#quota.findShortage(kind, this.toClaim(growth, name));
   }
 
   protected toClaim({ bytes, payloadBytes }: Growth, name?: string): Claim {
-    const { bytes: machineBytes, canHavePayloads } = this.#tables;
+    const { canHavePayloads, evictable } = this.#tables;
+    const machineBytes = this.#tables.bytes - evictable.bytes;
     const share = (hasPayloads: boolean) => this.#tables.chargedShare(hasPayloads, name);
     return { machine: this.#machine, machineBytes, canHavePayloads, bytes, payloadBytes, share };
   }

@@ -34,6 +34,8 @@ export interface TableOptions<R> {
   readonly payloadBytesOf?: (row: R) => number;
   /** If true, the rows do not count towards their name's share of the quota. The machine itself has to bound them. */
   readonly isExempt?: boolean;
+  /** If true, the rows do not count as used at all. Such a table must be exempt too. See `MachineOptions.eviction`. */
+  readonly isEvictable?: boolean;
   /**
    * Updates indexes. It must not throw, nor write rows. A snapshot restores the tables in the order of their creation.
    *
@@ -82,6 +84,8 @@ const PART_BYTES = 280;
 const ENTRY_BYTES = 56;
 
 export const sizeOfRow = (row: Row): number => ENTRY_BYTES + sizeOf(row);
+/** Returns the memory that a table needs for a name that has rows. */
+export const sizeOfPart = (name: string): number => PART_BYTES + sizeOfText(name);
 
 /** The name for rows that belong to the whole machine. */
 export const NO_NAME = "";
@@ -156,7 +160,7 @@ export class Table<R extends Row> {
     part.rows.set(id, after);
     const added = Number(after !== undefined) - Number(before !== undefined);
     let growth = (after === undefined ? 0 : sizeOf(after)) - (before === undefined ? 0 : sizeOf(before));
-    if (part.count === 0 || part.count + added === 0) growth += added * (PART_BYTES + sizeOfText(name));
+    if (part.count === 0 || part.count + added === 0) growth += added * sizeOfPart(name);
     growth += onChange?.(part.name, before, after) ?? 0;
     part.count += added;
     part.bytes += growth;
@@ -209,8 +213,8 @@ export interface TablesLoader {
 export class Tables {
   readonly #tables: Table<Row>[] = [];
   readonly #journal: Journal = { changes: [], isOpen: false };
-  #bytes = 0;
-  #payloadBytes = 0;
+  readonly #used = { bytes: 0, payloadBytes: 0 };
+  readonly #evictable = { bytes: 0, payloadBytes: 0 };
   #canHavePayloads = false;
   #chargedNames: Set<string> | null = null;
   readonly #hasKeysOfUsers: boolean;
@@ -229,12 +233,17 @@ export class Tables {
 
   /** The size of all rows before the running command. */
   get bytes(): number {
-    return this.#bytes;
+    return this.#used.bytes + this.#evictable.bytes;
   }
 
   /** The size of the payloads of all rows before the running command. */
   get payloadBytes(): number {
-    return this.#payloadBytes;
+    return this.#used.payloadBytes + this.#evictable.payloadBytes;
+  }
+
+  /** The part of both sizes that is in evictable tables. */
+  get evictable(): Growth {
+    return this.#evictable;
   }
 
   get canHavePayloads(): boolean {
@@ -252,7 +261,7 @@ export class Tables {
   /**
    * Runs a command. If it throws, nothing has changed.
    *
-   * @param admit receives the growth of `bytes` and of `payloadBytes`, and can throw to roll the command back
+   * @param admit receives the growth of the tables that are not evictable, and can throw to roll the command back
    */
   change<T>(run: (state: this) => T, admit?: (growth: number, payloadGrowth: number) => void): T {
     const journal = this.#journal.changes;
@@ -261,13 +270,15 @@ export class Tables {
       const result = run(this);
       let [growth, payloadGrowth] = [0, 0];
       for (const change of journal) {
+        if (change.table.options.isEvictable === true) continue;
         growth += change.growth;
         payloadGrowth += change.payloadGrowth;
       }
       admit?.(growth, payloadGrowth);
-      this.#bytes += growth;
-      this.#payloadBytes += payloadGrowth;
-      for (const change of journal) if (change.after === undefined) change.table.free(change);
+      for (const change of journal) {
+        this.#count(change);
+        if (change.after === undefined) change.table.free(change);
+      }
       return result;
     } catch (error) {
       for (const { table, part, id, before } of journal.toReversed()) table.write(part.name, id, before);
@@ -278,6 +289,12 @@ export class Tables {
       this.#journal.isOpen = false;
       this.#chargedNames = null;
     }
+  }
+
+  #count({ table, growth, payloadGrowth }: RowChange): void {
+    const sizes = table.options.isEvictable === true ? this.#evictable : this.#used;
+    sizes.bytes += growth;
+    sizes.payloadBytes += payloadGrowth;
   }
 
   /** Returns the growth of some tables in the running command so far. Default: the tables that are not exempt. */
@@ -370,9 +387,7 @@ export class Tables {
       if (table === undefined || format === undefined) throw new RangeError(`there is no table ${number}`);
       addRow = (reader) => {
         const row = format.read(reader);
-        const { growth, payloadGrowth } = table.write(name, row.id, row);
-        this.#bytes += growth;
-        this.#payloadBytes += payloadGrowth;
+        this.#count(table.write(name, row.id, row));
         count++;
       };
     };

@@ -140,7 +140,7 @@ export class PayloadRepair {
     const response = await peers.ask(
       from,
       request,
-      MIN_TIMEOUT_MS + Math.ceil(replicated.stateBytes / STATE_BYTES_PER_MS),
+      MIN_TIMEOUT_MS + Math.ceil(replicated.totalBytes / STATE_BYTES_PER_MS),
     );
     if (response.type !== "payloads") return [];
     const copies = new Map(response.copies);

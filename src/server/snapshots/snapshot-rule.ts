@@ -48,7 +48,7 @@ export interface Mark {
   readonly workMs: number;
   readonly addedPayloadBytes: number;
   readonly payloadBytes: number;
-  readonly stateBytes: number;
+  readonly totalBytes: number;
 }
 
 type RuleContext = Pick<
@@ -118,8 +118,8 @@ export class SnapshotRule {
   }
 
   mark(): Mark {
-    const { addedPayloadBytes, payloadBytes, stateBytes } = this.#context.replicated;
-    return { workMs: this.#workMs, addedPayloadBytes, payloadBytes, stateBytes };
+    const { addedPayloadBytes, payloadBytes, totalBytes } = this.#context.replicated;
+    return { workMs: this.#workMs, addedPayloadBytes, payloadBytes, totalBytes };
   }
 
   /** Records that the state of `mark` is in a snapshot. @param encodingMs how long the snapshot has taken to encode */
@@ -181,10 +181,10 @@ export class SnapshotRule {
 
   /** An estimate of the next snapshot's own file. */
   get snapshotBytes(): number {
-    const { stateBytes } = this.#context.replicated;
+    const { totalBytes } = this.#context.replicated;
     const counted = this.#counted;
-    if (stateBytes >= counted.stateBytes) return counted.snapshotBytes + stateBytes - counted.stateBytes;
-    return (counted.snapshotBytes * stateBytes) / counted.stateBytes;
+    if (totalBytes >= counted.totalBytes) return counted.snapshotBytes + totalBytes - counted.totalBytes;
+    return (counted.snapshotBytes * totalBytes) / counted.totalBytes;
   }
 
   /** An estimate of the space that the next snapshot needs even if it copies nothing. */
@@ -194,9 +194,9 @@ export class SnapshotRule {
 
   /** True if the only node of a cluster writes a snapshot before it stops. */
   get isDueAtStop(): boolean {
-    const { stateBytes, cacheBytes } = this.#context.replicated;
+    const { totalBytes } = this.#context.replicated;
     // Only an earlier snapshot shows the size of a program's own `StateMachine`.
-    const bytes = Math.max(stateBytes + cacheBytes, this.snapshotBytes) + this.#unwrittenBytes;
+    const bytes = Math.max(totalBytes, this.snapshotBytes) + this.#unwrittenBytes;
     return bytes <= SMALL_STATE_BYTES || this.#isReplaySlow;
   }
 
@@ -265,7 +265,7 @@ export class SnapshotRule {
    */
   get #costMs(): number {
     const { replicated, shared, store } = this.#context;
-    const encodingMs = Math.max(this.#encodingMs, replicated.stateBytes / STATE_BYTES_PER_MS);
+    const encodingMs = Math.max(this.#encodingMs, replicated.totalBytes / STATE_BYTES_PER_MS);
     const storingMs = (store.latest?.bytes ?? 0) / (shared === null ? DISK_BYTES_PER_MS : DATABASE_BYTES_PER_MS);
     return Math.max(MIN_COST_MS, encodingMs + storingMs);
   }

@@ -146,7 +146,7 @@ test("a waiting watch continues from a later revision when the quota shrinks the
   for (let i = 0; i < 10; i++) store.put("b");
   const notices: unknown[] = [];
   store.machine.onChange((notice) => notices.push(notice));
-  store.machine.trim({ historyBytes: 4_000, historyPayloadBytes: 4_000, cacheBytes: 0 }, () => CONTEXT);
+  store.machine.trim({ ...CONTEXT.quota.capacity, historyBytes: 4_000 }, () => CONTEXT);
   assert.equal(notices, [{ type: "progress", machine: "", nextRevision: 11 }]);
   assert.equal(store.poll("a", 1), { type: "changes", changes: [], nextRevision: 11 });
 });

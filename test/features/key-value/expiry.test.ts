@@ -96,7 +96,7 @@ test("a command treats a key as expired before its timer fires, also after a sna
   assert.equal(decodePage(machine.query(get, { elapsedMs: 101, nowMs: 101 })).entries, []);
   machine.fire(":b", null, CONTEXT);
   apply(machine, 101, { op: "delete", key: "a" });
-  machine.trim({ historyBytes: 0, historyPayloadBytes: 0, cacheBytes: 0 }, () => CONTEXT);
+  machine.trim({ ...CONTEXT.quota.capacity, historyBytes: 0 }, () => CONTEXT);
   assert.is(machine.bytes, 0);
 });
 

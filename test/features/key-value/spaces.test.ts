@@ -4,6 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { encodeCommand, encodeQuery } from "../../../src/features/key-value/commands.ts";
+import { CACHE_SPACE } from "../../../src/features/key-value/eviction.ts";
 import { FEED_BOUNDS, KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { decodeResult } from "../../../src/features/key-value/responses.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
@@ -16,18 +17,22 @@ const put = (machine: KeyValueMachine, key: string): Uint8Array =>
   machine.apply(encodeCommand({ op: "put", key, value: "v" }, "space"), CONTEXT);
 
 test("no entry makes a cache outgrow its capacity, and one that is too large shrinks alike after a snapshot", async () => {
-  const create = () => new KeyValueMachine({ maxCount: 0, maxBytes: 0 }, { name: "space", isCache: true });
-  const trim = (cache: KeyValueMachine, cacheBytes: number) =>
-    cache.trim({ historyBytes: 0, historyPayloadBytes: 0, cacheBytes }, () => CONTEXT);
+  const create = () => new KeyValueMachine({ maxCount: 0, maxBytes: 0 }, { ...CACHE_SPACE, name: "space" });
+  const { capacity } = CONTEXT.quota;
+  const timers: string[] = [];
+  const context = { ...CONTEXT, timers: { set: (id: string) => void timers.push(id), clear() {} } };
+  const trim = (cache: KeyValueMachine, caches: number) =>
+    cache.trim({ ...capacity, evictableBytes: { ...capacity.evictableBytes, caches } }, () => context);
   const [cache, restored] = [create(), create()];
   for (let i = 0; i < 22_000; i++) put(cache, `pages\0${i}`);
-  const maxBytes = cache.cacheBytes / 2;
+  const maxBytes = cache.evictableBytes() / 2;
   trim(cache, maxBytes);
-  assert.ok(cache.cacheBytes <= maxBytes);
+  assert.ok(cache.evictableBytes() <= maxBytes);
   await restored.restore(fromDisk(cache.snapshot()));
   for (const one of [cache, restored]) trim(one, 0);
-  assert.ok(cache.cacheBytes > 0);
-  assert.is(restored.cacheBytes, cache.cacheBytes);
+  assert.ok(cache.evictableBytes() > 0);
+  assert.is(restored.evictableBytes(), cache.evictableBytes());
+  assert.is(timers.length, 2, "a timer continues the eviction");
 });
 
 test("a space reports its changes and the topics of its watches under its own name", () => {

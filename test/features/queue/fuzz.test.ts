@@ -27,7 +27,7 @@ import {
   type Send,
 } from "../../simulator/workloads/features/queue-commands/random-commands.ts";
 import { suite } from "../../support/suite.ts";
-import { RejectedCall, TestMachine } from "../test-machine.ts";
+import { quotaForHistory, RejectedCall, TestMachine } from "../test-machine.ts";
 
 const test = suite("queue: fuzzer");
 
@@ -82,7 +82,7 @@ function createMachine() {
     queues.size,
     [children.links, children.outcomes, journals.steps, journals.messages].flatMap((rows) => [...rows.names()]).length,
     payloadBytes,
-    history.bytes,
+    history.sizes.bytes + history.sizes.failedBytes,
   ];
   const commands: typeof queues.commands = Object.fromEntries(checked);
   return new TestMachine({ ...queues, commands, queries: { ...queues.queries, leftovers } });
@@ -264,7 +264,7 @@ async function readPages(prng: Prng, send: Send): Promise<void> {
 async function fuzz(seed: number): Promise<void> {
   const [prng, machine] = [new Prng(seed), createMachine()];
   const commands = new RandomCommands(prng);
-  machine.quota = { ...machine.quota, capacity: { ...machine.quota.capacity, historyBytes: prng.pick([1e9, 1e6]) } };
+  machine.quota = quotaForHistory(prng.pick([1e9, 1e6]));
   const send = (async (name: never, args: never): Promise<unknown> =>
     name in queues.queries
       ? machine.query(name, enlarge(args) as never)

@@ -7,6 +7,7 @@ import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
 import type { KeepJobs } from "../../../src/features/queue/records.ts";
 import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { runs, suite } from "../../support/suite.ts";
+import { quotaForHistory } from "../test-machine.ts";
 import { TestQueues } from "./test-queues.ts";
 
 const test = suite("queue: history and lists");
@@ -60,6 +61,35 @@ test("the default retention is the one that the commands have carried", () => {
   assert.equal(machine.ids("completed"), ["c", "b"]);
   machine.advance(5_000);
   assert.equal(machine.ids("completed"), []);
+});
+
+function cancelJobs(machine: TestQueues, count: number, options: Partial<NewJob> = {}): void {
+  for (let i = 0; i < count; i++) {
+    machine.pushWith(`${i}`, options);
+    machine.cancel(`${i}`);
+  }
+}
+
+test("failed jobs have no default count, but their age and an explicit count apply", () => {
+  const [byDefault, counted] = [new TestQueues(), new TestQueues()];
+  cancelJobs(byDefault, 5, { retention: [2, 5_000, DAY_MS] });
+  cancelJobs(counted, 5, { removeOnFail: { count: 2 } });
+  assert.equal([byDefault.counts().failed, counted.counts().failed], [5, 2]);
+  byDefault.advance(DAY_MS);
+  assert.is(byDefault.counts().failed, 0);
+});
+
+test.slow("one entry evicts a bounded number of failed jobs, and a timer evicts the others", () => {
+  const machine = new TestQueues();
+  cancelJobs(machine, 5_600);
+  machine.advance(60_000);
+  machine.quota = quotaForHistory(0);
+  machine.push("other", 0, "another queue");
+  assert.is(machine.counts().failed, 5_600, "a command evicts only for the failed jobs that it adds");
+  machine.trim();
+  assert.is(machine.counts().failed, 600);
+  machine.advance(0);
+  assert.is(machine.counts().failed, 0);
 });
 
 const OF_BULLMQ = { retention: undefined };

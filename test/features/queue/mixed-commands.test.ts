@@ -24,7 +24,7 @@ import {
 import { brokenRules } from "../../simulator/workloads/features/queue-commands/state-rules.ts";
 import { TransitionLog } from "../../simulator/workloads/features/queue-model/transition-log.ts";
 import { runs, suite } from "../../support/suite.ts";
-import { TestMachine } from "../test-machine.ts";
+import { quotaForHistory, TestMachine } from "../test-machine.ts";
 
 const test = suite("queue: mixed commands");
 
@@ -39,7 +39,7 @@ function createMachine({ historyBytes, ...sizes }: QueueSizes) {
   const changes = { ...queues.changes, maxCount: 32 } as NonNullable<typeof queues.changes>;
   const queries = { ...queues.queries, brokenRules };
   const machine = new TestMachine({ ...queues, changes, queries, state: () => new State(sizes) });
-  machine.quota = { ...machine.quota, capacity: { ...machine.quota.capacity, historyBytes } };
+  machine.quota = quotaForHistory(historyBytes);
   return machine;
 }
 

@@ -6,6 +6,7 @@ import { patternOf } from "../../../src/features/queue/machine/reasons.ts";
 import { JOB_STATES } from "../../../src/features/queue/records.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";
+import { quotaForHistory } from "../test-machine.ts";
 import { TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
 
 const test = suite("queue: statistics");
@@ -69,13 +70,13 @@ test("the counters have each end by its cause, also of jobs that are not kept, a
   assert.equal(machine.query("overview", { limit: 1 }).recent, [{ name: "q", ends: [3, 2, 2] }]);
 });
 
-test("failed jobs that are evicted by a command of another queue are counted for their own queue", () => {
+test("failed jobs that are evicted between two commands are counted for their queue", () => {
   const machine = new TestQueues();
   machine.pushWith("a", { attempts: 1 });
   machine.nack(machine.takeReady("1"));
-  machine.quota = { ...machine.quota, capacity: { ...machine.quota.capacity, historyBytes: 0 } };
-  machine.push("b", 0, "other");
-  assert.equal(metricsOf(machine, "evicted"), [1, 0]);
+  machine.quota = quotaForHistory(0);
+  machine.trim();
+  assert.equal(metricsOf(machine, "evicted"), [1]);
 });
 
 test("the series have each job in the step in which it has ended, and move on without commands", () => {

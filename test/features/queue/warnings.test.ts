@@ -69,10 +69,10 @@ test.virtual.slow(
     const { cluster, warnings } = await startCluster(1);
     await using _cluster = cluster;
     const invoices = cluster.client.queue("invoices");
-    for (let i = 0; i < 10; i++) {
+    for (let i = 0; i < 20; i++) {
       await invoices.push(null, { attempts: 1 });
       const job = await invoices.take();
-      await job.progress("x".repeat(20_000)); // Unlike large data, the progress stays in memory.
+      await job.progress("x".repeat(60_000)); // Unlike large data, the progress stays in memory.
       await job.nack();
     }
     assert.equal(warnings, []);
@@ -88,7 +88,7 @@ test.virtual.slow(
       /^\d+ failed jobs? of the queue "invoices" (was|were) deleted early.*`removeOnFail: false`\.$/,
     );
     await sleep(MINUTE_MS + 1_000);
-    assert.equal([warnings.length, totalOf(warnings)], [2, 10 - (await invoices.getJobCounts()).failed]);
+    assert.equal([warnings.length, totalOf(warnings)], [2, 20 - (await invoices.getJobCounts()).failed]);
   },
 );
 

@@ -7,7 +7,7 @@ import * as assert from "uvu/assert";
 import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
 import { rateLimitStore } from "../../../src/adapters/fastify-rate-limit.ts";
 import { rateLimitClient } from "../../../src/adapters/rate-limiter-flexible.ts";
-import { RATE_LIMITS } from "../../../src/features/key-value/spaces.ts";
+import { ONCE, RATE_LIMITS } from "../../../src/features/key-value/spaces.ts";
 import { Windows } from "../../../src/features/rate-limit/windows.ts";
 import type { Client } from "../../../src/index.ts";
 import { codeOf } from "../../support/network.ts";
@@ -18,7 +18,7 @@ import { sleep } from "../../support/virtual-time.ts";
 const test = virtualSuite("rate limiter: floods");
 
 const QUOTA_BYTES = 4 * 1024 * 1024;
-/** About twice as many keys as a limiter can hold. */
+/** About twice as many keys as fit into the cluster of `startNearlyFull`. */
 const FLOOD = 1_600;
 const LIMIT = 3;
 const WINDOW_MS = 60_000;
@@ -57,7 +57,14 @@ const KINDS = {
 
 const start = async (hosts: Nodes, quotaBytes = QUOTA_BYTES): Promise<Client> =>
   (await hosts.start("n1", { peers: peersOf("n1"), quotaBytes })).client;
-const bytesOf = (hosts: Nodes): number => hosts.node("n1").status().stateBytes;
+
+/** Leaves a tenth of the quota free. */
+async function startNearlyFull(hosts: Nodes): Promise<Client> {
+  const client = await start(hosts);
+  for (let i = 0; i < 7; i++) await client.put(`${i}`, "x".repeat(QUOTA_BYTES / 10));
+  for (let i = 0; i < 19; i++) await client.space(ONCE).put(`${i}`, "x".repeat(QUOTA_BYTES / 100));
+  return client;
+}
 
 /** Returns how many of the calls with a key are allowed. */
 async function countAllowed(take: Take, key: unknown, calls = LIMIT + 1): Promise<number> {
@@ -71,9 +78,9 @@ async function flood(take: Take, prefix: string, callsPerKey: number, count = FL
 }
 
 for (const [kind, create] of Object.entries(KINDS)) {
-  test(`a flood of ${kind} takes a small share, resets no limit, spares other limiters, and ends with its windows`, () =>
+  test(`a flood of ${kind} takes only free memory, resets no limit, spares other limiters, and ends with its windows`, () =>
     withNodes({}, async (hosts) => {
-      const client = await start(hosts);
+      const client = await startNearlyFull(hosts);
       const [take, other] = [create(client, 1), create(client, 2)];
       assert.is(await countAllowed(take, "victim"), LIMIT);
       await other("ann");
@@ -87,7 +94,7 @@ for (const [kind, create] of Object.entries(KINDS)) {
       assert.ok((await countAllowed(take, "late victim")) <= LIMIT);
       assert.equal([await countAllowed(other, "ann"), await countAllowed(other, "bob")], [LIMIT - 1, LIMIT]);
       const { entries } = await client.space(RATE_LIMITS).list("", { limit: 1_000 });
-      assert.ok(entries.length < 1_000 && bytesOf(hosts) < QUOTA_BYTES / 4, `${bytesOf(hosts)} bytes`);
+      assert.ok(entries.length < FLOOD / 2, `${entries.length} keys`);
 
       await sleep(WINDOW_MS + 11_000);
       assert.is((await client.space(RATE_LIMITS).list("")).entries.length, 0);
@@ -113,16 +120,15 @@ test("flooded limiters go on in a cluster whose state is above its quota", () =>
     }
   }));
 
-test("a key cannot lower a shared counter, and keeps its count and window when it gets a counter of its own", () =>
+test("a key that was merged into a shared counter keeps its count and its window, and cannot lower that counter", () =>
   withNodes({}, async (hosts) => {
-    const windows = new Windows((await start(hosts)).space(RATE_LIMITS), "logins");
-    await flood(async (key) => (await windows.set(key, 1, 10_000)).count > 0, "blocked", 1, 1_000);
+    const windows = new Windows((await startNearlyFull(hosts)).space(RATE_LIMITS), "logins");
     const { count } = await windows.add("victim", 5, 10_000);
     await windows.prolong("victim", WINDOW_MS);
-    await windows.add("victim", -5, WINDOW_MS);
-    await windows.set("victim", 0, 1);
+    await flood(async (key) => (await windows.set(key, 1, 10_000)).count > 0, "blocked", 1, 1_000);
     await windows.takeBack("victim");
     assert.not(await windows.delete("victim"));
+    await windows.set("victim", 0, 1);
     await sleep(20_000);
     assert.is((await windows.get("victim"))?.count, count);
     assert.is((await windows.add("victim", 1, WINDOW_MS)).count, count + 1);

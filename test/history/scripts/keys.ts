@@ -73,7 +73,7 @@ export const KEY_SCRIPTS: Scripts = {
       log.tick(prng.pick([10, 100]));
     }
     // A limiter with too many keys evicts some, and lets others share an entry.
-    log.setQuota(120_000);
+    log.setQuota(40_000);
     for (let i = 0; i < 30; i++) {
       log.send(...times(10, () => update(prng.below(120))));
       log.skip(10);

@@ -3,7 +3,7 @@
 import { crc32 } from "node:zlib";
 import type { ApplyContext, RawMachine } from "../../../src/machine/index.ts";
 import { HISTORY_PIECE } from "../../../src/machine/pieces.ts";
-import { OverQuota, UNLIMITED } from "../../../src/machine/quota.ts";
+import { type Capacity, OverQuota, type Quota, UNLIMITED } from "../../../src/machine/quota.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import type { PayloadHandle } from "../../../src/platform/codec/payload.ts";
 import { checksumOf } from "../../../src/platform/codec/payload-checksum.ts";
@@ -42,14 +42,14 @@ export interface StateObserver {
   checkState(digest: number): void;
   /**
    * Called after each command and timer, after `ageHistory`, after the activation of the custom machine, and after `trim`
-   * has dropped old changes or cached keys.
+   * has dropped old changes or evictable data.
    */
   applied(index: number, command: Uint8Array, result: Uint8Array): void;
   /** Called after a command has added payloads. @param growth that of all payloads, minus the freed memory */
   payloadsAdded(index: number, bytes: number, growth: number): void;
   /** Called when a quota has rejected a command. */
   rejected(): void;
-  /** Called when the state is larger than the quota allows. */
+  /** Called when the state is larger than the quota allows, or the wrong data was evicted. */
   exceeded(detail: string): void;
   /** Returns true if the fault `double-apply` is due, so that the next command is applied twice. */
   shouldApplyTwice(): boolean;
@@ -108,7 +108,10 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
       reportActivation(index);
       if (Number.isFinite(quota.bytes)) beforeCommand(index);
       const before = machine.bytes;
+      const failedBytes = machine.evictableBytes("failures");
       machine.trim(room, () => context);
+      const problem = checkEvictable(machine, quota, room, failedBytes);
+      if (problem !== null) observer.exceeded(problem);
       const { bytes } = machine;
       if (bytes !== before) observer.applied(index, NO_RESULT, new ByteWriter().u53(bytes).finish());
       if (bytes > quota.bytes) observer.exceeded(`${bytes} bytes, with a quota of ${quota.bytes}`);
@@ -145,10 +148,30 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
   });
 }
 
+/**
+ * Checks after `trim` that the evictable data fits into its budget, and that failed jobs have shrunk last.
+ *
+ * @param room the capacity before `trim`
+ * @param failedBytes the memory of the failed jobs before `trim`
+ */
+function checkEvictable(machine: RawMachine, quota: Quota, room: Capacity, failedBytes: number): string | null {
+  const caches = machine.evictableBytes("caches");
+  const limiters = machine.evictableBytes("limiters");
+  const failures = machine.evictableBytes("failures");
+  // A history gets a tenth of the free memory. In a cluster that is more than 90 % full, this is an upper bound.
+  const freeBytes = 10 * Math.max(room.historyBytes, quota.capacity.historyBytes);
+  const minLimiterBytes = Math.max(0.05 * freeBytes, 0.01 * quota.bytes) + 1;
+  const sizes = `caches have ${caches} bytes, limiters ${limiters}, failed jobs ${failures}, and ${freeBytes} are free`;
+  const budgetedBytes = caches + failures + (limiters > minLimiterBytes ? limiters : 0);
+  if (budgetedBytes > 0.9 * freeBytes + 1) return `the evictable data exceeds its budget: ${sizes}`;
+  const isEarly = failures < failedBytes && (caches > 0 || limiters > minLimiterBytes);
+  return isEarly ? `failed jobs were evicted before keys: ${sizes}` : null;
+}
+
 /** Returns a CRC of the state's sizes, snapshot and payloads. Nodes with equal states must agree on all three. */
 export function digestOf(machine: RawMachine): number {
   const payloads: PayloadHandle[] = [];
-  let digest = crc32(`${machine.bytes} ${machine.cacheBytes} ${machine.payloadBytes}`);
+  let digest = crc32(`${machine.bytes} ${machine.evictableBytes()} ${machine.payloadBytes}`);
   for (const piece of machine.snapshot(payloads)) digest = crc32(piece, digest);
   return addPayloads(digest, payloads);
 }

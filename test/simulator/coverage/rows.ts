@@ -50,8 +50,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
 /** The functions that are not counted in other files, by the reason: patterns of the path and the name. */
 export const EXCLUDED_FUNCTIONS: Readonly<Record<string, RegExp>> = {
   "called only by the command line": /^platform\/security\/secret.ts (createSecret|idOfSecret)$/,
-  "called only by `conclave copy`":
-    /^features\/(rate-limit\/\w+.ts (limitOfKey|isSharedKey)|schedule\/\w+.ts (list|get)|custom\/machine.ts exists)$/,
+  "called only by `conclave copy`": /^features\/(schedule\/\w+.ts (list|get)|custom\/machine.ts exists)$/,
   "called only by `conclave backup`": /^(backup.ts testRestore|storage\/backup-file.ts readBackupHead)$/,
   "warnings of the process": /^(features\/\S+ (#warn|warnOf\w+)|join\/warnings.ts report)$/,
   "called only by the adapters of cron packages": /^features\/schedule\/client.ts (followTestClock|get timeMs)$/,

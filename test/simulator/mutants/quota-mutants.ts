@@ -63,8 +63,8 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/rate-limit/placement.ts",
-        find: "call === undefined && isEvictable(own)",
-        replace: "isEvictable(own)",
+        find: "call === undefined && hadOneCall(own)",
+        replace: "hadOneCall(own)",
       },
     ],
   },
@@ -77,8 +77,51 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/key-value/machine.ts",
-        find: "if (this.cacheBytes > cacheBytes) this.#evict(",
-        replace: "if (this.cacheBytes < 0) this.#evict(",
+        find: "capacity.evictableBytes[eviction.kind]",
+        replace: "Number.POSITIVE_INFINITY",
+      },
+    ],
+  },
+  {
+    name: "eviction-resets-rate-limit",
+    rule: "A rate limiter merges an evicted key that had more than one call into a shared entry.",
+    profile: "calm",
+    features: ["quota"],
+    caughtBy: ["rate-limit"],
+    edits: [{ file: "features/rate-limit/placement.ts", find: "entry.key !== lastKeyOf(entry.key)", replace: "false" }],
+  },
+  {
+    name: "failed-jobs-never-evicted",
+    rule: "Failed jobs are evicted when other data needs their memory.",
+    profile: "calm",
+    features: ["quota"],
+    caughtBy: ["quota-respected"],
+    edits: [
+      { file: "features/queue/machine/machine.ts", find: "state.history.evictFailed(context)", replace: "undefined" },
+    ],
+  },
+  {
+    name: "keys-ignore-failed-jobs",
+    rule: "Caches, rate limiters and failed jobs share one budget.",
+    profile: "calm",
+    features: ["quota"],
+    caughtBy: ["quota-respected"],
+    edits: [
+      { file: "machine/quota.ts", find: 'budgetBytes - usage.evictableBytes("failures")', replace: "budgetBytes" },
+    ],
+  },
+  {
+    name: "failed-jobs-evicted-first",
+    rule: "Failed jobs are evicted only after the keys of caches.",
+    profile: "calm",
+    features: ["quota"],
+    caughtBy: ["quota-respected"],
+    edits: [
+      { file: "machine/quota.ts", find: 'budgetBytes - usage.evictableBytes("failures")', replace: "budgetBytes" },
+      {
+        file: "machine/quota.ts",
+        find: "Math.max(budgetBytes, minBytes)",
+        replace: 'Math.max(budgetBytes - usage.evictableBytes("caches"), minBytes)',
       },
     ],
   },

@@ -10,16 +10,16 @@
  * - `removed` keeps, for a minute, the results of jobs that were removed soon after they finished. A client might still
  *   ask for such a result, or repeat its acknowledgement.
  *
- * The lists of the last two kinds are *optional*, and together take at most `historyBytes` of memory, and
- * `historyPayloadBytes` on the disk. Beyond that, the largest of them loses its oldest jobs, so that a busy queue does
- * not empty the history of a quiet queue.
+ * The lists of the last two kinds are *optional*. The lists `failed` are evictable data (`machine/quota.ts`), and
+ * together take at most `failureBytes` and `failureDiskBytes`. The other optional lists together take at most
+ * `historyBytes` and `historyPayloadBytes`. Beyond a limit, the largest list loses its oldest jobs, so that a busy queue
+ * does not empty the history of a quiet queue.
  */
 
 import { historyBytesOnDisk } from "../../../machine/quota.ts";
 import { sizeOfText } from "../../../machine/size.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
-import type { Row, Table, Tables } from "../../../machine/typed/tables.ts";
-import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree.ts";
+import { type Row, sizeOfPart, type Table, type Tables } from "../../../machine/typed/tables.ts";
 import { joinNames } from "../../shared/checks.ts";
 import {
   earlierIdOf,
@@ -32,7 +32,8 @@ import {
 } from "../records.ts";
 import { type Batch, MAX_PLAIN_EVENT_BYTES } from "./batch.ts";
 import type { ChildTables } from "./children.ts";
-import { compareStrings, hasIdentity, type Identity, JobList, ORDERS } from "./job-list.ts";
+import { type List, ListsBySize } from "./history-sizes.ts";
+import { hasIdentity, type Identity, JobList, ORDERS } from "./job-list.ts";
 import { newJobFormat, payloadBytesOfJob, SharedOptions, sizeOfFinished, sizeOfOptions } from "./job-rows.ts";
 import type { JournalTables } from "./journal-tables.ts";
 
@@ -53,23 +54,22 @@ interface Limit {
   readonly after: number;
 }
 
-/** The index of a list that has jobs. */
-interface List {
-  readonly queue: string;
-  readonly id: string;
-  readonly jobs: JobList<FinishedJob>;
-  /** Only counted for optional lists. */
-  bytes: number;
-  payloadBytes: number;
-}
-
 /** The indexes of a queue that has finished jobs. */
 interface QueueHistory extends Readonly<Record<EndState, JobList<FinishedJob>>> {
   readonly lists: Map<string, List>;
   /** The failed jobs that have an identity. */
   readonly identified: JobList<FinishedJob>;
-  /** The options of the jobs that count as data. */
-  readonly options: SharedOptions;
+  /** The options of the jobs that count as data, and those of the list `failed`. */
+  readonly keptOptions: SharedOptions;
+  readonly failedOptions: SharedOptions;
+}
+
+/** The sizes of the optional lists. The first two leave out the lists `failed`. */
+interface Sizes {
+  readonly bytes: number;
+  readonly payloadBytes: number;
+  readonly failedBytes: number;
+  readonly failedDiskBytes: number;
 }
 
 const NO_LIMIT = Number.POSITIVE_INFINITY;
@@ -101,17 +101,22 @@ export class JobHistory {
    * wait. This is not an index either: `bullmq/dependencies.ts` tells the parents.
    */
   readonly awaited: (readonly [queue: string, FinishedJob])[] = [];
-  /** The jobs in optional lists, and the jobs that count as data. */
+  /** The jobs in the lists `failed`, those in other optional lists, and the jobs that count as data. */
+  readonly #failed: Table<FinishedJob>;
   readonly #optional: Table<FinishedJob>;
   readonly #kept: Table<FinishedJob>;
-  readonly #rows: Table<ListRow>;
+  readonly #failedRows: Table<ListRow>;
+  readonly #otherRows: Table<ListRow>;
+  readonly #tables: Tables;
   readonly #children: ChildTables;
   readonly #journals: JournalTables;
   readonly #batch: Batch;
   /** The number of jobs that the running command may still delete. Each job that it adds allows more. */
   #deletionsLeft = MAX_DELETIONS;
   readonly #queues = new Map<string, QueueHistory>();
-  /** The optional lists, by each of their two sizes. */
+  readonly #failedByMemory = new ListsBySize("bytes");
+  readonly #failedByDisk = new ListsBySize("diskBytes");
+  /** The other optional lists. */
   readonly #byMemory = new ListsBySize("bytes");
   readonly #byPayloads = new ListsBySize("payloadBytes");
 
@@ -120,22 +125,24 @@ export class JobHistory {
       (before === undefined ? 0 : this.#index(queue, before, -1)) +
       (after === undefined ? 0 : this.#index(queue, after, 1));
     const options = { newFormat: newJobFormat<FinishedJob>, payloadBytesOf: payloadBytesOfJob, onChange };
+    this.#failed = tables.addTable({ ...options, sizeOf: sizeOfFinished, isExempt: true, isEvictable: true });
     this.#optional = tables.addTable({ ...options, sizeOf: sizeOfOptional, isExempt: true });
     this.#kept = tables.addTable({ ...options, sizeOf: sizeOfFinished });
-    this.#rows = tables.addTable({ sizeOf: () => LIST_BYTES, isExempt: true });
+    this.#failedRows = tables.addTable({ sizeOf: () => LIST_BYTES, isExempt: true, isEvictable: true });
+    this.#otherRows = tables.addTable({ sizeOf: () => LIST_BYTES, isExempt: true });
+    this.#tables = tables;
     this.#children = children;
     this.#journals = journals;
     this.#batch = batch;
   }
 
-  /** The memory of all optional lists. */
-  get bytes(): number {
-    return this.#byMemory.bytes;
-  }
-
-  /** The size of the payloads in all optional lists. */
-  get payloadBytes(): number {
-    return this.#byPayloads.bytes;
+  get sizes(): Sizes {
+    return {
+      bytes: this.#byMemory.bytes,
+      payloadBytes: this.#byPayloads.bytes,
+      failedBytes: this.#failedByMemory.bytes,
+      failedDiskBytes: this.#failedByDisk.bytes,
+    };
   }
 
   /** Returns the jobs of a queue in one state, the newest first; undefined if the queue has no finished jobs. */
@@ -166,7 +173,8 @@ export class JobHistory {
       this.#unlink(queue, job, context);
       this.#keepOutcome(queue, job, context);
     } else {
-      const options = this.#queues.get(queue)?.options.get(job.options.text) ?? job.options;
+      const shared = this.#queues.get(queue)?.[isEvictable(job) ? "failedOptions" : "keptOptions"];
+      const options = shared?.get(job.options.text) ?? job.options;
       this.#addToList(queue, options === job.options ? job : { ...job, options }, context);
     }
   }
@@ -174,11 +182,11 @@ export class JobHistory {
   /** Applies the limit of a job that has just finished, or else that of its worker, to the unlimited list. */
   applyLimit(queue: string, job: FinishedJob, ofWorker: KeepJobs | undefined, context: Context): void {
     const keep = job.options.retention === undefined ? (keepOf(job, job.state) ?? ofWorker) : undefined;
-    const row = keep && keep.count !== 0 && this.#rows.get(queue, UNLIMITED_LISTS[job.state]);
+    const row = keep && keep.count !== 0 && this.#otherRows.get(queue, UNLIMITED_LISTS[job.state]);
     if (!row) return;
     const count = Math.min(keep.count ?? NO_LIMIT, row.limit?.count ?? NO_LIMIT);
     const after = Math.max(job.finishedAt - (keep.ageMs ?? NO_LIMIT), row.limit?.after ?? -NO_LIMIT);
-    this.#rows.put(queue, { ...row, limit: { count, after } });
+    this.#otherRows.put(queue, { ...row, limit: { count, after } });
     this.#trim(queue, row.id, context);
   }
 
@@ -214,41 +222,47 @@ export class JobHistory {
     this.#unlink(queue, job, context);
     this.#tableOf(job).delete(queue, job.id);
     if (this.#queues.get(queue)?.lists.has(list)) return;
-    this.#rows.delete(queue, list);
+    this.#rowsOf(list).delete(queue, list);
     context.clearTimer(timerOf(queue, list));
   }
 
   /** Removes the expired jobs of a list. Called when the list's timer has fired. */
   expire(queue: string, list: string, context: Context): void {
-    const row = this.#rows.get(queue, list);
+    const row = this.#rowsOf(list).get(queue, list);
     if (row === undefined) return;
-    this.#rows.put(queue, { ...row, dueMs: NO_LIMIT });
+    this.#rowsOf(list).put(queue, { ...row, dueMs: NO_LIMIT });
     this.#trim(queue, list, context);
   }
 
   /**
-   * Removes the oldest jobs of the largest optional lists, until these lists fit into their share of the quota.
+   * Makes the optional lists fit into their share of the quotas after a command. At least the command's own growth is
+   * freed, even if all old jobs are small.
    *
-   * The disk quota can fall for a moment, as when another program fills the disk. That must not delete failed jobs, so
-   * the disk quota only keeps the lists from growing. The memory quota also shrinks them.
+   * The disk quota can fall for a moment, as when another program fills the disk. That must not delete jobs, so the disk
+   * quota only keeps the lists from growing, and deletes failed jobs whose space new payloads need.
    *
-   * @param before the sizes before the running command. At least its growth is freed, even if all old jobs are small
+   * @param before the sizes before the running command
    */
-  trimToFit(before: Pick<JobHistory, "bytes" | "payloadBytes">, context: Context): void {
-    if (this.bytes === 0) return;
-    const maxBytes = Math.min(context.historyBytes, Math.max(historyBytesOnDisk(context), before.bytes));
-    const maxPayloadBytes = Math.max(context.historyPayloadBytes, before.payloadBytes);
-    const growth = Math.max(0, this.bytes - before.bytes) + Math.max(0, this.payloadBytes - before.payloadBytes);
-    this.#deletionsLeft += Math.min((2 * growth) / MIN_JOB_BYTES, MAX_EXTRA_DELETIONS);
-    for (;;) {
-      const largest = this.#byMemory.largestAbove(maxBytes) ?? this.#byPayloads.largestAbove(maxPayloadBytes);
-      if (largest === undefined) return;
-      if (!this.#mayDelete) {
-        context.setTimer("history", 0, "historyFull");
-        return;
-      }
-      this.#removeOldest(largest, context);
+  trimToFit(before: Sizes, context: Context): void {
+    const { bytes, failedBytes, failedDiskBytes } = this.sizes;
+    if (failedBytes > 0) {
+      const maxBytes = Math.max(context.failureBytes, before.failedBytes);
+      this.#shrink(this.#failedByMemory, maxBytes, before.failedBytes, context);
     }
+    if (failedBytes > 0 && failedDiskBytes > context.failureDiskBytes) {
+      const leftBytes = before.failedDiskBytes - this.#tables.growthOf().payloadBytes;
+      this.#shrink(this.#failedByDisk, Math.max(context.failureDiskBytes, leftBytes), leftBytes, context);
+    }
+    if (bytes + failedBytes === 0) return;
+    const maxBytes = Math.min(context.historyBytes, Math.max(historyBytesOnDisk(context), before.bytes));
+    this.#shrink(this.#byMemory, maxBytes, before.bytes, context);
+    const maxPayloadBytes = Math.max(context.historyPayloadBytes, before.payloadBytes);
+    this.#shrink(this.#byPayloads, maxPayloadBytes, before.payloadBytes, context);
+  }
+
+  /** Deletes a batch of the failed jobs whose memory other data needs. */
+  evictFailed(context: Context): void {
+    this.#shrink(this.#failedByMemory, context.failureBytes, NO_LIMIT, context);
   }
 
   /** Called after each command. */
@@ -260,6 +274,19 @@ export class JobHistory {
 
   get #mayDelete(): boolean {
     return this.#deletionsLeft > 0 && !this.#batch.isOutputFull;
+  }
+
+  /** Removes the oldest jobs of the largest lists. Any growth beyond `bytesBefore` allows more deletions. */
+  #shrink(lists: ListsBySize, maxBytes: number, bytesBefore: number, context: Context): void {
+    if (lists.bytes <= maxBytes) return;
+    this.#deletionsLeft += Math.min((2 * Math.max(0, lists.bytes - bytesBefore)) / MIN_JOB_BYTES, MAX_EXTRA_DELETIONS);
+    for (let list = lists.largestAbove(maxBytes); list !== undefined; list = lists.largestAbove(maxBytes)) {
+      if (!this.#mayDelete) {
+        context.setTimer("history", 0, "historyFull");
+        return;
+      }
+      this.#removeOldest(list, context);
+    }
   }
 
   /** Takes a job that is deleted out of its flow, and discards its journal. */
@@ -277,34 +304,39 @@ export class JobHistory {
   }
 
   #get(queue: string, id: string): FinishedJob | undefined {
-    return this.#optional.get(queue, id) ?? this.#kept.get(queue, id);
+    return this.#optional.get(queue, id) ?? this.#failed.get(queue, id) ?? this.#kept.get(queue, id);
   }
 
   #tableOf(job: FinishedJob): Table<FinishedJob> {
+    if (isEvictable(job)) return this.#failed;
     return isOptional(job) ? this.#optional : this.#kept;
+  }
+
+  #rowsOf(list: string): Table<ListRow> {
+    return list === "failed" ? this.#failedRows : this.#otherRows;
   }
 
   #addToList(queue: string, job: FinishedJob, context: Context): void {
     const id = listIdOf(job);
     this.#tableOf(job).put(queue, job);
-    if (this.#rows.get(queue, id) === undefined) this.#rows.put(queue, { id, dueMs: NO_LIMIT });
+    if (this.#rowsOf(id).get(queue, id) === undefined) this.#rowsOf(id).put(queue, { id, dueMs: NO_LIMIT });
     this.#trim(queue, id, context);
   }
 
   /** Removes the jobs that exceed the count or the age of a list, and sets the timer for the next expiry. */
   #trim(queue: string, id: string, context: Context): void {
     const list = this.#queues.get(queue)?.lists.get(id) as List;
-    const row = this.#rows.get(queue, id) as ListRow;
+    const row = this.#rowsOf(id).get(queue, id) as ListRow;
     for (let oldest = list.jobs.last; oldest !== undefined; oldest = list.jobs.last) {
       const leftMs = row.limit && this.#exceeds(list, oldest, row.limit) ? 0 : timeLeftOf(list, oldest, context);
       if (leftMs <= 0 && this.#mayDelete) {
         this.#removeOldest(list, context);
         continue;
       }
-      if (leftMs > 0 && row.limit !== undefined) this.#rows.put(queue, { ...row, limit: undefined });
+      if (leftMs > 0 && row.limit !== undefined) this.#rowsOf(id).put(queue, { ...row, limit: undefined });
       const delayMs = leftMs <= 0 ? 0 : Math.max(leftMs, EXPIRY_INTERVAL_MS);
       if (context.elapsedMs + delayMs >= row.dueMs) return;
-      this.#rows.put(queue, { ...row, dueMs: context.elapsedMs + delayMs });
+      this.#rowsOf(id).put(queue, { ...row, dueMs: context.elapsedMs + delayMs });
       this.#batch.countOutput(queue, id);
       context.setTimer(timerOf(queue, id), delayMs, "historyExpired", { queue, list: id });
       return;
@@ -344,52 +376,21 @@ export class JobHistory {
       history[job.state].update(job, sign);
       if (job.state === "failed" && hasIdentity(job)) history.identified.update(job, sign);
     }
-    if (isOptional(job)) {
+    let optionsGrowth = 0;
+    if (isEvictable(job)) {
+      optionsGrowth = history.failedOptions.count(job.options, sign);
+      const growth = sign * sizeOfFinished(job) + optionsGrowth;
+      this.#failedByMemory.resize(list, growth);
+      this.#failedByDisk.resize(list, growth + sign * payloadBytesOfJob(job));
+    } else if (isOptional(job)) {
       this.#byMemory.resize(list, sign * sizeOfOptional(job));
       this.#byPayloads.resize(list, sign * payloadBytesOfJob(job));
-    }
+    } else optionsGrowth = history.keptOptions.count(job.options, sign);
     if (list.jobs.size === 0) history.lists.delete(list.id);
     else history.lists.set(list.id, list);
     if (history.lists.size === 0) this.#queues.delete(queue);
     else this.#queues.set(queue, history);
-    return isOptional(job) ? 0 : history.options.count(job.options, sign);
-  }
-}
-
-/** The optional lists that have jobs, ordered by one of their sizes. */
-class ListsBySize {
-  /** The sum of that size. */
-  bytes = 0;
-  readonly #size: "bytes" | "payloadBytes";
-  readonly #sorted: Tree<List, undefined>;
-  /** The lists that have changed since the largest one was last needed. Most of the time, it is not needed. */
-  readonly #unsorted = new Set<List>();
-
-  constructor(size: "bytes" | "payloadBytes") {
-    this.#size = size;
-    this.#sorted = emptyTree(
-      (a, b) => a[size] - b[size] || compareStrings(a.queue, b.queue) || compareStrings(a.id, b.id),
-    );
-  }
-
-  /** Returns the largest list if all lists together are larger than `maxBytes`. */
-  largestAbove(maxBytes: number): List | undefined {
-    if (this.bytes <= maxBytes) return undefined;
-    for (const list of this.#unsorted) this.#sorted.set(list, undefined);
-    this.#unsorted.clear();
-    return this.#sorted.maxKey();
-  }
-
-  /** Updates the size of a list whose jobs have just changed. */
-  resize(list: List, growth: number): void {
-    if (growth === 0) return;
-    if (this.#unsorted.has(list) || this.#sorted.delete(list)) this.bytes -= list[this.#size];
-    list[this.#size] += growth;
-    if (list.jobs.size === 0 || list[this.#size] === 0) this.#unsorted.delete(list);
-    else {
-      this.#unsorted.add(list);
-      this.bytes += list[this.#size];
-    }
+    return optionsGrowth;
   }
 }
 
@@ -398,12 +399,14 @@ const newQueueHistory = (): QueueHistory => ({
   completed: new JobList(ORDERS.newestFirst),
   failed: new JobList(ORDERS.newestFirst),
   identified: new JobList(ORDERS.identity),
-  options: new SharedOptions(),
+  keptOptions: new SharedOptions(),
+  failedOptions: new SharedOptions(),
 });
 
+/** The size of a list `failed` is exactly what its two tables count, because the quota gets it from these tables. */
 function newList(queue: string, job: FinishedJob): List {
-  const bytes = LIST_BYTES + LIST_EXTRA_BYTES + 4 * sizeOfText(queue);
-  return { queue, id: listIdOf(job), jobs: new JobList(ORDERS.newestFirst), bytes, payloadBytes: 0 };
+  const bytes = LIST_BYTES + (isEvictable(job) ? 2 * sizeOfPart(queue) : LIST_EXTRA_BYTES + 4 * sizeOfText(queue));
+  return { queue, id: listIdOf(job), jobs: new JobList(ORDERS.newestFirst), bytes, payloadBytes: 0, diskBytes: bytes };
 }
 
 function listIdOf(job: FinishedJob): string {
@@ -418,7 +421,9 @@ function limitsOf(jobs: List["jobs"]): KeepJobs {
   const job = jobs.first as FinishedJob;
   if (job.data === undefined) return REMOVED_LIST;
   const [count = NO_LIMIT, completedAgeMs = NO_LIMIT, failedAgeMs = NO_LIMIT] = job.options.retention ?? [];
-  return keepOf(job, job.state) ?? { count, ageMs: job.state === "completed" ? completedAgeMs : failedAgeMs };
+  return (
+    keepOf(job, job.state) ?? (job.state === "completed" ? { count, ageMs: completedAgeMs } : { ageMs: failedAgeMs })
+  );
 }
 
 /** Returns the time for which the limits of a list still keep its oldest job. */
@@ -433,6 +438,9 @@ const sizeOfOptional = (job: FinishedJob): number => sizeOfFinished(job) + sizeO
 /** Adds no field to other jobs, because that would take memory. */
 const withoutJournal = (job: FinishedJob): FinishedJob => (job.journal ? { ...job, journal: undefined } : job);
 const isOptional = (job: FinishedJob): boolean => job.data === undefined || !isKeptAsData(job, job.state);
+/** Returns true for a job of the list `failed`. */
+const isEvictable = (job: FinishedJob): boolean =>
+  job.state === "failed" && job.data !== undefined && !isKeptAsData(job, "failed");
 const isRecent = ({ sinceMs }: FinishedJob, { elapsedMs }: Context): boolean =>
   elapsedMs - sinceMs < REMOVED_LIST.ageMs;
 const timerOf = (queue: string, list: string): string => `history ${joinNames(queue, list)}`;

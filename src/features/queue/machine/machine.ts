@@ -85,6 +85,7 @@ export const queues = defineMachine({
     "historyExpired",
     "historyFull",
   ],
+  eviction: { kind: "failures", command: "historyFull" },
   // More changes would be most of the state of an empty queue, and would slow each snapshot and takeover.
   changes: defineChanges<QueueChange>({ maxCount: 16_384 }),
   metrics: metricsOf,
@@ -113,8 +114,8 @@ export const queues = defineMachine({
         state.history.expire(queue, list, context);
       },
 
-      /** Needs no code of its own, because `settling` trims the history after every command. */
-      historyFull(): void {},
+      /** Evicts only failed jobs, because `settling` trims the other lists after every command. */
+      historyFull: (state: State, _: undefined, context: Context): void => state.history.evictFailed(context),
     },
     releaseWaitingParents,
   ),

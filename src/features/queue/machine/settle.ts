@@ -50,9 +50,9 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(
     (run: Command): Command =>
     (state, args, context) => {
       try {
-        const { bytes, payloadBytes } = state.history;
+        const { sizes } = state.history;
         const result = run(state, args, context);
-        state.history.trimToFit({ bytes, payloadBytes }, context);
+        state.history.trimToFit(sizes, context);
         afterDeletions(state, context);
         if (state.garbage.hasNew) state.garbage.deleteBatch(context);
         for (const queue of state.opened) settle(queue, context);

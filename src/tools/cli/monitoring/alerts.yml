@@ -204,7 +204,7 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} failed jobs of the queue {{ $labels.queue }} were deleted early"
           runbook: >-
-            The history of finished jobs is full. To keep failed jobs, add them with `removeOnFail: false`.
+            The memory quota or the disk quota is short. To keep failed jobs, add them with `removeOnFail: false`.
 
       # The wait of a delayed job starts when its delay ends. Only the leader is asked, because another node can lag.
       # A paused queue among those that share the label "(other)" must not hide the rest of them.

@@ -21,7 +21,7 @@ const limitChanges = (machine: AnyMachine | MachineFactory): AnyMachine | Machin
 
 /** The sizes with which all nodes of a run apply the commands of queues. */
 export interface QueueSizes extends BatchSizes {
-  /** Replaces `historyBytes` unless it is infinite. Memory is then short, although the quota rejects no command. */
+  /** Replaces `historyBytes` and `failureBytes` unless it is infinite. Memory is then short, although the quota rejects no command. */
   readonly historyBytes: number;
 }
 
@@ -35,7 +35,8 @@ function resizeQueues({ historyBytes, ...sizes }: QueueSizes): AnyMachine {
   };
   if (historyBytes === Number.POSITIVE_INFINITY) return resized;
   const get = (context: Context, name: string): unknown => {
-    const value: unknown = name === "historyBytes" ? historyBytes : Reflect.get(context, name);
+    const value: unknown =
+      name === "historyBytes" || name === "failureBytes" ? historyBytes : Reflect.get(context, name);
     return typeof value === "function" ? value.bind(context) : value;
   };
   const commands = Object.entries(queues.commands).map(([name, run]) => [

@@ -151,6 +151,8 @@ const SAMPLES: Samples = {
     { type: "steps-not-undone", queue: "orders", count: 40, job: "order-57", steps: '"charge"' },
   ],
   "failed-jobs-evicted": { type: "failed-jobs-evicted", queue: "mail", count: 703 },
+  "cache-full": { type: "cache-full", name: "sessions", count: 12 },
+  "rate-limiter-full": { type: "rate-limiter-full", name: "logins", count: 12 },
   "quota-changed": { type: "quota-changed", quotaBytes: 2 ** 30 },
   "quota-nearly-used": { type: "quota-nearly-used", stateBytes: 0.75 * 2 ** 30, quotaBytes: 2 ** 30 },
   "quota-exceeded": { type: "quota-exceeded", machine: "queues", name: "mail" },
