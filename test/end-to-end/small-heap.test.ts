@@ -44,6 +44,17 @@ for (const kind of process.env["FLOOD"] === "all" ? (["jobs", ...OTHER_FLOODS] a
   });
 }
 
+onNode("caches, rate limiters and failed jobs fit together, and leave their memory to a backlog", async () => {
+  await using cluster = await Cluster.prepare(1);
+  let node = await start(cluster, "n1");
+  await node.call("floodEvictable");
+  for (const type of ["cache-full", "rate-limiter-full", "failed-jobs-evicted"]) await node.event(type);
+  await node.kill("SIGKILL");
+  node = await start(cluster, "n1");
+  assert.is((await node.call<Flooded>("flood", { kind: "due jobs", from: 0 })).code, "QUOTA_EXCEEDED");
+  assert.ok((await node.call<NodeStatus>("status")).stateBytes > 0.7 * QUOTA_BYTES);
+});
+
 onNode("every job of a full queue can fail, and a full follower then installs that state", async () => {
   await using cluster = await Cluster.prepare(3);
   const [n1, , n3] = await Promise.all([start(cluster, "n1"), start(cluster, "n2"), start(cluster, "n3")]);

@@ -58,6 +58,21 @@ serveCalls({
     await client.queue("other").push(0, LONG);
   },
 
+  /** Floods a cache, a rate limiter and a queue with failed jobs, each with about three times the quota. */
+  async floodEvictable(): Promise<void> {
+    const [limiter, queue] = [client.rateLimiter("logins", { limit: 3, windowMs: 1e9 }), client.queue("failing")];
+    const worker = queue.work(() => Promise.reject(new Error("down")), { concurrency: 200, onError() {} });
+    for (let round = 0; round < 100; round++) {
+      await Promise.all([
+        ...Array.from({ length: 15 }, (_, i) => FLOODS["cached values"](15 * round + i)),
+        ...Array.from({ length: 1_000 }, (_, i) => limiter.take([round, i >> 1], 1, LONG)),
+        queue.pushBulk(Array(400).fill({ data: "x".repeat(200), attempts: 1 }), LONG),
+      ]);
+      while ((await queue.getJobCounts(LONG)).waiting > 0) await sleep(10);
+    }
+    await worker.close();
+  },
+
   /** Adds or overwrites items until a call fails, or up to `to`. */
   async flood({ kind, from, to }: { kind: Flood; from: number; to?: number }): Promise<Flooded> {
     await client.get("k0", LONG); // After a restart, the node first applies its log.
