@@ -193,7 +193,8 @@ export const INVARIANTS = {
     "During a rolling upgrade, calls that all versions support never fail with `MACHINE_INACTIVE`.",
 
   // The cluster
-  "quota-respected": "The state stays within the quota, and a command that exceeds it changes nothing.",
+  "quota-respected":
+    "The state stays within the quota, and a command that exceeds it changes nothing. Failed jobs are evicted last.",
   "backlog-drains":
     "A result waits until it fits. A full backlog of flows, or of jobs that each add a few jobs, drains without failures.",
   "fan-outs-complete":

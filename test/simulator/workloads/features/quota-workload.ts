@@ -1,6 +1,6 @@
 /**
  * A cluster with a small memory quota. Clients flood a cache, and also one queue, machine, rate limiter or the
- * key-value store. All other calls still have to succeed.
+ * key-value store. In some runs, failed jobs fill the free memory. All other calls still have to succeed.
  */
 
 import { keyvStore } from "../../../../src/adapters/keyv.ts";
@@ -25,6 +25,7 @@ const WAIT_MS = 500;
 /** The window is so long that a key which has reached its limit stays at the limit for the whole run. */
 const RATE = { limit: 1, windowMs: 365 * 24 * 60 * 60 * 1_000 };
 const LIMITED_BATCH = 20;
+const FAILED_BATCH = 8;
 
 class Shelves extends Tables {
   readonly items = this.addTable<{ readonly id: string; readonly sets: readonly Set<number>[] }>({ isExempt: true });
@@ -70,6 +71,8 @@ const createFloodWorkload: CreateFeatureWorkload = ({ prng, report, count }) => 
    * could fill the rest of this small quota.
    */
   const isLimiterFlooded = prng.chance(0.25);
+  const callsPerKey = prng.pick([1, 2]);
+  const hasOutage = prng.chance(0.5);
   const quotas = new Map<string, number>();
   const added: string[] = [];
   const rejected: string[] = [];
@@ -103,7 +106,22 @@ const createFloodWorkload: CreateFeatureWorkload = ({ prng, report, count }) => 
       else if (wasDenied) report("rate-limit", "a flood has reset the limit of a key");
     };
     await Promise.all([guess(), guess()]);
-    await Promise.all(Array.from({ length: LIMITED_BATCH }, () => limiter.take(++created)));
+    const keyOf = (): number => Math.floor(++created / callsPerKey);
+    await Promise.all(Array.from({ length: LIMITED_BATCH }, () => limiter.take(keyOf())));
+  };
+
+  /** Cancelled jobs count as failed. A single job waits at a time, because its queue can be the flooded queue. */
+  const failJobs = async ({ client, prng }: Worker): Promise<void> => {
+    const queue = client.queue(prng.pick([FLOODED_QUEUE, "other"]));
+    try {
+      for (let i = 0; i < FAILED_BATCH; i++) {
+        const id = `failed ${++created}`;
+        await queue.push(VALUE, { id, delayMs: RATE.windowMs });
+        await queue.cancel(id);
+      }
+    } catch (error) {
+      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+    }
   };
 
   /** Operations that must never fail with `QUOTA_EXCEEDED`. */
@@ -138,6 +156,7 @@ const createFloodWorkload: CreateFeatureWorkload = ({ prng, report, count }) => 
     machines: [shelves],
     quotaOf,
     work: async (worker) => {
+      if (hasOutage && worker.prng.chance(0.3)) return failJobs(worker);
       const isFlooding = worker.prng.chance(0.5);
       if (isFlooding && !isLimiterFlooded) {
         await Promise.all(Array.from({ length: FLOOD_BATCH }, () => flood(worker)));
