@@ -19,9 +19,9 @@ class Flags {
   /** Reads all flags, and then follows their changes. */
   async follow(signal, onChange) {
     const { entries, revision } = await client.list(PREFIX);
-    for (const { key, value } of entries) this.#set(key, value === "on", onChange);
+    for (const { key, value } of entries) this.#set(key, value === true, onChange);
     for await (const change of client.watch(PREFIX, { fromRevision: revision + 1, signal })) {
-      this.#set(change.key, change.type === "put" && change.value === "on", onChange);
+      this.#set(change.key, change.type === "put" && change.value === true, onChange);
     }
   }
 
@@ -43,5 +43,5 @@ if (name === undefined) {
   } catch (error) {
     if (!stop.signal.aborted) throw error;
   }
-} else await client.put(PREFIX + name, value === "on" ? "on" : "off");
+} else await client.put(PREFIX + name, value === "on");
 await client.close();

@@ -25,10 +25,11 @@ import { checkNoOptions, checkOptions, rejectInvalid } from "../platform/options
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { type Counter, counter } from "./counter/client.ts";
 import { type KeySpace, type KeyValueStore, PUT_OPTIONS, type PutOptions } from "./key-value/client.ts";
-import type { Expected, Value } from "./key-value/commands.ts";
-import type { Change, KeyValueEntry, KeyValuePage, KeyValueResults } from "./key-value/responses.ts";
+import type { Expected } from "./key-value/commands.ts";
+import type { Change, KeyValueEntry, KeyValuePage, KeyValueResults, OperationOutcome } from "./key-value/responses.ts";
 import { ONCE, RATE_LIMITS } from "./key-value/spaces.ts";
-import type { Transaction, TransactionOperation, TransactionResult } from "./key-value/transactions.ts";
+import type { Comparable, Transaction, TransactionOperation, TransactionResult } from "./key-value/transactions.ts";
+import { decodeItem } from "./key-value/values.ts";
 import type { ElectedLeader, LockBackend } from "./lock/backend.ts";
 import {
   ELECT_OPTIONS,
@@ -63,7 +64,7 @@ export interface Backend {
   space(name: string): KeySpace;
 }
 
-export abstract class BaseClient implements KeyValueStore {
+export abstract class BaseClient {
   /** @internal */
   readonly lockBackend: LockBackend;
   /** @internal */
@@ -76,8 +77,9 @@ export abstract class BaseClient implements KeyValueStore {
   readonly clock: ClientEnvironment["clock"];
   /** @internal */
   readonly space: Backend["space"];
+  /** @internal The keys, with their values as they are stored. */
+  readonly store: KeyValueStore;
   readonly #environment: ClientEnvironment;
-  readonly #store: KeyValueStore;
   readonly #locks: Locks;
   readonly #reloads: Reloads | undefined;
 
@@ -92,7 +94,7 @@ export abstract class BaseClient implements KeyValueStore {
     this.space = space;
     this.leases = leases;
     this.#environment = environment;
-    this.#store = store;
+    this.store = store;
     this.lockBackend = locks;
     this.work = new StartedWork(environment, maxCloseMs);
     this.#locks = new Locks(environment, leases, locks, this.work);
@@ -100,17 +102,20 @@ export abstract class BaseClient implements KeyValueStore {
   }
 
   /**
-   * Reads a key. Returns null if it does not exist.
+   * Reads a key. Returns null if it does not exist. `T` is the type that you expect, and is not checked.
    *
    * @example
    * ```ts
-   * await client.put("greeting", "hello");
-   * console.log((await client.get("greeting"))?.value); // hello
-   * const nearby = await client.get("greeting", { consistency: "stale" });
+   * await client.put("users/7", { name: "ann" });
+   * console.log((await client.get<{ name: string }>("users/7"))?.value.name); // ann
+   * const nearby = await client.get("users/7", { consistency: "stale" });
    * ```
    */
-  get(key: string, options?: ReadOptions): Promise<KeyValueEntry | null> {
-    return rejectInvalid("get", options, READ_OPTIONS) ?? this.#store.get(key, options);
+  get<T = unknown>(key: string, options?: ReadOptions): Promise<KeyValueEntry<NoInfer<T>> | null> {
+    return (
+      rejectInvalid("get", options, READ_OPTIONS) ??
+      this.store.get(key, options).then(decodeItem<KeyValueEntry<T> | null>)
+    );
   }
 
   /**
@@ -124,26 +129,29 @@ export abstract class BaseClient implements KeyValueStore {
    *
    * @throws ConclaveError `TOO_LARGE` above 10,000 keys or 2 MiB. Read such lists in pages, with `limit` and `after`
    */
-  async list(prefix: string, options: ListOptions = {}): Promise<KeyValuePage> {
+  async list<T = unknown>(prefix: string, options: ListOptions = {}): Promise<KeyValuePage<NoInfer<T>>> {
     checkOptions("list", options, LIST_OPTIONS);
-    return checkWholePage(await this.#store.list(prefix, options), options.limit);
+    const page = checkWholePage(await this.store.list(prefix, options), options.limit);
+    return { ...page, entries: page.entries.map(decodeItem<KeyValueEntry<T>>) };
   }
 
   /**
-   * Sets a key. With `ttlMs` or `lease`, the key expires. Without these options, the key is permanent, even if it had
-   * an expiry before.
+   * Sets a key to a plain value. With `ttlMs` or `lease`, the key expires. Without these options, the key is
+   * permanent, even if it had an expiry before.
    *
    * @example
    * ```ts
    * await client.put("greeting", "hello");
+   * await client.put("users/7", { name: "ann" });
    * await client.put("photo", Uint8Array.of(0xff, 0xd8));
    * await client.put("sessions/7", "ann", { ttlMs: 60_000 });
    * ```
    *
-   * @throws ConclaveError `LOST` if the lease has ended; see also `ERROR_CODES`
+   * @throws ConclaveError `INVALID_ARGUMENT` if the value is undefined or not plain, `LOST` if the lease has ended; see
+   * also `ERROR_CODES`
    */
-  put(key: string, value: Value, options?: PutOptions): Promise<KeyValueResults["put"]> {
-    return rejectInvalid("put", options, PUT_OPTIONS) ?? this.#store.put(key, value, options);
+  put(key: string, value: unknown, options?: PutOptions): Promise<KeyValueResults["put"]> {
+    return rejectInvalid("put", options, PUT_OPTIONS) ?? this.store.put(key, value, options);
   }
 
   /**
@@ -157,7 +165,7 @@ export abstract class BaseClient implements KeyValueStore {
    * ```
    */
   delete(key: string, options?: CallOptions): Promise<KeyValueResults["delete"]> {
-    return rejectInvalid("delete", options, CALL_OPTIONS) ?? this.#store.delete(key, options);
+    return rejectInvalid("delete", options, CALL_OPTIONS) ?? this.store.delete(key, options);
   }
 
   /**
@@ -165,8 +173,8 @@ export abstract class BaseClient implements KeyValueStore {
    *
    * @example
    * ```ts
-   * await client.put("carts/ann/tea", "2");
-   * await client.put("carts/ann/milk", "1");
+   * await client.put("carts/ann/tea", 2);
+   * await client.put("carts/ann/milk", 1);
    * const { deleted } = await client.deletePrefix("carts/ann/");
    * console.log(deleted); // 2
    * ```
@@ -174,12 +182,13 @@ export abstract class BaseClient implements KeyValueStore {
    * @throws ConclaveError `TOO_LARGE` if more than 10,000 keys have the prefix. Then none is deleted.
    */
   deletePrefix(prefix: string, options?: CallOptions): Promise<KeyValueResults["deletePrefix"]> {
-    return rejectInvalid("deletePrefix", options, CALL_OPTIONS) ?? this.#store.deletePrefix(prefix, options);
+    return rejectInvalid("deletePrefix", options, CALL_OPTIONS) ?? this.store.deletePrefix(prefix, options);
   }
 
   /**
    * Compare-and-swap: sets a key like `put`, but only if the key has the expected value or revision. A key's revision
-   * is the number of its most recent change. Expect revision 0 to set a key only if it does not exist.
+   * is the number of its most recent change. Expect revision 0 to set a key only if it does not exist. An object can
+   * be expected only by its revision.
    *
    * @example
    * ```ts
@@ -187,9 +196,16 @@ export abstract class BaseClient implements KeyValueStore {
    * const { swapped } = await client.cas("config", { revision: config?.revision ?? 0 }, "v2");
    * if (!swapped) console.log("another client has changed the key");
    * ```
+   *
+   * @throws ConclaveError `WRONG_TYPE` if you expect "9" and the key has 9, or the reverse
    */
-  cas(key: string, expected: Expected, value: Value, options?: PutOptions): Promise<KeyValueResults["cas"]> {
-    return rejectInvalid("cas", options, PUT_OPTIONS) ?? this.#store.cas(key, expected, value, options);
+  cas(
+    key: string,
+    expected: Expected<Comparable>,
+    value: unknown,
+    options?: PutOptions,
+  ): Promise<KeyValueResults["cas"]> {
+    return rejectInvalid("cas", options, PUT_OPTIONS) ?? this.store.cas(key, expected, value, options);
   }
 
   /**
@@ -199,14 +215,14 @@ export abstract class BaseClient implements KeyValueStore {
    *
    * @example
    * ```ts
-   * await client.put("stock/7", "10");
+   * await client.put("stock/7", 10);
    * console.log((await client.increment("stock/7", -1)).value); // 9
    * ```
    *
    * @throws ConclaveError `NOT_A_NUMBER`
    */
   increment(key: string, by = 1, options?: PutOptions): Promise<KeyValueResults["increment"]> {
-    return rejectInvalid("increment", options, PUT_OPTIONS) ?? this.#store.increment(key, by, options);
+    return rejectInvalid("increment", options, PUT_OPTIONS) ?? this.store.increment(key, by, options);
   }
 
   /**
@@ -220,8 +236,8 @@ export abstract class BaseClient implements KeyValueStore {
    *
    * @throws ConclaveError `WRONG_TYPE`, `TOO_LARGE`
    */
-  append(key: string, value: Value, options?: CallOptions): Promise<KeyValueResults["append"]> {
-    return rejectInvalid("append", options, CALL_OPTIONS) ?? this.#store.append(key, value, options);
+  append(key: string, value: string | Uint8Array, options?: CallOptions): Promise<KeyValueResults["append"]> {
+    return rejectInvalid("append", options, CALL_OPTIONS) ?? this.store.append(key, value, options);
   }
 
   /**
@@ -242,11 +258,16 @@ export abstract class BaseClient implements KeyValueStore {
    *
    * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`, `RESPONSE_TOO_LARGE`, `NOT_A_NUMBER`, `WRONG_TYPE`
    */
-  transaction<
+  async transaction<
     const Then extends readonly TransactionOperation[] = readonly [],
     const Else extends readonly TransactionOperation[] = readonly [],
-  >(transaction: Transaction<Then, Else>, options?: CallOptions): Promise<TransactionResult<Then, Else>> {
-    return rejectInvalid("transaction", options, CALL_OPTIONS) ?? this.#store.transaction(transaction, options);
+  >(transaction: Transaction<Then, Else>, options: CallOptions = {}): Promise<TransactionResult<Then, Else>> {
+    checkOptions("transaction", options, CALL_OPTIONS);
+    const outcome = await this.store.transaction(transaction, options);
+    // The store's results have the values as they are stored, which their types don't show.
+    const stored = outcome.results as readonly OperationOutcome[];
+    const results = stored.map((result) => (result !== null && "key" in result ? decodeItem(result) : result));
+    return { ...outcome, results } as typeof outcome;
   }
 
   /**
@@ -260,7 +281,7 @@ export abstract class BaseClient implements KeyValueStore {
    * @example
    * ```ts
    * const { entries, revision } = await client.list("prices/");
-   * await client.put("prices/tea", "3");
+   * await client.put("prices/tea", 3);
    * for await (const change of client.watch("prices/", { fromRevision: revision + 1 })) {
    *   console.log(change.key, change.type); // prices/tea put
    *   break;
@@ -270,9 +291,16 @@ export abstract class BaseClient implements KeyValueStore {
    * @throws ConclaveError `COMPACTED` if the reader is so slow that the cluster no longer keeps the next change.
    * `details.firstRevision` is then the oldest revision that is kept. Also `ABORTED`, `CLOSED`
    */
-  watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change> {
+  watch<T = unknown>(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change<NoInfer<T>>> {
     checkOptions("watch", options, WATCH_OPTIONS);
-    return this.#store.watch(prefix, options);
+    const changes = this.store.watch(prefix, options);
+    // Not a generator, whose `return` would wait for a pending `next`.
+    const decoded: AsyncIterableIterator<Change<T>> = {
+      next: () => changes.next().then((next) => (next.done ? next : { done: false, value: decodeItem(next.value) })),
+      return: async () => (await changes.return?.()) as IteratorReturnResult<undefined>,
+      [Symbol.asyncIterator]: () => decoded,
+    };
+    return decoded;
   }
 
   /**
@@ -285,7 +313,7 @@ export abstract class BaseClient implements KeyValueStore {
    */
   counter(key: string, ...rest: []): Counter {
     checkNoOptions("counter", rest);
-    return nameCallers(counter(this, key));
+    return nameCallers(counter(this.store, key));
   }
 
   /**
@@ -315,8 +343,8 @@ export abstract class BaseClient implements KeyValueStore {
    * @example
    * ```ts
    * await client.withLock("invoices", async ({ signal }) => {
-   *   const last = await client.get("invoices/last", { signal });
-   *   await client.put("invoices/last", `${Number(last?.value ?? 0) + 1}`, { signal });
+   *   const last = await client.get<number>("invoices/last", { signal });
+   *   await client.put("invoices/last", (last?.value ?? 0) + 1, { signal });
    * });
    * ```
    *

@@ -14,9 +14,15 @@ export { ConclaveError, ERROR_CODES, type ErrorCode, hasCode } from "../platform
 export type { Consistency } from "../transport/protocol/node.ts";
 export type { Counter } from "./counter/client.ts";
 export type { PutOptions } from "./key-value/client.ts";
-export type { Expected, Value } from "./key-value/commands.ts";
+export type { Expected } from "./key-value/commands.ts";
 export type { Change, KeyValueEntry, KeyValuePage } from "./key-value/responses.ts";
-export type { Comparison, Transaction, TransactionOperation, TransactionResult } from "./key-value/transactions.ts";
+export type {
+  Comparable,
+  Comparison,
+  Transaction,
+  TransactionOperation,
+  TransactionResult,
+} from "./key-value/transactions.ts";
 export type { ElectedLeader } from "./lock/backend.ts";
 export type {
   ElectOptions,

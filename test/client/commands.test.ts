@@ -215,7 +215,7 @@ test("when the session expires, commands that may have been applied end with UNK
     const rest = client.increment("rest");
     assert.is(await maybe, "UNKNOWN_OUTCOME");
     assert.is((await rest).value, 1);
-    assert.is((await client.get("maybe"))?.value, "1");
+    assert.is((await client.get("maybe"))?.value, 1);
     const last = fakes.n1.batches.all.at(-1);
     assert.is(fakes.n1.opened.all.length, 2);
     assert.equal([last?.session, last?.first], [fakes.n1.opened.all[1], 1]);
@@ -466,8 +466,9 @@ test("requests to a node that always rejects them are sent again with a delay", 
 
 for (const [what, call] of [
   ["a key that is not a string", (client: Client) => client.put(7 as unknown as string, "")],
-  ["a value that is neither text nor bytes", (client: Client) => client.put("k", 7 as unknown as string)],
-  ["no value", (client: Client) => client.put("k", undefined as unknown as string)],
+  ["a value that is not plain", (client: Client) => client.put("k", Promise.resolve(7))],
+  ["an append of a number", (client: Client) => client.append("k", 7 as unknown as string)],
+  ["no value", (client: Client) => client.put("k", undefined)],
   ["an increment by a fraction", (client: Client) => client.increment("k", 0.5)],
   ["an increment by too much", (client: Client) => client.increment("k", 2 ** 53)],
   ["a negative revision", (client: Client) => client.cas("k", { revision: -1 }, "v")],

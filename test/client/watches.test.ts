@@ -402,7 +402,7 @@ const respondToPollWith = (node: FakeNode, result: Uint8Array): void => {
   node.pollScript = [once((_poll, responder) => responder.ok({ type: "polled", result }))];
 };
 
-const change = (revision: number): Change => ({ type: "put", key: "x", value: "", revision });
+const change = (revision: number): Change<string> => ({ type: "put", key: "x", value: "", revision });
 
 for (const [what, result] of [
   ["a malformed page", Uint8Array.of(9)],

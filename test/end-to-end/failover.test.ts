@@ -284,7 +284,7 @@ test.full(
       }
       isWriting = false;
       await writer;
-      assert.is((await client.get("counter"))?.value, String(acknowledged));
+      assert.is((await client.get("counter"))?.value, acknowledged);
     }),
   { timeoutMs: 60_000 },
 );

@@ -93,7 +93,7 @@ test.skipIf(NO_SIGNALS)("start-cluster elects a leader, runs piped commands, and
   assert.is(killed?.process, launcher.lines.find(elected)?.process);
   assert.match(String(leader?.["id"]), /^n\d$/);
   assert.is.not(leader?.["id"], killed?.process);
-  assert.equal(got, { key: "a", value: "1", revision: 1 });
+  assert.equal(got, { key: "a", value: 1, revision: 1 });
   const children = childrenOf(launcher);
   assert.is(children.length, 5);
   await launcher.kill("SIGTERM");

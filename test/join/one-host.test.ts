@@ -546,7 +546,7 @@ test.skipIf(NO_SIGNALS)("calls name a paused holder, and go on when it is killed
   try {
     await holder.text(/joined/);
     await using node = await joinSeparately(dataDir, { timeoutMs: 100 });
-    await node.client.put("count", "1", LONG_TIMEOUT);
+    await node.client.put("count", 1, LONG_TIMEOUT);
     process.kill(holder.pid, "SIGSTOP");
     // The node's thread can still respond for a moment, because a signal does not stop all threads at once.
     while ((await node.client.get("count").catch(() => null)) !== null);

@@ -6,9 +6,10 @@ import { setImmediate } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import * as assert from "uvu/assert";
-import { encodeCommand, type Value } from "../../src/features/key-value/commands.ts";
+import { encodeCommand } from "../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { CACHES, ONCE, RATE_LIMITS } from "../../src/features/key-value/spaces.ts";
+import type { Value } from "../../src/features/key-value/values.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { queues } from "../../src/features/queue/machine/machine.ts";
 import type { NewJob } from "../../src/features/queue/machine/producers.ts";
@@ -83,6 +84,8 @@ const FLOODS: Readonly<Record<string, (i: number) => Uint8Array>> = {
   "two-byte strings": (i) => put(`k${i}`, `${i}`.padEnd(500, "€")),
   "accented strings": (i) => put(`k${i}`, `${i}`.padEnd(500, "é")),
   "binary values": (i) => put(`k${i}`, new Uint8Array(10)),
+  numbers: (i) => put(`k${i}`, i + 0.5),
+  "encoded values": (i) => put(`k${i}`, { encoded: new Uint8Array(10) }),
   "expiring keys": (i) => put(`k${i}`, `${i}`, 1e9),
   "cached keys": (i) => put(`keyv\0k${i}`, `${i}`, 1e9, CACHES),
   "keys of a rate limiter": (i) => take("logins", i),

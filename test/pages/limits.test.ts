@@ -127,8 +127,8 @@ test(
     const pages = [await open(EVE), await open(EVE)];
     const ann = await open(ANN);
     const held: (() => void)[] = [];
-    const get = server.get.bind(server);
-    Object.assign(server, {
+    const get = server.store.get.bind(server.store);
+    Object.assign(server.store, {
       get: (key: string) => (key === "slow" ? new Promise((resolve) => held.push(() => resolve(null))) : get(key)),
     });
     const startAll = () =>

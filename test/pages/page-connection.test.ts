@@ -95,7 +95,7 @@ test("a response that needs longer than the default timeout on a slow link arriv
   await site.client.put("news/1", "x".repeat(200_000));
   const { tab, page } = await site.open();
   tab.bytesPerMs = 5;
-  assert.equal([(await page.get("news/1"))?.value.length, tab.dials], [200_000, 1]);
+  assert.equal([(await page.get<string>("news/1"))?.value.length, tab.dials], [200_000, 1]);
 });
 
 test("a request that the token does not allow gets one new token, and calls keep their order", async () => {

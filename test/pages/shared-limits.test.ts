@@ -135,8 +135,8 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
     serve: () => ask(callOf("room/1", "read", [LARGE])),
   }),
   reads({ program, flood, ask }) {
-    const get = program.get.bind(program);
-    Object.assign(program, { get: (key: string) => (key === "slow" ? new Promise(() => {}) : get(key)) });
+    const get = program.store.get.bind(program.store);
+    Object.assign(program.store, { get: (key: string) => (key === "slow" ? new Promise(() => {}) : get(key)) });
     return {
       take: (account) => flood(account, 100, () => ({ type: "get", key: "slow" })),
       serve: () => ask({ type: "get", key: "a" }),

@@ -61,7 +61,7 @@ test("a server with a derived secret serves the tokens of that secret, and those
     await using page = await connect({ nodes: web.nodes, accessToken });
     outcomes.push(
       await page.get("news").then(
-        (entry) => entry?.value.length,
+        (entry) => (entry?.value as string | undefined)?.length,
         ({ code }) => code,
       ),
     );

@@ -83,8 +83,8 @@ test("the sum of two accounts is constant for all readers and watchers while lea
     const [one, other, reader] = [await cluster.connect(), await cluster.connect(), await cluster.connect()];
     const { revision } = await one.transaction({
       then: [
-        { put: "a/1", value: `${TOTAL}` },
-        { put: "a/2", value: "0" },
+        { put: "a/1", value: TOTAL },
+        { put: "a/2", value: 0 },
       ],
     });
     const watched = sumsOf(reader.watch("a/", { fromRevision: revision - 1 }));

@@ -8,6 +8,7 @@
 import type { KeyValueStore } from "../../features/key-value/client.ts";
 import { areEqual } from "../../features/key-value/plan.ts";
 import type { KeyValueEntry } from "../../features/key-value/responses.ts";
+import { decodeKeyValue, type Value } from "../../features/key-value/values.ts";
 import { type EntryPage, FIRST_PAGE_LIMIT, nextPageLimit, readPages } from "../../features/shared/watch-state.ts";
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
@@ -42,9 +43,9 @@ const PAGE_TIMEOUT_MS = 60_000;
  */
 const TTL_TOLERANCE_MS = 3_000;
 
-type Content = Pick<KeyValueEntry, "value" | "ttlMs">;
+type Content = Pick<KeyValueEntry<Value>, "value" | "ttlMs">;
 
-const isLasting = ({ ttlMs, isLeased }: KeyValueEntry): boolean => ttlMs === undefined && isLeased !== true;
+const isLasting = ({ ttlMs, isLeased }: KeyValueEntry<Value>): boolean => ttlMs === undefined && isLeased !== true;
 
 /** Retries a write, which must be idempotent. @throws ConclaveError `QUOTA_EXCEEDED` if the target is full */
 export const retryWrite = (environment: ClientEnvironment, write: () => Promise<unknown>): Promise<unknown> =>
@@ -102,7 +103,9 @@ class Writer {
     try {
       // Repeating a write is safe, because the final comparison would find a late effect of the first attempt.
       await retryWrite(environment, async () =>
-        content === null ? target.delete(key) : target.put(key, content.value, { ttlMs: content.ttlMs }),
+        content === null
+          ? target.delete(key)
+          : target.put(key, decodeKeyValue(key, content.value), { ttlMs: content.ttlMs }),
       );
     } catch (error) {
       if (!hasCode(error, "TOO_LARGE")) throw error;
@@ -122,9 +125,9 @@ class Writer {
 export function readAll(
   environment: ClientEnvironment,
   store: Store,
-): Promise<{ readonly entries: readonly KeyValueEntry[]; readonly revision: number }> {
+): Promise<{ readonly entries: readonly KeyValueEntry<Value>[]; readonly revision: number }> {
   let limit = FIRST_PAGE_LIMIT;
-  return readPages(async (after): Promise<EntryPage<KeyValueEntry>> => {
+  return readPages(async (after): Promise<EntryPage<KeyValueEntry<Value>>> => {
     const options = { after, limit, timeoutMs: PAGE_TIMEOUT_MS };
     const page = await retryUntilAvailable(environment, () => store.list("", options));
     limit = nextPageLimit(page.entries);

@@ -8,6 +8,7 @@ import type { BaseClient } from "../../features/base-client.ts";
 import { Client } from "../../features/client.ts";
 import type { KeyValueEntry } from "../../features/key-value/responses.ts";
 import { CACHES, ONCE, RATE_LIMITS } from "../../features/key-value/spaces.ts";
+import type { Value } from "../../features/key-value/values.ts";
 import { limitOfKey, type RateLimitRequest } from "../../features/rate-limit/machine.ts";
 import { isSharedKey } from "../../features/rate-limit/placement.ts";
 import { readPages } from "../../features/shared/watch-state.ts";
@@ -30,7 +31,7 @@ import { KEY_START } from "./records.ts";
 export interface CopyOptions {
   readonly environment: ClientEnvironment;
   readonly source: BaseClient;
-  readonly target: Store & Pick<BaseClient, "space" | "runBackend">;
+  readonly target: { readonly store: Store } & Pick<BaseClient, "space" | "runBackend">;
   /** Deletes the keys of the target that the source does not have. By default, the target must be empty. */
   readonly replace: boolean;
   /** Continues even if the source has state that can't be moved. */
@@ -70,7 +71,7 @@ export async function copyState(options: CopyOptions): Promise<Copied> {
     target: target.space(name),
     firstKey: "",
   });
-  const store = { environment, source, target, firstKey: KEY_START };
+  const store = { environment, source: source.store, target: target.store, firstKey: KEY_START };
   const [once, caches] = [spaceOf(ONCE), spaceOf(CACHES)];
 
   // These calls are not repeated, so that a wrong address is reported.
@@ -153,7 +154,7 @@ async function copyRuns({ environment, source, target }: CopyOptions): Promise<{
 async function copyRateLimits({ environment, source, target, replace }: CopyOptions): Promise<number> {
   const [from, to] = [source.space(RATE_LIMITS), target.space(RATE_LIMITS)];
   if (replace) await retryUntilAvailable(environment, () => to.clear(""));
-  const requestFor = async ({ key, value, ttlMs }: KeyValueEntry): Promise<RateLimitRequest | null> => {
+  const requestFor = async ({ key, value, ttlMs }: KeyValueEntry<Value>): Promise<RateLimitRequest | null> => {
     const limit = limitOfKey(key);
     if (limit === null) return { type: "set", count: Number.parseInt(String(value), 10) || 0, ttlMs: ttlMs ?? null };
     const level = Number(await from.update(key, { type: "level", limit } satisfies RateLimitRequest));

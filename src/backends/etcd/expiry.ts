@@ -8,8 +8,8 @@
  */
 
 import type { CallOptions } from "../../client/options.ts";
-import type { Value } from "../../features/key-value/commands.ts";
 import { dueAfter, type StoredEntry, type Write } from "../../features/key-value/plan.ts";
+import type { Value } from "../../features/key-value/values.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import type { EtcdApi } from "./api.ts";
 import { grantLease } from "./leases.ts";

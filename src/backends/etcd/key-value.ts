@@ -13,13 +13,7 @@ import type {
 } from "../../client/options.ts";
 import { Checks, expiryOf } from "../../features/key-value/checks.ts";
 import type { KeyValueStore, PutOptions } from "../../features/key-value/client.ts";
-import {
-  type Expected,
-  keysOf,
-  MAX_LIST_LIMIT,
-  type TransactionCommand,
-  type Value,
-} from "../../features/key-value/commands.ts";
+import { type Expected, keysOf, MAX_LIST_LIMIT, type TransactionCommand } from "../../features/key-value/commands.ts";
 import {
   dueAfter,
   type PlanContext,
@@ -37,12 +31,14 @@ import type {
   TransactionOutcome,
 } from "../../features/key-value/responses.ts";
 import {
+  type Comparable,
   leaseOf,
   type Transaction,
   type TransactionOperation,
   type TransactionResult,
   toTransactionCommand,
 } from "../../features/key-value/transactions.ts";
+import type { Value } from "../../features/key-value/values.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { isAborted, onAbort, sleep } from "../../platform/runtime/async/abort.ts";
@@ -52,6 +48,7 @@ import type { ApiCallOptions, EtcdApi } from "./api.ts";
 import { dueOf, ExpiryLeases, type SharedLeases, type TimedWrite } from "./expiry.ts";
 import {
   encodeStored,
+  isNumberText,
   KEY_START,
   RECORD_MARK,
   type Record,
@@ -106,13 +103,13 @@ export class EtcdKeyValue implements KeyValueStore {
     this.#checks = new Checks(options, space);
   }
 
-  async get(key: string, options: ReadOptions = {}): Promise<KeyValueEntry | null> {
+  async get(key: string, options: ReadOptions = {}): Promise<KeyValueEntry<Value> | null> {
     this.#checkKeys(key);
     const { entries } = await this.#read({ key: this.#records.encodeKey(key) }, options);
     return entries[0] ?? null;
   }
 
-  async list(prefix: string, options: ListOptions = {}): Promise<KeyValuePage> {
+  async list(prefix: string, options: ListOptions = {}): Promise<KeyValuePage<Value>> {
     const { limit, after } = this.#checks.list(prefix, options);
     this.#checkPrefix(prefix);
     const rest = this.#startDeadline(options);
@@ -132,7 +129,7 @@ export class EtcdKeyValue implements KeyValueStore {
     }
   }
 
-  watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change> {
+  watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change<Value>> {
     this.#checks.watch(prefix, options);
     this.#checkPrefix(prefix);
     rejectNode(options);
@@ -145,9 +142,9 @@ export class EtcdKeyValue implements KeyValueStore {
     });
   }
 
-  async put(key: string, value: Value, options: PutOptions = {}): Promise<KeyValueResults["put"]> {
+  async put(key: string, given: unknown, options: PutOptions = {}): Promise<KeyValueResults["put"]> {
     this.#checkKeys(key);
-    this.#checks.value(value);
+    const value = this.#checks.value(given);
     const expiry = expiryOf(options);
     if (expiry !== undefined || this.#options.space !== undefined) {
       return { revision: (await this.#writeIf([], [{ key, value, expiry }], options)).revision };
@@ -168,9 +165,22 @@ export class EtcdKeyValue implements KeyValueStore {
     return this.#deleteRange(this.#records.range(prefix), options);
   }
 
-  async cas(key: string, expected: Expected, value: Value, options: PutOptions = {}): Promise<KeyValueResults["cas"]> {
+  async cas(
+    key: string,
+    state: Expected<Comparable>,
+    given: unknown,
+    options: PutOptions = {},
+  ): Promise<KeyValueResults["cas"]> {
     this.#checkKeys(key);
-    this.#checks.command({ op: "cas", key, expected, value });
+    const expected = this.#checks.expected(state);
+    // etcd's own comparison would match an expired key of a space, and does not know the rules for numbers.
+    if (this.#options.space !== undefined || ("value" in expected && isNumeric(expected.value))) {
+      const { ttlMs, lease, ...rest } = options;
+      const transaction = { if: [{ key, ...state }], then: [{ put: key, value: given, ttlMs, lease }] };
+      const { succeeded, revision } = await this.transaction(transaction, rest);
+      return { swapped: succeeded, revision };
+    }
+    const value = this.#checks.value(given);
     const target =
       "value" in expected
         ? { target: "VALUE", value: encodeStored(expected.value) }
@@ -190,7 +200,7 @@ export class EtcdKeyValue implements KeyValueStore {
     return results[0] as KeyValueResults["increment"];
   }
 
-  async append(key: string, value: Value, options: CallOptions = {}): Promise<KeyValueResults["append"]> {
+  async append(key: string, value: string | Uint8Array, options: CallOptions = {}): Promise<KeyValueResults["append"]> {
     const { results } = await this.transaction({ then: [{ append: key, value }] }, options);
     return results[0] as KeyValueResults["append"];
   }
@@ -264,7 +274,7 @@ export class EtcdKeyValue implements KeyValueStore {
   }
 
   /** Reads a page, without expired keys. `last` is the last key that was read, even if it has expired. */
-  async #read(request: object, options: ReadOptions): Promise<KeyValuePage & { readonly last: string }> {
+  async #read(request: object, options: ReadOptions): Promise<KeyValuePage<Value> & { readonly last: string }> {
     rejectNode(options);
     const seenBefore = this.#lastRevision;
     const serializable = options.consistency === "stale";
@@ -382,7 +392,7 @@ export class EtcdKeyValue implements KeyValueStore {
     prefix: string,
     start: Promise<number>,
     signal: AbortSignal,
-  ): AsyncGenerator<Change, void, undefined> {
+  ): AsyncGenerator<Change<Value>, void, undefined> {
     try {
       for await (const { type, record, more } of this.#records.changes(prefix, await start, signal)) {
         const { key, value, revision } = record;
@@ -413,6 +423,9 @@ export class EtcdKeyValue implements KeyValueStore {
     }
   }
 }
+
+const isNumeric = (value: Value): boolean =>
+  typeof value === "number" || (typeof value === "string" && isNumberText(value));
 
 /** Returns the records that have not expired. */
 const toLive = (records: readonly Record[], nowMs: number): StoredEntry[] =>

@@ -60,4 +60,4 @@ export class OwnedRecords extends Records {
 
 /** Decodes the value of a record. */
 export const decodePlain = ({ value }: Record): unknown =>
-  typeof value === "string" ? JSON.parse(value) : decodeValue(value);
+  typeof value === "string" ? JSON.parse(value) : decodeValue(value as Uint8Array);

@@ -6,8 +6,7 @@
 
 import { compactedError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
-import type { Value } from "../../features/key-value/commands.ts";
-import { compareValues } from "../../features/key-value/plan.ts";
+import { isEncoded, type Value } from "../../features/key-value/values.ts";
 import type { EntryPage } from "../../features/shared/watch-state.ts";
 import { decodeText, encodeText, joinBytes } from "../../platform/codec/bytes.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
@@ -25,6 +24,11 @@ const BYTES_MARK = Uint8Array.of(0xff, 0);
 /** In a key space, a value with a time to live is stored after this mark and its expiry time, a number of 8 bytes. */
 const DUE_MARK = Uint8Array.of(0xff, 1);
 const DUE_BYTES = DUE_MARK.length + 8;
+/** A number is stored in decimal digits after this mark, so that `etcdctl` shows it. */
+const NUMBER_MARK = Uint8Array.of(0xff, 2);
+/** Any other value that is neither a string nor bytes is stored encoded, after this mark. */
+const ENCODED_MARK = Uint8Array.of(0xff, 3);
+const VALUE_MARKS = [BYTES_MARK, NUMBER_MARK, ENCODED_MARK];
 
 /** A key or value in a message: bytes in base64. */
 type Encoded = string;
@@ -144,7 +148,7 @@ export class Records {
     const last = end.length - 1;
     if (last >= 0) end[last] = (end[last] ?? 0) + 1;
     return {
-      key: encodeBase64(after !== "" && compareValues(next, first) > 0 ? next : first),
+      key: encodeBase64(after !== "" && isAfter(next, first) ? next : first),
       range_end: encodeBase64(last < 0 ? Uint8Array.of(0) : end),
     };
   }
@@ -233,6 +237,12 @@ function watchError({ compact_revision = "0", cancel_reason = "" }: WatchRespons
   return new Error(cancel_reason);
 }
 
+/** Compares two keys in etcd's order, which is that of their bytes. */
+function isAfter(a: Uint8Array, b: Uint8Array): boolean {
+  const difference = a.findIndex((byte, i) => byte !== b[i]);
+  return (a[difference] ?? -1) > (b[difference] ?? -1);
+}
+
 const hasMark = (bytes: Uint8Array, mark: Uint8Array): boolean => bytes[0] === mark[0] && bytes[1] === mark[1];
 
 function isText(bytes: Uint8Array): boolean {
@@ -256,11 +266,13 @@ function decodeKey(key: Encoded): string {
 
 function toBytes(value: Value, isInSpace: boolean): Uint8Array {
   if (typeof value === "string") return encodeText(value);
-  const isAmbiguous = hasMark(value, BYTES_MARK) || (isInSpace && hasMark(value, DUE_MARK)) || isText(value);
-  return isAmbiguous ? joinBytes([BYTES_MARK, value]) : value;
+  if (typeof value === "number") return joinBytes([NUMBER_MARK, encodeText(Object.is(value, -0) ? "-0" : `${value}`)]);
+  if (isEncoded(value)) return joinBytes([ENCODED_MARK, value.encoded]);
+  const isMarked = VALUE_MARKS.some((mark) => hasMark(value, mark)) || (isInSpace && hasMark(value, DUE_MARK));
+  return isMarked || isText(value) ? joinBytes([BYTES_MARK, value]) : value;
 }
 
-/** Encodes a value so that `decodeStored` returns text for text, and bytes for bytes. */
+/** Encodes a value so that `decodeStored` returns a value of the same type. */
 export const encodeStored = (value: Value): Encoded => encodeBase64(toBytes(value, false));
 
 /** Encodes a value of a key space, with the time at which it expires. */
@@ -273,8 +285,19 @@ export function encodeWithDue(value: Value, dueMs: number | undefined): Encoded 
 
 function decodeStored(bytes: Uint8Array): Value {
   if (hasMark(bytes, BYTES_MARK)) return bytes.slice(BYTES_MARK.length);
+  if (hasMark(bytes, ENCODED_MARK)) return { encoded: bytes.slice(ENCODED_MARK.length) };
+  if (hasMark(bytes, NUMBER_MARK)) return decodeNumber(bytes.subarray(NUMBER_MARK.length)) ?? bytes;
   return isText(bytes) ? decodeText(bytes) : bytes;
 }
+
+/** Returns null for the bytes of another program that only happen to follow `NUMBER_MARK`. */
+function decodeNumber(bytes: Uint8Array): number | null {
+  const text = isText(bytes) ? decodeText(bytes) : "";
+  return isNumberText(text) || text === "-0" ? Number(text) : null;
+}
+
+/** Returns true for the string to which a finite number converts, such as "9" but not "09". */
+export const isNumberText = (text: string): boolean => Number.isFinite(Number(text)) && `${Number(text)}` === text;
 
 /** True if the lease of a request does not exist, for example because it has expired. */
 export const isLeaseMissing = (error: unknown): boolean => hasCode(error, "LOST");

@@ -1,8 +1,7 @@
 /** The key space of a feature on etcd. Its keys expire at their exact time, see `expiry.ts`. */
 
 import type { CallOptions } from "../../client/options.ts";
-import type { KeySpace, PutOptions } from "../../features/key-value/client.ts";
-import type { Expected, Value } from "../../features/key-value/commands.ts";
+import type { KeySpace } from "../../features/key-value/client.ts";
 import type { KeyValueResults } from "../../features/key-value/responses.ts";
 import { EtcdKeyValue, type EtcdKeyValueOptions } from "./key-value.ts";
 import { RateLimitUpdates } from "./rate-limits.ts";
@@ -13,20 +12,6 @@ export class EtcdSpace extends EtcdKeyValue implements KeySpace {
   constructor(options: EtcdKeyValueOptions & { readonly maxCalls: number }) {
     super(options);
     this.#updates = new RateLimitUpdates(this, options);
-  }
-
-  /**
-   * Uses a transaction, because etcd's own comparison would also match a key that has expired but is not deleted yet.
-   */
-  override async cas(
-    key: string,
-    expected: Expected,
-    value: Value,
-    { ttlMs, lease, ...options }: PutOptions = {},
-  ): Promise<KeyValueResults["cas"]> {
-    const transaction = { if: [{ key, ...expected }], then: [{ put: key, value, ttlMs, lease }] };
-    const { succeeded, revision } = await this.transaction(transaction, options);
-    return { swapped: succeeded, revision };
   }
 
   /** Uses a transaction, because etcd would report a key as existing that has expired but is not deleted yet. */

@@ -22,16 +22,15 @@ export const counter = (store: KeyValueStore, key: string): Counter => ({
   },
   get: async (options = {}) => {
     checkOptions("counter.get", options, READ_OPTIONS);
-    return parseInteger((await store.get(key, options))?.value ?? "0", key);
+    return checkInteger((await store.get(key, options))?.value ?? 0, key);
   },
   reset: async (to = 0, options = {}) => {
     checkOptions("counter.reset", options, CALL_OPTIONS);
-    await store.put(key, `${parseInteger(`${to}`, key)}`, options);
+    await store.put(key, checkInteger(to, key), options);
   },
 });
 
-function parseInteger(text: unknown, key: string): number {
-  const value = typeof text === "string" && /^-?\d+$/.test(text) ? Number(text) : Number.NaN;
-  if (Number.isSafeInteger(value)) return value;
+function checkInteger(value: unknown, key: string): number {
+  if (Number.isSafeInteger(value)) return value as number;
   throw new ConclaveError("NOT_A_NUMBER", `The value of "${key}" is not a safe integer.`);
 }

@@ -2,6 +2,7 @@
 
 import type { ConnectOptions, Lease, ListOptions, WatchOptions } from "../../client/options.ts";
 import { ByteReader } from "../../platform/codec/bytes.ts";
+import { encodeProgramValue } from "../../platform/codec/program-values.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import { checkValueSize, DEFAULT_LIMITS, type Limits, maxCommandBytes } from "../../platform/limits.ts";
 import { checkDuration, checkOptions, type OptionTypes } from "../../platform/options.ts";
@@ -9,14 +10,13 @@ import {
   type Command,
   type Expected,
   type Expiry,
-  type KeyValueCommand,
   MAX_KEY_TTL_MS,
   MAX_LIST_LIMIT,
   MAX_TRANSACTION_BYTES,
   readCommand,
-  type Value,
   valueBytes,
 } from "./commands.ts";
+import { lengthOf, type Value } from "./values.ts";
 
 type SizeLimits = Pick<Limits, "maxKeyBytes" | "maxValueBytes">;
 
@@ -35,28 +35,29 @@ const limitsOf = (space: string, limits: SizeLimits): SizeLimits =>
         maxValueBytes: Math.max(limits.maxValueBytes, MIN_VALUE_BYTES),
       };
 
-type ExpectedFields = { readonly value?: Value; readonly revision?: number };
-const EXPECTED_FIELDS: OptionTypes<ExpectedFields> = { value: "string or object?", revision: "number?" };
+type ExpectedFields = { readonly value?: unknown; readonly revision?: number };
+const EXPECTED_FIELDS: OptionTypes<ExpectedFields> = { value: "unknown?", revision: "number?" };
+
+/** UTF-8 can't encode a lone surrogate. */
+const isValidSequence = (given: unknown): given is string | Uint8Array =>
+  typeof given === "string" ? given.isWellFormed() : given instanceof Uint8Array;
+
+const isFiniteNumber = (given: unknown): given is number => Number.isFinite(given);
 
 /** The client's checks of arguments. Each method throws `INVALID_ARGUMENT` or `TOO_LARGE`. */
 export class Checks {
   readonly maxKeyBytes: number;
   readonly maxValueBytes: number;
   readonly maxTransactionBytes: number;
+  readonly #isSpace: boolean;
 
   constructor(options: Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes">, space = "") {
     const { maxKeyBytes = DEFAULT_LIMITS.maxKeyBytes, maxValueBytes = DEFAULT_LIMITS.maxValueBytes } = options;
     const limits = limitsOf(space, { maxKeyBytes, maxValueBytes });
+    this.#isSpace = space !== "";
     this.maxKeyBytes = limits.maxKeyBytes;
     this.maxValueBytes = limits.maxValueBytes;
     this.maxTransactionBytes = Math.min(maxCommandBytes(limits), MAX_TRANSACTION_BYTES);
-  }
-
-  command(command: KeyValueCommand): void {
-    this.key("prefix" in command ? command.prefix : command.key);
-    if ("value" in command) this.value(command.value);
-    if (command.op === "cas") this.#expected(command.expected);
-    if (command.op === "increment") this.increment(command.by);
   }
 
   key(key: string): void {
@@ -85,13 +86,32 @@ export class Checks {
     throw invalidArgument(`fromRevision must be a positive integer, not ${fromRevision}.`);
   }
 
-  value(value: Value): void {
-    if (typeof value === "string" ? !value.isWellFormed() : !(value instanceof Uint8Array)) {
-      throw invalidArgument(
-        "A value must be a string without lone surrogates, or a Uint8Array. Use JSON.stringify for other values.",
-      );
-    }
-    if (value.length * 3 > this.maxValueBytes) checkValueSize("value", valueBytes(value), this.maxValueBytes);
+  /** Returns a value of the program as the store keeps it. */
+  value(given: unknown): Value {
+    if (given === undefined) throw invalidArgument("The value of a key can't be undefined. Call `delete` instead.");
+    // Features read the values of their spaces without decoding them.
+    if (this.#isSpace) return this.sequence(given);
+    const isKept = isValidSequence(given) || isFiniteNumber(given);
+    return this.#checkSize(isKept ? given : { encoded: encodeProgramValue("value", given) });
+  }
+
+  /** Like `value`, but accepts only a string or bytes. */
+  sequence(given: unknown): Value {
+    if (isValidSequence(given)) return this.#checkSize(given);
+    throw invalidArgument("This value must be a string without lone surrogates, or a Uint8Array.");
+  }
+
+  /** Like `value`, for a comparison. Equal objects have different bytes if their fields are in another order. */
+  operand(given: unknown): Value {
+    const isObject = typeof given === "object" && given !== null && !(given instanceof Uint8Array);
+    if (given !== undefined && !isObject) return this.value(given);
+    const problem = `A key can't be compared with ${isObject ? "an object or an array" : "undefined"}.`;
+    throw invalidArgument(`${problem} Compare its \`revision\` instead, which is 0 if the key does not exist.`);
+  }
+
+  #checkSize(value: Value): Value {
+    if (lengthOf(value) * 3 > this.maxValueBytes) checkValueSize("value", valueBytes(value), this.maxValueBytes);
+    return value;
   }
 
   revision(revision: number): void {
@@ -107,13 +127,14 @@ export class Checks {
     checkSize("transaction", bytes.byteLength, this.maxTransactionBytes);
   }
 
-  #expected(expected: Expected): void {
+  expected(expected: Expected<unknown>): Expected {
     checkOptions<ExpectedFields>("the expected state of cas", expected, EXPECTED_FIELDS);
     if (Object.keys(expected).length !== 1) {
       throw invalidArgument("The expected state must be either { value } or { revision }.");
     }
-    if ("value" in expected) this.value(expected.value);
-    else this.revision(expected.revision);
+    if ("value" in expected) return { value: this.operand(expected.value) };
+    this.revision(expected.revision);
+    return expected;
   }
 }
 

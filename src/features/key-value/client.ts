@@ -17,14 +17,7 @@ import { ConclaveError, isErrorCode } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { Checks, type ExpiryOptions, expiryOf } from "./checks.ts";
-import {
-  type Expected,
-  encodeCommand,
-  encodeQuery,
-  type KeyValueCommand,
-  MAX_DELETED_KEYS,
-  type Value,
-} from "./commands.ts";
+import { type Expected, encodeCommand, encodeQuery, type KeyValueCommand, MAX_DELETED_KEYS } from "./commands.ts";
 import {
   type Change,
   decodeChanges,
@@ -39,29 +32,39 @@ import {
   type Rejected,
 } from "./responses.ts";
 import {
+  type Comparable,
   leaseOf,
   type Transaction,
   type TransactionOperation,
   type TransactionResult,
   toTransactionCommand,
 } from "./transactions.ts";
+import type { Value } from "./values.ts";
 
 /** Options of `put`, `cas` and `increment`. */
 export interface PutOptions extends CallOptions, ExpiryOptions {}
 
 export const PUT_OPTIONS: OptionTypes<PutOptions> = { ...CALL_OPTIONS, ttlMs: "number?", lease: "object?" };
 
-/** A key-value store. `BaseClient` documents the methods. Another backend, such as etcd, can implement them. */
+/**
+ * A key-value store. It takes the values of the program, and returns them as they are stored.
+ * `BaseClient` decodes them, and documents the methods. Another backend, such as etcd, can implement them.
+ */
 export interface KeyValueStore {
-  get(key: string, options?: ReadOptions): Promise<KeyValueEntry | null>;
-  list(prefix: string, options?: ListOptions): Promise<KeyValuePage>;
-  watch(prefix: string, options?: WatchOptions): AsyncIterableIterator<Change>;
-  put(key: string, value: Value, options?: PutOptions): Promise<KeyValueResults["put"]>;
+  get(key: string, options?: ReadOptions): Promise<KeyValueEntry<Value> | null>;
+  list(prefix: string, options?: ListOptions): Promise<KeyValuePage<Value>>;
+  watch(prefix: string, options?: WatchOptions): AsyncIterableIterator<Change<Value>>;
+  put(key: string, value: unknown, options?: PutOptions): Promise<KeyValueResults["put"]>;
   delete(key: string, options?: CallOptions): Promise<KeyValueResults["delete"]>;
   deletePrefix(prefix: string, options?: CallOptions): Promise<KeyValueResults["deletePrefix"]>;
-  cas(key: string, expected: Expected, value: Value, options?: PutOptions): Promise<KeyValueResults["cas"]>;
+  cas(
+    key: string,
+    expected: Expected<Comparable>,
+    value: unknown,
+    options?: PutOptions,
+  ): Promise<KeyValueResults["cas"]>;
   increment(key: string, by?: number, options?: PutOptions): Promise<KeyValueResults["increment"]>;
-  append(key: string, value: Value, options?: CallOptions): Promise<KeyValueResults["append"]>;
+  append(key: string, value: string | Uint8Array, options?: CallOptions): Promise<KeyValueResults["append"]>;
   transaction<
     const Then extends readonly TransactionOperation[] = readonly [],
     const Else extends readonly TransactionOperation[] = readonly [],
@@ -95,20 +98,20 @@ export class KeyValueClient implements KeySpace {
     this.#space = space;
   }
 
-  async get(key: string, options: ReadOptions = {}): Promise<KeyValueEntry | null> {
+  async get(key: string, options: ReadOptions = {}): Promise<KeyValueEntry<Value> | null> {
     this.#checks.key(key);
     const response = await this.#client.query(encodeQuery({ op: "get", key }, this.#space), options);
     return readPage(response).entries[0] ?? null;
   }
 
-  async list(prefix: string, options: ListOptions = {}): Promise<KeyValuePage> {
+  async list(prefix: string, options: ListOptions = {}): Promise<KeyValuePage<Value>> {
     const query = encodeQuery({ op: "list", prefix, ...this.#checks.list(prefix, options) }, this.#space);
     return readPage(await this.#client.query(query, options));
   }
 
-  watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change> {
+  watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change<Value>> {
     this.#checks.watch(prefix, options);
-    const source: WatchSource<Change> = {
+    const source: WatchSource<Change<Value>> = {
       id: JSON.stringify([this.#space, prefix]),
       // Uses `get` only for the store's revision in its response. The key is the prefix, because the client's secret
       // might allow no other key.
@@ -120,29 +123,43 @@ export class KeyValueClient implements KeySpace {
     return this.#client.watch(source, options);
   }
 
-  put(key: string, value: Value, options: PutOptions = {}): Promise<KeyValueResults["put"]> {
-    return this.#submit({ op: "put", key, value }, DECODERS.put, options);
+  put(key: string, value: unknown, options: PutOptions = {}): Promise<KeyValueResults["put"]> {
+    return this.#submit(() => ({ op: "put", key, value: this.#checks.value(value) }), DECODERS.put, options);
   }
 
   delete(key: string, options: CallOptions = {}): Promise<KeyValueResults["delete"]> {
-    return this.#submit({ op: "delete", key }, DECODERS.delete, options);
+    return this.#submit(() => ({ op: "delete", key }), DECODERS.delete, options);
   }
 
   deletePrefix(prefix: string, options: CallOptions = {}): Promise<KeyValueResults["deletePrefix"]> {
-    return this.#submit({ op: "deletePrefix", prefix }, DECODERS.deletePrefix, options);
+    return this.#submit(() => ({ op: "deletePrefix", prefix }), DECODERS.deletePrefix, options);
   }
 
-  cas(key: string, expected: Expected, value: Value, options: PutOptions = {}): Promise<KeyValueResults["cas"]> {
-    return this.#submit({ op: "cas", key, expected, value }, DECODERS.cas, options);
+  cas(
+    key: string,
+    expected: Expected<Comparable>,
+    value: unknown,
+    options: PutOptions = {},
+  ): Promise<KeyValueResults["cas"]> {
+    const checks = this.#checks;
+    return this.#submit(
+      () => ({ op: "cas", key, expected: checks.expected(expected), value: checks.value(value) }),
+      DECODERS.cas,
+      options,
+    );
   }
 
   increment(key: string, by = 1, options: PutOptions = {}): Promise<KeyValueResults["increment"]> {
-    return this.#submit({ op: "increment", key, by }, DECODERS.increment, options);
+    return this.#submit(() => ({ op: "increment", key, by }), DECODERS.increment, options);
   }
 
-  append(key: string, value: Value, options: CallOptions = {}): Promise<KeyValueResults["append"]> {
+  append(key: string, value: string | Uint8Array, options: CallOptions = {}): Promise<KeyValueResults["append"]> {
     const { maxValueBytes } = this.#checks;
-    return this.#submit({ op: "append", key, value, maxValueBytes }, DECODERS.append, options);
+    return this.#submit(
+      () => ({ op: "append", key, value: this.#checks.sequence(value), maxValueBytes }),
+      DECODERS.append,
+      options,
+    );
   }
 
   async transaction<
@@ -160,7 +177,7 @@ export class KeyValueClient implements KeySpace {
 
   async clear(prefix: string): Promise<void> {
     for (let deleted = MAX_DELETED_KEYS; deleted === MAX_DELETED_KEYS; ) {
-      ({ deleted } = await this.#submit({ op: "deleteFirst", prefix }, DECODERS.deletePrefix, {}));
+      ({ deleted } = await this.#submit(() => ({ op: "deleteFirst", prefix }), DECODERS.deletePrefix, {}));
     }
   }
 
@@ -170,10 +187,12 @@ export class KeyValueClient implements KeySpace {
     return decodeValue(await this.#client.submit(command, decoder(decodeUpdateResult), options));
   }
 
-  #submit<T>(command: KeyValueCommand, decode: (response: Uint8Array) => T, options: PutOptions): Promise<T> {
+  #submit<T>(build: () => KeyValueCommand, decode: (response: Uint8Array) => T, options: PutOptions): Promise<T> {
     let bytes: Uint8Array;
     try {
-      this.#checks.command(command);
+      const command = build();
+      this.#checks.key("prefix" in command ? command.prefix : command.key);
+      if (command.op === "increment") this.#checks.increment(command.by);
       const expiry = expiryOf(options);
       bytes = encodeCommand(expiry === undefined ? command : Object.assign(command, { expiry }), this.#space);
     } catch (error) {
@@ -183,7 +202,8 @@ export class KeyValueClient implements KeySpace {
   }
 }
 
-const readPage = (response: Uint8Array): KeyValuePage => decodeResponse("BAD_MESSAGE", () => decodePage(response));
+const readPage = (response: Uint8Array): KeyValuePage<Value> =>
+  decodeResponse("BAD_MESSAGE", () => decodePage(response));
 
 /** Returns a function that decodes the response to a command, and throws a ConclaveError if it is a rejection. */
 const decoder =

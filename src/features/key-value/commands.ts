@@ -2,15 +2,13 @@
 
 import { asNodeBuffer, ByteReader, ByteWriter, isNodeBuffer, textBytes } from "../../platform/codec/bytes.ts";
 import { readTarget, type Target, writeTarget } from "../../transport/protocol/target.ts";
-
-/** The value of a key: a string or bytes. */
-export type Value = string | Uint8Array;
+import { isEncoded, lengthOf, type Value } from "./values.ts";
 
 /**
  * The condition of a compare-and-swap: the current value of the key, or its revision. A key that does not exist has
  * revision 0.
  */
-export type Expected = { readonly value: Value } | { readonly revision: number };
+export type Expected<T = Value> = { readonly value: T } | { readonly revision: number };
 
 /** When a key is deleted: after this many milliseconds, or at the end of the lease with which the command is sent. */
 export type Expiry = number | "lease";
@@ -89,14 +87,26 @@ export const MAX_TRANSACTION_BYTES = 16 * 1024 * 1024;
 export const MAX_KEY_TTL_MS = 36_525 * 24 * 60 * 60 * 1_000;
 
 /** The byte that says what follows in an encoding: a value, a revision, nothing, or an expiry before a value. */
-export const Tag = { text: 0, bytes: 1, revision: 2, nothing: 3, ttl: 4, lease: 5, nodeBuffer: 6 } as const;
+export const Tag = {
+  text: 0,
+  bytes: 1,
+  revision: 2,
+  nothing: 3,
+  ttl: 4,
+  lease: 5,
+  nodeBuffer: 6,
+  number: 7,
+  encoded: 8,
+} as const;
 
 /** Returns the size of a value, measuring a string in UTF-8. */
-export const valueBytes = (value: Value): number => (typeof value === "string" ? textBytes(value) : value.byteLength);
+export const valueBytes = (value: Value): number => (typeof value === "string" ? textBytes(value) : lengthOf(value));
 
 /** @param flags bits that share the byte of the tag */
 export function writeValue(writer: ByteWriter, value: Value, flags = 0): void {
   if (typeof value === "string") writer.u8(Tag.text | flags).text(value);
+  else if (typeof value === "number") writer.u8(Tag.number | flags).f64(value);
+  else if (isEncoded(value)) writer.u8(Tag.encoded | flags).bytes(value.encoded);
   else writer.u8((isNodeBuffer(value) ? Tag.nodeBuffer : Tag.bytes) | flags).bytes(value);
 }
 
@@ -104,7 +114,12 @@ export function readValue(reader: ByteReader, tag: number = reader.u8()): Value 
   if (tag === Tag.text) return reader.text();
   if (tag === Tag.bytes) return reader.bytes();
   if (tag === Tag.nodeBuffer) return asNodeBuffer(reader.bytes());
-  throw new RangeError(`unknown kind of value: ${tag}`);
+  if (tag === Tag.encoded) return { encoded: reader.bytes() };
+  if (tag !== Tag.number) throw new RangeError(`unknown kind of value: ${tag}`);
+  const number = reader.f64();
+  // Runtimes write NaN with different bits, so their snapshots would differ.
+  if (!Number.isFinite(number)) throw new RangeError(`a number must be finite, not ${number}`);
+  return number;
 }
 
 /** Writes a safe integer, which can be negative. */
@@ -135,7 +150,7 @@ export function keysOf(command: Command): string[] {
 export function encodeCommand(command: Command, space = ""): Uint8Array {
   const keys = keysOf(command);
   // This initial capacity is exact for a plain `put`, which saves a copy. The writer grows for longer commands.
-  const rest = command.op === "transaction" ? 256 : "value" in command ? 5 + command.value.length : 9;
+  const rest = command.op === "transaction" ? 256 : "value" in command ? 5 + lengthOf(command.value) : 9;
   const writer = new ByteWriter(TARGET_BYTES + space.length + command.op.length + (keys[0]?.length ?? 0) + rest);
   writeTarget(writer, { type: "command", machine: space, name: command.op, keys });
   switch (command.op) {

@@ -32,10 +32,10 @@ import { evictKeys, type Space, type UpdateContext } from "./eviction.ts";
 import {
   dueAfter,
   entryValueBytes,
+  findMismatch,
   holds,
   type PlanContext,
   planWrite,
-  quoteKey,
   rememberValueBytes,
   type StoredEntry,
   TOO_MUCH_WORK,
@@ -58,6 +58,7 @@ import {
 } from "./responses.ts";
 import { copyValue, emptyState, type KeyValueState, newFeed, StateReader, writeSnapshot } from "./state.ts";
 import type { Replacement } from "./usage.ts";
+import { quoteKey, type Value } from "./values.ts";
 
 /** The `Work` of finding and deleting one key, expressed as the bytes that could be copied in the same time. */
 const FOUND_KEY_BYTES = 128;
@@ -138,7 +139,10 @@ export class KeyValueMachine implements NamedMachine {
       case "cas": {
         const { key, expected } = command;
         const current = this.#find(key, context);
-        const swapped = holds({ key, relation: "equal", ...expected }, current);
+        const condition = { key, relation: "equal", ...expected } as const;
+        const mismatch = findMismatch(condition, current);
+        if (mismatch !== null) return encodeRejected(mismatch);
+        const swapped = holds(condition, current);
         if (swapped) this.#put(command, current, context);
         return encodeResult("cas", { swapped, revision: this.#revision });
       }
@@ -331,7 +335,7 @@ export class KeyValueMachine implements NamedMachine {
     return deferredId(this.#space.name, key);
   }
 
-  #record(change: Change, more: boolean): void {
+  #record(change: Change<Value>, more: boolean): void {
     this.#state.changes.add(more ? { ...change, more } : change, this.#feedOwner);
   }
 
@@ -390,8 +394,8 @@ export class KeyValueMachine implements NamedMachine {
     };
   }
 
-  #list({ prefix, after, limit }: KeyValueQuery & { readonly op: "list" }, time: QueryTime): KeyValuePage {
-    const entries: KeyValueEntry[] = [];
+  #list({ prefix, after, limit }: KeyValueQuery & { readonly op: "list" }, time: QueryTime): KeyValuePage<Value> {
+    const entries: KeyValueEntry<Value>[] = [];
     let bytes = 0;
     for (const [key, entry] of this.#entries.entries(after > prefix ? after : prefix)) {
       if (!key.startsWith(prefix)) break;
@@ -404,7 +408,7 @@ export class KeyValueMachine implements NamedMachine {
     return this.#page(entries, false);
   }
 
-  #page(entries: readonly KeyValueEntry[], more: boolean): KeyValuePage {
+  #page(entries: readonly KeyValueEntry<Value>[], more: boolean): KeyValuePage<Value> {
     return { entries, more, revision: this.#revision };
   }
 
@@ -426,7 +430,7 @@ export class KeyValueMachine implements NamedMachine {
 const isExpired = ({ due }: StoredEntry, { elapsedMs }: Pick<ApplyContext, "elapsedMs">): boolean =>
   typeof due === "number" && due < elapsedMs;
 
-const toPut = (entry: StoredEntry | (StoredEntry & Change)): Change =>
+const toPut = (entry: StoredEntry | (StoredEntry & Change<Value>)): Change<Value> =>
   "type" in entry ? entry : { type: "put", key: entry.key, value: entry.value, revision: entry.revision };
 
 function cancelExpiry(id: string, { due }: StoredEntry, context: ApplyContext): void {

@@ -11,10 +11,10 @@ import {
   MAX_TRANSACTION_BYTES,
   type Operation,
   type TransactionCommand,
-  type Value,
   valueBytes,
 } from "./commands.ts";
 import type { KeyValueEntry, OperationOutcome, Rejected, TransactionOutcome } from "./responses.ts";
+import { isEncoded, lengthOf, quoteKey, type Value } from "./values.ts";
 
 /** A key as the store keeps it. */
 export interface StoredEntry {
@@ -30,7 +30,7 @@ const ttlOf = (due: StoredEntry["due"], nowMs: number): { readonly ttlMs?: numbe
   typeof due === "number" ? { ttlMs: Math.max(1, Math.ceil(due - nowMs)) } : {};
 
 /** Returns an entry as clients see it. */
-export function toEntry({ key, value, revision, due }: StoredEntry, nowMs: number): KeyValueEntry {
+export function toEntry({ key, value, revision, due }: StoredEntry, nowMs: number): KeyValueEntry<Value> {
   if (due === undefined) return { key, value, revision };
   return { key, value, revision, ...(due === "lease" ? { isLeased: true } : ttlOf(due, nowMs)) };
 }
@@ -86,7 +86,7 @@ export function planWrite(
       if (typeof sum !== "number") return sum;
       const expiry = kept ?? operation.expiry;
       const result = { value: sum, ...ttlOf(dueAfter(expiry, current, nowMs), nowMs) };
-      return { key, value: String(sum), expiry, result };
+      return { key, value: sum, expiry, result };
     }
     case "append": {
       const appended = appendToValue(key, current, operation.value, maxValueBytes, work);
@@ -121,7 +121,12 @@ export class TransactionPlan {
    */
   run(): TransactionOutcome | Rejected {
     const { compare, success, failure } = this.#command;
-    const succeeded = compare.every((condition) => holds(condition, this.#context.entries.get(condition.key)));
+    const { entries } = this.#context;
+    for (const condition of compare) {
+      const mismatch = findMismatch(condition, entries.get(condition.key));
+      if (mismatch !== null) return mismatch;
+    }
+    const succeeded = compare.every((condition) => holds(condition, entries.get(condition.key)));
     const results: OperationOutcome[] = [];
     for (const operation of succeeded ? success : failure) {
       const result = operation.op === "get" ? this.#read(operation.key) : this.#change(operation);
@@ -170,18 +175,33 @@ export class TransactionPlan {
   }
 }
 
+export const isOrdering = (condition: Condition): boolean =>
+  "value" in condition && (condition.relation === "less" || condition.relation === "greater");
+
+/** Rejects a comparison of values whose types the program has probably confused, such as "9" with 9. */
+export function findMismatch(condition: Condition, entry: StoredEntry | undefined): Rejected | null {
+  if (entry === undefined || !("value" in condition)) return null;
+  const { key, value } = entry;
+  if (isOrdering(condition)) return typeof value === "number" ? null : notANumber(key);
+  if (!isNumberAndItsText(value, condition.value) && !isNumberAndItsText(condition.value, value)) return null;
+  const problem = `${quoteKey(key)} has the value ${JSON.stringify(value)}, but is compared with ${JSON.stringify(condition.value)}.`;
+  return { code: "WRONG_TYPE", message: `${problem} Use a number on both sides, or a string on both sides.` };
+}
+
+const isNumberAndItsText = (number: Value, text: Value): boolean =>
+  typeof number === "number" && typeof text === "string" && text === `${number}`;
+
 export function holds(condition: Condition, entry: StoredEntry | undefined): boolean {
   const { relation } = condition;
   if ("revision" in condition) return isInRelation(relation, (entry?.revision ?? 0) - condition.revision);
   // A key that does not exist has no value: no comparison holds, not even "not".
   if (entry === undefined) return false;
-  if (relation === "equal" || relation === "not") {
-    return areEqual(entry.value, condition.value) === (relation === "equal");
-  }
-  return isInRelation(relation, compareValues(entry.value, condition.value));
+  const [left, right] = [entry.value, condition.value];
+  if (typeof left === "number" && typeof right === "number") return isInRelation(relation, left - right);
+  return !isOrdering(condition) && areEqual(left, right) === (relation === "equal");
 }
 
-/** @param difference 0 if both sides are equal, below 0 if the left one is less, NaN if they can't be compared */
+/** @param difference 0 if both sides are equal, below 0 if the left one is less */
 function isInRelation(relation: Condition["relation"], difference: number): boolean {
   switch (relation) {
     case "equal":
@@ -222,52 +242,34 @@ export function entryValueBytes(entry: StoredEntry): number {
  */
 export function hasTwoByteText(entry: StoredEntry): boolean {
   const { value } = entry;
-  const known = value.length < MIN_MEASURED_LENGTH ? undefined : twoByteStrings.get(entry);
+  const known = lengthOf(value) < MIN_MEASURED_LENGTH ? undefined : twoByteStrings.get(entry);
   return known ?? (typeof value === "string" && isTwoByteText(value));
 }
 
 /** Caches the size of a long value, and whether it is a two-byte string. */
 export function rememberValueBytes(entry: StoredEntry, bytes: number, isTwoByte?: boolean): void {
-  if (entry.value.length < MIN_MEASURED_LENGTH) return;
+  if (lengthOf(entry.value) < MIN_MEASURED_LENGTH) return;
   textSizes.set(entry, bytes);
   if (isTwoByte !== undefined) twoByteStrings.set(entry, isTwoByte);
 }
 
-/** Quotes a key for an error message, and truncates it if it is long. */
-export const quoteKey = (key: string): string => `"${key.length > 64 ? `${key.slice(0, 64)}…` : key}"`;
-
-/** Text is never equal to bytes. */
+/** Values of different kinds, such as text and bytes, are never equal. */
 export function areEqual(a: Value, b: Value): boolean {
-  if (typeof a === "string" || typeof b === "string") return a === b;
-  return isSameBytes(a, b);
-}
-
-/**
- * Returns a number below 0 if `a` comes before `b`, 0 if they are equal, and a number above 0 otherwise. Text is
- * compared by UTF-16 units, like keys. Text and bytes can't be compared: the result is NaN.
- */
-export function compareValues(a: Value, b: Value): number {
-  if (typeof a === "string" && typeof b === "string") return a < b ? -1 : a > b ? 1 : 0;
-  if (typeof a === "string" || typeof b === "string") return Number.NaN;
-  const length = Math.min(a.byteLength, b.byteLength);
-  for (let i = 0; i < length; i++) {
-    const difference = (a[i] ?? 0) - (b[i] ?? 0);
-    if (difference !== 0) return difference;
-  }
-  return a.byteLength - b.byteLength;
+  if (isEncoded(a) && isEncoded(b)) return isSameBytes(a.encoded, b.encoded);
+  return a instanceof Uint8Array && b instanceof Uint8Array ? isSameBytes(a, b) : a === b;
 }
 
 /** Adds to the value of a key. A key that does not exist counts as 0. */
-function addToValue(key: string, value: Value | undefined, by: number): number | Rejected {
-  const number = parseValue(value ?? "0");
-  const sum = number + by;
-  if (Number.isSafeInteger(number) && Number.isSafeInteger(sum)) return sum;
+function addToValue(key: string, value: Value = 0, by: number): number | Rejected {
+  if (typeof value !== "number") return notANumber(key);
+  if (Number.isSafeInteger(value) && Number.isSafeInteger(value + by)) return value + by;
   return { code: "NOT_A_NUMBER", message: `${quoteKey(key)} plus ${by} is not a safe integer.` };
 }
 
-/** Parses an integer, or returns NaN. The pattern has a length limit, so that it does not scan a long string. */
-const parseValue = (value: Value): number =>
-  typeof value === "string" && /^-?\d{1,100}$/.test(value) ? Number(value) : Number.NaN;
+const notANumber = (key: string): Rejected => ({
+  code: "NOT_A_NUMBER",
+  message: `The value of ${quoteKey(key)} is not a number. Store a number in this key, such as 10 and not "10".`,
+});
 
 /** The maximum number of bytes that the commands of one log entry may copy, because copying blocks the event loop. */
 const MAX_WORK_BYTES = 64 * 1024 * 1024;
@@ -306,9 +308,10 @@ function appendToValue(
   maxValueBytes: number,
   work: Work,
 ): { readonly value: Value; readonly bytes: number; readonly isTwoByte?: boolean } | Rejected {
-  if (entry !== undefined && (typeof entry.value === "string") !== (typeof suffix === "string")) {
-    const types = typeof entry.value === "string" ? "text, not bytes" : "bytes, not text";
-    return { code: "WRONG_TYPE", message: `Only ${types}, can be appended to ${quoteKey(key)}.` };
+  const start = entry?.value ?? suffix;
+  if (!isSequence(start) || !isSequence(suffix) || typeof start !== typeof suffix) {
+    const rule = "Only a string can be appended to a string, and bytes to bytes.";
+    return { code: "WRONG_TYPE", message: `This value can't be appended to ${quoteKey(key)}. ${rule}` };
   }
   const bytes = valueBytes(suffix) + (entry === undefined ? 0 : entryValueBytes(entry));
   if (bytes <= maxValueBytes) {
@@ -317,7 +320,7 @@ function appendToValue(
     // Caches the measurements on the old entry too. It stays if the command is rejected, and must not be scanned again.
     rememberValueBytes(entry, entryValueBytes(entry), hasTwoByteText(entry));
     const isTwoByte = typeof suffix === "string" && (hasTwoByteText(entry) || isTwoByteText(suffix));
-    return { value: concatenate(entry.value, suffix), bytes, isTwoByte };
+    return { value: concatenate(start, suffix), bytes, isTwoByte };
   }
   const message = `${quoteKey(key)} would have ${bytes} bytes after the append.`;
   return { code: "TOO_LARGE", message: `${message} The limit, which \`maxValueBytes\` sets, is ${maxValueBytes}.` };
@@ -332,7 +335,9 @@ function concatenateText(a: string, b: string): string {
   return a.length >> shift === (a.length + b.length) >> shift ? a + b : [a, b].join("");
 }
 
-function concatenate(a: Value, b: Value): Value {
+const isSequence = (value: Value): value is string | Uint8Array => typeof value !== "number" && !isEncoded(value);
+
+function concatenate(a: string | Uint8Array, b: string | Uint8Array): Value {
   if (typeof a === "string" || typeof b === "string") return concatenateText(`${a}`, `${b}`);
   const all = new Uint8Array(a.byteLength + b.byteLength);
   all.set(a);

@@ -9,15 +9,16 @@ import {
   readValue,
   Tag,
   type TransactionCommand,
-  type Value,
   writeInteger,
   writeValue,
 } from "./commands.ts";
+import { lengthOf, type Value } from "./values.ts";
 
 /** A key with its value, and the revision of its most recent change. */
-export interface KeyValueEntry {
+export interface KeyValueEntry<T = unknown> {
   readonly key: string;
-  readonly value: Value;
+  /** Reading this throws `BAD_MESSAGE` if another program has stored bytes that are no valid encoding. */
+  readonly value: T;
   readonly revision: number;
   /** The milliseconds until the key expires. Missing if it has no time to live. */
   readonly ttlMs?: number;
@@ -26,8 +27,8 @@ export interface KeyValueEntry {
 }
 
 /** A page of a list: entries in the order of their keys. */
-export interface KeyValuePage {
-  readonly entries: readonly KeyValueEntry[];
+export interface KeyValuePage<T = unknown> {
+  readonly entries: readonly KeyValueEntry<T>[];
   /** True if there are more keys with the prefix, after the last one of this page. */
   readonly more: boolean;
   /** The revision of the whole store. To get all later changes, watch with `fromRevision: revision + 1`. */
@@ -35,8 +36,8 @@ export interface KeyValuePage {
 }
 
 /** A change of a key. The store numbers all its changes, and `revision` is that number. An expiry is a "delete". */
-export type Change = (
-  | { readonly type: "put"; readonly key: string; readonly value: Value; readonly revision: number }
+export type Change<T = unknown> = (
+  | { readonly type: "put"; readonly key: string; readonly value: T; readonly revision: number }
   | { readonly type: "delete"; readonly key: string; readonly revision: number }
 ) & {
   /** Set if the next change is part of the same transaction. */
@@ -58,7 +59,7 @@ export interface KeyValueResults {
 export type KeyValueOp = keyof KeyValueResults;
 
 /** The result of an operation. For `get`, the entry, or null if the key does not exist. */
-export type OperationOutcome = KeyValueResults[Exclude<Operation["op"], "get">] | KeyValueEntry | null;
+export type OperationOutcome = KeyValueResults[Exclude<Operation["op"], "get">] | KeyValueEntry<Value> | null;
 
 export interface TransactionOutcome {
   /** True if all conditions held. */
@@ -189,20 +190,20 @@ function readOperationOutcome(reader: ByteReader, op: Operation["op"]): Operatio
 }
 
 /** Writes an entry. Its last field encodes the expiry: 0 for none, 1 for a lease, and otherwise `ttlMs + 1`. */
-function writeEntry(writer: ByteWriter, { key, value, revision, ttlMs, isLeased }: KeyValueEntry): void {
+function writeEntry(writer: ByteWriter, { key, value, revision, ttlMs, isLeased }: KeyValueEntry<Value>): void {
   writeValue(writer.text(key), value);
   writer.u53(revision).count(ttlMs === undefined ? Number(isLeased === true) : ttlMs + 1);
 }
 
-function readEntry(reader: ByteReader): KeyValueEntry {
+function readEntry(reader: ByteReader): KeyValueEntry<Value> {
   const entry = { key: reader.text(), value: readValue(reader), revision: reader.u53() };
   const expiry = reader.count();
   return expiry === 0 ? entry : expiry === 1 ? { ...entry, isLeased: true } : { ...entry, ttlMs: expiry - 1 };
 }
 
-export function encodePage({ entries, more, revision }: KeyValuePage): Uint8Array {
+export function encodePage({ entries, more, revision }: KeyValuePage<Value>): Uint8Array {
   // This initial capacity is exact for ASCII text and short expiries, which saves a copy.
-  const writer = new ByteWriter(entries.reduce((sum, { key, value }) => sum + 18 + key.length + value.length, 13))
+  const writer = new ByteWriter(entries.reduce((sum, { key, value }) => sum + 18 + key.length + lengthOf(value), 13))
     .u8(more ? 1 : 0)
     .u53(revision)
     .u32(entries.length);
@@ -211,12 +212,12 @@ export function encodePage({ entries, more, revision }: KeyValuePage): Uint8Arra
 }
 
 /** @throws RangeError, TypeError if the bytes are not a valid page */
-export function decodePage(bytes: Uint8Array): KeyValuePage {
+export function decodePage(bytes: Uint8Array): KeyValuePage<Value> {
   const reader = new ByteReader(bytes);
   const more = reader.u8() === 1;
   const revision = reader.u53();
   const count = reader.u32();
-  const entries: KeyValueEntry[] = [];
+  const entries: KeyValueEntry<Value>[] = [];
   for (let i = 0; i < count; i++) entries.push(readEntry(reader));
   reader.end();
   return { entries, more, revision };
@@ -225,26 +226,26 @@ export function decodePage(bytes: Uint8Array): KeyValuePage {
 /** The bit that encodes `more` of a change. It shares a byte with the `Tag` of the value. */
 const MORE = 0x80;
 
-export function writeChange(writer: ByteWriter, change: Change): void {
+export function writeChange(writer: ByteWriter, change: Change<Value>): void {
   writer.text(change.key).u53(change.revision);
   const more = change.more === true ? MORE : 0;
   if (change.type === "delete") writer.u8(Tag.nothing | more);
   else writeValue(writer, change.value, more);
 }
 
-export function readChange(reader: ByteReader): Change {
+export function readChange(reader: ByteReader): Change<Value> {
   const key = reader.text();
   const revision = reader.u53();
   const kind = reader.u8();
   const tag = kind & ~MORE;
-  const change: Change =
+  const change: Change<Value> =
     tag === Tag.nothing
       ? { type: "delete", key, revision }
       : { type: "put", key, value: readValue(reader, tag), revision };
   return kind === tag ? change : { ...change, more: true };
 }
 
-export const encodeChanges = (page: ChangesPage<Change>): Uint8Array => encodeChangesPage(page, writeChange);
+export const encodeChanges = (page: ChangesPage<Change<Value>>): Uint8Array => encodeChangesPage(page, writeChange);
 
 /** @throws RangeError, TypeError if the bytes are not a valid page of changes */
-export const decodeChanges = (bytes: Uint8Array): ChangesPage<Change> => decodeChangesPage(bytes, readChange);
+export const decodeChanges = (bytes: Uint8Array): ChangesPage<Change<Value>> => decodeChangesPage(bytes, readChange);

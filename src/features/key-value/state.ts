@@ -4,15 +4,16 @@ import { ChangeFeed, type FeedBounds } from "../../machine/change-feed.ts";
 import { HISTORY_PIECE, packPieces } from "../../machine/pieces.ts";
 import { ByteReader, ByteWriter, copyOfBytes } from "../../platform/codec/bytes.ts";
 import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
-import { readValue, Tag, type Value, writeValue } from "./commands.ts";
+import { readValue, Tag, writeValue } from "./commands.ts";
 import type { StoredEntry } from "./plan.ts";
 import { type Change, readChange, writeChange } from "./responses.ts";
 import { type SpaceKind, SpaceUsage } from "./usage.ts";
+import { isEncoded, lengthOf, type Value } from "./values.ts";
 
 export interface KeyValueState {
   /** The entries by key. A tree keeps the keys sorted for lists, and is cheap to clone for a snapshot. */
   readonly entries: Tree<string, StoredEntry>;
-  readonly changes: ChangeFeed<Change>;
+  readonly changes: ChangeFeed<Change<Value>>;
   readonly usage: SpaceUsage;
 }
 
@@ -24,10 +25,11 @@ export const emptyState = (bounds: FeedBounds, space: SpaceKind, lastRevision = 
 });
 
 /** Estimates the size of a change. Counts strings in UTF-16 units, to avoid encoding them. */
-const bytesOf = (change: Change): number => 32 + change.key.length + (change.type === "put" ? change.value.length : 0);
+const bytesOf = (change: Change<Value>): number =>
+  32 + change.key.length + (change.type === "put" ? lengthOf(change.value) : 0);
 
 /** @param lastRevision the revision before that of the first change */
-export const newFeed = (bounds: FeedBounds, lastRevision = 0): ChangeFeed<Change> =>
+export const newFeed = (bounds: FeedBounds, lastRevision = 0): ChangeFeed<Change<Value>> =>
   new ChangeFeed({ ...bounds, match: "prefix", bytesOf }, lastRevision);
 
 /** The first byte of a piece: the type of its items. */
@@ -110,7 +112,7 @@ function readEntries(reader: ByteReader, state: KeyValueState): void {
   }
 }
 
-function readCopiedChange(reader: ByteReader): Change {
+function readCopiedChange(reader: ByteReader): Change<Value> {
   const change = readChange(reader);
   return change.type === "put" ? { ...change, value: copyValue(change.value) } : change;
 }
@@ -118,5 +120,10 @@ function readCopiedChange(reader: ByteReader): Change {
 /**
  * Copies a binary value if it is a slice of a larger buffer, because the slice would keep that whole buffer in memory.
  */
-export const copyValue = (value: Value): Value =>
-  typeof value === "string" || value.byteLength === value.buffer.byteLength ? value : copyOfBytes(value);
+export function copyValue(value: Value): Value {
+  if (typeof value !== "object") return value;
+  return isEncoded(value) ? { encoded: copySlice(value.encoded) } : copySlice(value);
+}
+
+const copySlice = (bytes: Uint8Array): Uint8Array =>
+  bytes.byteLength === bytes.buffer.byteLength ? bytes : copyOfBytes(bytes);

@@ -1,33 +1,32 @@
 /** Transactions as a program writes them. The types of the results follow from the operations. */
 
 import type { Lease } from "../../client/options.ts";
+import { isPlainObject } from "../../platform/codec/plain-value.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { nearestName } from "../../platform/options.ts";
 import { type Checks, type ExpiryOptions, expiryOf } from "./checks.ts";
-import {
-  type Condition,
-  MAX_TRANSACTION_LENGTH,
-  type Operation,
-  type TransactionCommand,
-  type Value,
-} from "./commands.ts";
+import { type Condition, MAX_TRANSACTION_LENGTH, type Operation, type TransactionCommand } from "./commands.ts";
+import { isOrdering } from "./plan.ts";
 import type { KeyValueEntry, KeyValueResults } from "./responses.ts";
+
+/** A value with which a key can be compared. For an object, compare the revision. */
+export type Comparable = string | number | bigint | boolean | null | Uint8Array;
 
 /** Compares the key's value or revision with other values, such as `{ lessThan: 5 }`. All given relations must hold. */
 interface Relations<T> {
   readonly not?: T;
-  readonly lessThan?: T;
-  readonly greaterThan?: T;
+  readonly lessThan?: number;
+  readonly greaterThan?: number;
 }
 
 /** A condition of a transaction about one key. All fields that are set must hold. */
 export interface Comparison {
   readonly key: string;
   /**
-   * The value that the key must have, or relations to other values. Text is compared like strings in JavaScript. Text
-   * is never equal to, less than or greater than bytes. If the key does not exist, no relation holds, not even `not`.
+   * The value that the key must have, or relations to other values. `lessThan` and `greaterThan` need numbers
+   * on both sides. If the key does not exist, no relation holds, not even `not`.
    */
-  readonly value?: Value | Relations<Value>;
+  readonly value?: Comparable | Relations<Comparable>;
   /** The revision of the key's most recent change; 0 if the key does not exist. */
   readonly revision?: number | Relations<number>;
   readonly exists?: boolean;
@@ -42,11 +41,11 @@ type KeyUnder<Name extends OperationName, Arguments = unknown> = { readonly [_ i
 /** An operation of a transaction, which reads or changes a key. */
 export type TransactionOperation =
   | KeyUnder<"get">
-  | KeyUnder<"put", { readonly value: Value } & ExpiryOptions>
+  | KeyUnder<"put", { readonly value: unknown } & ExpiryOptions>
   | KeyUnder<"delete">
   /** The default of `by` is 1. */
   | KeyUnder<"increment", { readonly by?: number } & ExpiryOptions>
-  | KeyUnder<"append", { readonly value: Value }>;
+  | KeyUnder<"append", { readonly value: string | Uint8Array }>;
 
 /** A transaction. All fields are optional: without comparisons, it succeeds. */
 export interface Transaction<
@@ -122,9 +121,12 @@ function toConditions(comparison: Comparison, checks: Checks): Condition[] {
   checks.key(key);
   const conditions: Condition[] = [];
   if ("value" in comparison) {
-    for (const { relation, to } of toRelations(comparison.value, (value) => value instanceof Uint8Array)) {
-      checks.value(to);
-      conditions.push({ key, relation, value: to });
+    for (const { relation, to } of toRelations(comparison.value, (value) => !hasRelations(value))) {
+      const condition = { key, relation, value: checks.operand(to) };
+      if (isOrdering(condition) && typeof condition.value !== "number") {
+        throw invalidArgument('lessThan and greaterThan need a finite number, such as 10 and not "10".');
+      }
+      conditions.push(condition);
     }
   }
   if ("revision" in comparison) {
@@ -140,6 +142,10 @@ function toConditions(comparison: Comparison, checks: Checks): Condition[] {
   if (conditions.length === 0) throw invalidArgument(`${rule}.`);
   return conditions;
 }
+
+/** Returns true for `Relations`, even with a misspelt name. `Checks.operand` has the message for all other objects. */
+const hasRelations = (given: object): boolean =>
+  isPlainObject(given) && Object.keys(given).some((name) => nearestName(name, Object.keys(RELATIONS)) !== null);
 
 /** @param isOperand returns true for objects that are values, and not `Relations` */
 function toRelations<T>(
@@ -192,7 +198,7 @@ function toOperation(given: TransactionOperation, checks: Checks): Operation {
     by = 1,
     ...options
   } = given as unknown as Readonly<Record<OperationName, string>> & {
-    readonly value: Value;
+    readonly value: unknown;
     readonly by?: number;
   } & ExpiryOptions;
   checks.key(key);
@@ -201,11 +207,9 @@ function toOperation(given: TransactionOperation, checks: Checks): Operation {
     case "delete":
       return { op, key };
     case "put":
-      checks.value(value);
-      return { op, key, value, expiry: expiryOf(options) };
+      return { op, key, value: checks.value(value), expiry: expiryOf(options) };
     case "append":
-      checks.value(value);
-      return { op, key, value };
+      return { op, key, value: checks.sequence(value) };
     case "increment":
       checks.increment(by);
       return { op, key, by, expiry: expiryOf(options) };

@@ -6,9 +6,13 @@ import { BINARY_BYTES, sizeOfText } from "../../machine/size.ts";
 import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
 import { nameOf } from "../shared/checks.ts";
 import { hasTwoByteText, type StoredEntry } from "./plan.ts";
+import { isEncoded, lengthOf } from "./values.ts";
 
 /** The memory of an entry's object, and of its slot in the tree. */
 const ENTRY_BYTES = 96;
+/** Memory estimates: a number on the heap, and the object around an encoded value. */
+const NUMBER_BYTES = 16;
+const WRAPPER_BYTES = 32;
 /** Memory estimates: a `Group` object, one of its trees, and one entry's slot in such a tree. */
 const GROUP_BYTES = 192;
 const RANK_BYTES = 384;
@@ -127,7 +131,9 @@ export class SpaceUsage {
 function sizeOfValue(entry: StoredEntry | undefined): number {
   if (entry === undefined) return 0;
   const { value } = entry;
-  return typeof value === "string" ? sizeOfText(value, hasTwoByteText(entry)) : BINARY_BYTES + value.byteLength;
+  if (typeof value === "string") return sizeOfText(value, hasTwoByteText(entry));
+  if (typeof value === "number") return NUMBER_BYTES;
+  return BINARY_BYTES + (isEncoded(value) ? WRAPPER_BYTES : 0) + lengthOf(value);
 }
 
 const compareGroups = (a: Group, b: Group): number =>

@@ -8,6 +8,7 @@ import * as v from "valibot";
 import { validateArgs } from "../../machine/typed/validate-args.ts";
 import { MAX_KEY_TTL_MS } from "../key-value/commands.ts";
 import { type StoredEntry, toEntry } from "../key-value/plan.ts";
+import { lengthOf } from "../key-value/values.ts";
 import { COUNT, declare, fields, integer } from "../shared/arguments.ts";
 import { checkInteger, invalid, SEPARATOR } from "../shared/checks.ts";
 
@@ -103,7 +104,7 @@ function checkRequest(args: unknown): RateLimitRequest {
 
 /** Computes the decision for a request, and the new value of its key. */
 export function updateRateLimit(current: StoredEntry | undefined, args: unknown, nowMs: number): RateLimitUpdate {
-  if (current !== undefined && current.value.length > VALUE_LENGTH) {
+  if (current !== undefined && lengthOf(current.value) > VALUE_LENGTH) {
     throw invalid("The key has a value that is neither a bucket nor a window.");
   }
   const request = checkRequest(args);

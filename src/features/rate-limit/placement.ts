@@ -27,7 +27,8 @@ const SHARED_TTL_MS = 24 * 60 * 60 * 1_000;
 
 const Rank = { oneCall: 0, severalCalls: 1, shared: 2 } as const;
 
-const hadOneCall = ({ value }: StoredEntry): boolean => value[VALUE_LENGTH - 1] === FIRST_CALL;
+const hadOneCall = ({ value }: StoredEntry): boolean =>
+  typeof value === "string" && value[VALUE_LENGTH - 1] === FIRST_CALL;
 
 /** Returns true for the key of an entry that several keys share. */
 export const isSharedKey = (key: string): boolean => key[groupOf(key).length] === "#";

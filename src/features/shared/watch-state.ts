@@ -9,6 +9,7 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { KeyValueStore } from "../key-value/client.ts";
 import { MAX_LIST_LIMIT } from "../key-value/commands.ts";
 import type { Change as KeyChange, KeyValueEntry } from "../key-value/responses.ts";
+import { lengthOf, type Value } from "../key-value/values.ts";
 
 /** Some entries, in the order of their keys. */
 export interface EntryPage<Entry> {
@@ -113,7 +114,7 @@ export function watchPrefix(
   store: Pick<KeyValueStore, "list" | "watch">,
   prefix: string,
   signal: AbortSignal | undefined,
-): AsyncGenerator<StateUpdate<KeyValueEntry, KeyChange>, void, undefined> {
+): AsyncGenerator<StateUpdate<KeyValueEntry<Value>, KeyChange<Value>>, void, undefined> {
   const options = signal === undefined ? {} : { signal };
   return watchState({
     environment,
@@ -135,8 +136,8 @@ const PAGE_BYTES = 4 * 1024 * 1024;
  * Returns the number of keys to request for the next page, so that it has about 4 MiB, judging by these entries. etcd
  * can't limit a page by bytes. Small pages are slow, because etcd scans all remaining keys for each page.
  */
-export function nextPageLimit(entries: readonly KeyValueEntry[]): number {
-  const bytes = entries.reduce((sum, { key, value }) => sum + key.length + value.length, 1);
+export function nextPageLimit(entries: readonly KeyValueEntry<Value>[]): number {
+  const bytes = entries.reduce((sum, { key, value }) => sum + key.length + lengthOf(value), 1);
   return Math.min(Math.max(Math.floor((PAGE_BYTES * entries.length) / bytes), FIRST_PAGE_LIMIT), MAX_LIST_LIMIT);
 }
 
@@ -145,5 +146,5 @@ export const readPrefix = async (
   store: Pick<KeyValueStore, "list">,
   prefix: string,
   options: ReadOptions,
-): Promise<readonly KeyValueEntry[]> =>
+): Promise<readonly KeyValueEntry<Value>[]> =>
   (await readPages((after) => store.list(prefix, { ...options, after, limit: MAX_LIST_LIMIT }))).entries;

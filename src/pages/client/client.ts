@@ -7,6 +7,7 @@ import type { CallOptions, ListOptions } from "../../client/options.ts";
 import { createActorProxy } from "../../features/actors/by-name.ts";
 import type { AnyActor, CalledMethods, MessageOf, Subscribe } from "../../features/actors/definition.ts";
 import type { Change, KeyValueEntry, KeyValuePage } from "../../features/key-value/responses.ts";
+import { decodeItem, type Value } from "../../features/key-value/values.ts";
 import { checkWholePage, MAX_WHOLE_LIST } from "../../features/shared/whole-list.ts";
 import type { Subscription } from "../../features/topics/client.ts";
 import { isWellFormed, textBytes } from "../../platform/codec/bytes.ts";
@@ -127,23 +128,22 @@ export class PageClient {
   }
 
   /** Reads a key. Returns null if it does not exist. The default timeout is 10 seconds. */
-  async get(key: string, options: CallOptions = {}): Promise<KeyValueEntry | null> {
+  async get<T = unknown>(key: string, options: CallOptions = {}): Promise<KeyValueEntry<NoInfer<T>> | null> {
     checkArguments("get", [key], options, CALL_OPTIONS);
-    return this.#read("get", key, options, (id) => ({ type: "get", id, key }));
+    return decodeItem(await this.#read("get", key, options, (id) => ({ type: "get", id, key })));
   }
 
   /** Lists the keys with a prefix, in order, as `Client.list` does. The default timeout is 10 seconds. */
-  async list(prefix: string, options: Omit<ListOptions, "consistency" | "node"> = {}): Promise<KeyValuePage> {
+  async list<T = unknown>(
+    prefix: string,
+    options: Omit<ListOptions, "consistency" | "node"> = {},
+  ): Promise<KeyValuePage<NoInfer<T>>> {
     const { after = "", limit = MAX_WHOLE_LIST } = options ?? {};
     checkArguments("list", [prefix, after], options, [...CALL_OPTIONS, "limit", "after"]);
-    const page: KeyValuePage = await this.#read("list", prefix + after, options, (id) => ({
-      type: "list",
-      id,
-      prefix,
-      after,
-      limit,
-    }));
-    return checkWholePage(page, options.limit);
+    const toMessage = (id: number) => ({ type: "list", id, prefix, after, limit }) as const;
+    const page: KeyValuePage<Value> = await this.#read("list", prefix + after, options, toMessage);
+    checkWholePage(page, options.limit);
+    return { ...page, entries: page.entries.map(decodeItem<KeyValueEntry<T>>) };
   }
 
   /**
@@ -154,8 +154,13 @@ export class PageClient {
    * @throws ConclaveError `TOO_LARGE` if the prefix has more than 10,000 keys or 2 MiB; `FORBIDDEN`, `BUSY`, `ABORTED`,
    * `CLOSED`
    */
-  watch(prefix: string, options: Pick<CallOptions, "signal"> = {}): AsyncIterableIterator<Change> {
-    return watch(this.#requests, prefix, options?.signal, () => checkArguments("watch", [prefix], options, ["signal"]));
+  watch<T = unknown>(
+    prefix: string,
+    options: Pick<CallOptions, "signal"> = {},
+  ): AsyncIterableIterator<Change<NoInfer<T>>> {
+    return watch<T>(this.#requests, prefix, options?.signal, () =>
+      checkArguments("watch", [prefix], options, ["signal"]),
+    );
   }
 
   /**

@@ -4,6 +4,7 @@
  */
 
 import type { Change, KeyValueEntry } from "../../features/key-value/responses.ts";
+import { decodeItem, type Value } from "../../features/key-value/values.ts";
 import { textBytes } from "../../platform/codec/bytes.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
 import { Items } from "./items.ts";
@@ -13,12 +14,12 @@ import type { Request, Requests } from "./requests.ts";
 const MAX_UNREAD = 20_000;
 
 /** @param check throws if an argument is wrong, which the first `next` then reports */
-export function watch(
+export function watch<T>(
   requests: Requests,
   prefix: string,
   signal: AbortSignal | undefined,
   check: () => void,
-): AsyncIterableIterator<Change> {
+): AsyncIterableIterator<Change<T>> {
   /** The most recent revision of each key that the program has read. */
   const revisions = new Map<string, number>();
   let request: Request | null = null;
@@ -27,13 +28,14 @@ export function watch(
     request = null;
   };
   const onOpened = (value: Uint8Array): void => {
-    const { entries, revision } = decodeValue(value) as { entries: KeyValueEntry[]; revision: number };
+    const { entries, revision } = decodeValue(value) as { entries: KeyValueEntry<Value>[]; revision: number };
     const keys = new Set(entries.map(({ key }) => key));
     const puts = entries.filter((entry) => revisions.get(entry.key) !== entry.revision);
-    const changes: Change[] = [
+    const changes: Change<T>[] = [
       ...puts
         .sort((a, b) => a.revision - b.revision)
-        .map(({ key, value, revision }) => ({ type: "put", key, value, revision }) as const),
+        .map(({ key, value, revision }) => ({ type: "put", key, value, revision }))
+        .map(decodeItem<Change<T>>),
       ...[...revisions.keys()]
         .filter((key) => !keys.has(key))
         .map((key) => ({ type: "delete", key, revision }) as const),
@@ -43,7 +45,7 @@ export function watch(
     items.deliver();
   };
   const onItem = (value: Uint8Array): void => {
-    if (items.unread.push(decodeValue(value) as Change) > MAX_UNREAD) pause();
+    if (items.unread.push(decodeItem(decodeValue(value) as Change<Value>)) > MAX_UNREAD) pause();
     items.deliver();
   };
   const onError = (error: unknown): void => {
@@ -60,7 +62,7 @@ export function watch(
       onError(error);
     }
   };
-  const items = new Items<Change>({
+  const items = new Items<Change<T>>({
     onConsumed: ({ type, key, revision }) => (type === "put" ? revisions.set(key, revision) : revisions.delete(key)),
     onWaiting: (isWaiting) => isWaiting && request === null && open(),
     onReturn: pause,

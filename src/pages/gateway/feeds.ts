@@ -13,6 +13,7 @@ import { OWN_REQUEST } from "../../client/call.ts";
 import type { Positioned, SentBroadcast } from "../../features/actors/messages.ts";
 import type { GatewayContext } from "../../features/client.ts";
 import type { Change } from "../../features/key-value/responses.ts";
+import type { Value } from "../../features/key-value/values.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
@@ -148,13 +149,13 @@ export class Feeds {
       // A watch without `fromRevision` would delay the program's commands until it has started.
       const { revision } = await retryUntilAvailable(
         environment,
-        () => client.list("", { ...OWN_REQUEST, limit: 1, after: LAST_KEY, signal }),
+        () => client.store.list("", { ...OWN_REQUEST, limit: 1, after: LAST_KEY, signal }),
         signal,
       );
       activate(feed);
-      const changes: Change[] = [];
+      const changes: Change<Value>[] = [];
       try {
-        for await (const change of client.watch(prefix, { fromRevision: revision + 1, signal })) {
+        for await (const change of client.store.watch(prefix, { fromRevision: revision + 1, signal })) {
           changes.push(change);
           if (change.more) continue;
           const transaction = changes.splice(0);
@@ -180,7 +181,7 @@ function activate(feed: Feed): void {
 }
 
 /** The last change that a follower gets has no `more`, even if the transaction continues with other keys. */
-function passTransaction(feed: Feed, changes: readonly Change[]): void {
+function passTransaction(feed: Feed, changes: readonly Change<Value>[]): void {
   const all = [...feed.followers];
   const lasts = all.map(({ prefix }) => changes.findLast(({ key }) => key.startsWith(prefix)));
   for (const change of changes) {

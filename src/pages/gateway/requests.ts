@@ -5,6 +5,7 @@ import { ATTEMPTS_PER_REPETITION, type ForwardedCall } from "../../features/acto
 import type { ActorResponse } from "../../features/actors/messages.ts";
 import type { GatewayContext } from "../../features/client.ts";
 import { MAX_LIST_LIMIT } from "../../features/key-value/commands.ts";
+import { lengthOf } from "../../features/key-value/values.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, type ErrorCode, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
@@ -112,8 +113,8 @@ export function startRequest(page: Requester, user: User, request: PageRequest):
     page,
     (signal): Promise<unknown> =>
       request.type === "get"
-        ? client.get(name, { ...OWN_REQUEST, signal })
-        : client.list(name, { ...OWN_REQUEST, limit: request.limit, after: request.after, signal }),
+        ? client.store.get(name, { ...OWN_REQUEST, signal })
+        : client.store.list(name, { ...OWN_REQUEST, limit: request.limit, after: request.after, signal }),
     (outcome) => {
       page.remove(id);
       page.send({ id, ...outcome });
@@ -260,10 +261,10 @@ export class Following implements OpenRequest, Follower {
     let revision = 0;
     const list = async (signal: AbortSignal) => {
       const { client } = this.#page.shared.context;
-      const page = await client.list(this.prefix, { ...OWN_REQUEST, limit: MAX_LIST_LIMIT, signal });
+      const page = await client.store.list(this.prefix, { ...OWN_REQUEST, limit: MAX_LIST_LIMIT, signal });
       ({ revision } = page);
       if (!page.more) return page;
-      this.#page.addBytes(page.entries.reduce((bytes, { key, value }) => bytes + key.length + value.length, 0));
+      this.#page.addBytes(page.entries.reduce((bytes, { key, value }) => bytes + key.length + lengthOf(value), 0));
       throw new ConclaveError("TOO_LARGE", "A page can watch at most 10,000 keys with 2 MiB. Watch a longer prefix.");
     };
     const stop = read(this.#page, list, ({ type, value }) => {

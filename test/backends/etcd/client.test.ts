@@ -75,12 +75,12 @@ else {
     await using shop = await connect({ nodes: cluster.urls, prefix: "shop/" });
     await cluster.request("kv/put", { key: base64("shop/tea"), value: base64("3") });
     assert.is((await shop.get("tea"))?.value, "3");
-    assert.is((await all.increment("shop/tea")).value, 4);
+    await all.put("shop/tea", 4);
     await all.put("milk", "1");
     const keys = async (client: typeof all): Promise<string[]> => (await client.list("")).entries.map(({ key }) => key);
     assert.equal([await keys(all), await keys(shop)], [["milk", "shop/tea"], ["tea"]]);
     const { kvs } = await cluster.request<{ kvs: { value: string }[] }>("kv/range", { key: base64("shop/tea") });
-    assert.is(kvs[0]?.value, base64("4"));
+    assert.is(kvs[0]?.value, btoa("\xff\x024"));
     await using lock = await all.lock("door");
     await using other = await shop.lock("door");
     assert.ok(lock.isHeld && other.isHeld, "the locks are different ones");

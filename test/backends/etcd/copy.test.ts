@@ -11,7 +11,6 @@ import { keyvStore } from "../../../src/adapters/keyv.ts";
 import { type Copied, type CopyOptions, copyState } from "../../../src/backends/etcd/copy.ts";
 import { connect, type EtcdClient } from "../../../src/backends/etcd/index.ts";
 import type { BaseClient } from "../../../src/features/base-client.ts";
-import type { Value } from "../../../src/features/key-value/commands.ts";
 import { RATE_LIMITS } from "../../../src/features/key-value/spaces.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import { type Client, defineActor } from "../../../src/index.ts";
@@ -71,22 +70,21 @@ test.virtual("of a key that changes faster than the target writes, a copy writes
   await using source = await testCluster({ nodes: 1 });
   await using target = await testCluster({ nodes: 1 });
   let writes = 0;
+  const { store, space, runBackend } = target.client;
   const slow = {
-    list: target.client.list.bind(target.client),
-    watch: target.client.watch.bind(target.client),
-    delete: target.client.delete.bind(target.client),
-    space: target.client.space,
-    runBackend: target.client.runBackend,
-    async put(key: string, value: Value) {
+    list: store.list.bind(store),
+    watch: store.watch.bind(store),
+    delete: store.delete.bind(store),
+    async put(key: string, value: unknown) {
       writes++;
       await new Promise((resolve) => setTimeout(resolve, 20));
       return target.client.put(key, value);
     },
   };
-  const copy = await startCopy(source.client, slow);
+  const copy = await startCopy(source.client, { store: slow, space, runBackend });
   await Promise.all(Array.from({ length: 1_000 }, () => source.client.increment("n")));
   await copy.finish();
-  assert.is((await target.client.get("n"))?.value, "1000");
+  assert.is((await target.client.get("n"))?.value, 1000);
   assert.ok(writes < 100, `${writes} writes`);
 });
 

@@ -130,18 +130,18 @@ else {
       const client = await connect({ nodes: [first.url], prefix: "lost/", timeoutMs: 1_000 });
       await client.increment("n");
       first.isSilent = true;
-      assert.is(await codeOf(client.put("n", "7")), "UNKNOWN_OUTCOME");
+      assert.is(await codeOf(client.put("n", 7)), "UNKNOWN_OUTCOME");
       assert.is(await codeOf(client.get("n")), "TIMEOUT");
       first.isSilent = false;
-      assert.equal([(await client.get("n"))?.value, (await client.get("n"))?.value], ["7", "7"]);
+      assert.equal([(await client.get("n"))?.value, (await client.get("n"))?.value], [7, 7]);
       first.close();
       assert.is(await codeOf(client.get("n")), "TIMEOUT");
-      assert.is(await codeOf(client.put("n", "8")), "TIMEOUT", "nothing was sent");
+      assert.is(await codeOf(client.put("n", 8)), "TIMEOUT", "nothing was sent");
       const all = await connect({ nodes: [first.url, ...others.map(({ url }) => url)], prefix: "lost/" });
       for (let i = 0; i < 3; i++) assert.is((await all.increment("n")).value, 8 + i);
       for (const forwarder of others) forwarder.close();
       await Promise.all([client.close(), all.close()]);
-      assert.is(await codeOf(client.put("n", "8")), "CLOSED");
+      assert.is(await codeOf(client.put("n", 8)), "CLOSED");
     },
     SLOW,
   );

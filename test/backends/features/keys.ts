@@ -6,7 +6,7 @@ import { nextOf } from "../../features/clients.ts";
 import { codeOf } from "../../support/network.ts";
 import { callDuringFailover, type Feature } from "../feature.ts";
 
-/** Comparisons with text in "a" and bytes in "b", whose revisions are `a` and `b`, and whether they hold. */
+/** Comparisons, and whether they hold. `a` and `b` are the revisions of the text in "a" and of the bytes in "b". */
 const comparisons = (a: number, b: number): readonly (readonly [Comparison, boolean])[] => [
   [{ key: "a", value: "1" }, true],
   [{ key: "a", value: "2" }, false],
@@ -15,12 +15,18 @@ const comparisons = (a: number, b: number): readonly (readonly [Comparison, bool
   [{ key: "none", value: "" }, false],
   [{ key: "a", value: { not: "2" } }, true],
   [{ key: "a", value: { not: "1" } }, false],
-  [{ key: "a", value: { lessThan: "10" } }, true],
-  [{ key: "a", value: { lessThan: "1" } }, false],
-  [{ key: "b", value: { greaterThan: Uint8Array.of(6, 255) } }, true],
-  [{ key: "b", value: { greaterThan: Uint8Array.of(7) } }, false],
-  [{ key: "a", value: { greaterThan: "0", lessThan: "2" } }, true],
-  [{ key: "a", value: { greaterThan: "0", lessThan: "2", not: "1" } }, false],
+  [{ key: "a", value: 2 }, false],
+  [{ key: "nine", value: 9 }, true],
+  [{ key: "nine", value: "sold out" }, false],
+  [{ key: "nine", value: { lessThan: 10 } }, true],
+  [{ key: "nine", value: { lessThan: 9 } }, false],
+  [{ key: "nine", value: { greaterThan: 19 } }, false],
+  [{ key: "nine", value: { greaterThan: -10, lessThan: 9.5 } }, true],
+  [{ key: "nine", value: { greaterThan: 8, lessThan: 10, not: 9 } }, false],
+  [{ key: "none", value: { lessThan: 1 } }, false],
+  [{ key: "flag", value: true }, true],
+  [{ key: "flag", value: null }, false],
+  [{ key: "flag", value: { not: false } }, true],
   [{ key: "b", revision: b }, true],
   [{ key: "b", revision: b - 1 }, false],
   [{ key: "none", revision: 0 }, true],
@@ -83,7 +89,7 @@ export const keys: Feature = {
       assert.ok(swapped);
       assert.not((await b.cas("k", { revision: 0 }, "2")).swapped);
       assert.not((await b.cas("k", { value: "2" }, "2")).swapped);
-      assert.ok((await b.cas("k", { revision }, "5")).swapped);
+      assert.ok((await b.cas("k", { revision }, 5)).swapped);
       const sums = await Promise.all([a, b, a, b].map((client) => client.increment("k", 10)));
       assert.equal(sums.map(({ value }) => value).toSorted(), [15, 25, 35, 45]);
       assert.is((await a.append("text", "a")).bytes, 1);
@@ -92,7 +98,7 @@ export const keys: Feature = {
       assert.is(await codeOf(a.increment("text")), "NOT_A_NUMBER");
       assert.is(await codeOf(a.append("text", Uint8Array.of(1))), "WRONG_TYPE");
       assert.is(await codeOf(a.put("k", "x".repeat(2 ** 20 + 1))), "TOO_LARGE");
-      assert.is(await codeOf(a.put("k", 5 as unknown as string)), "INVALID_ARGUMENT");
+      assert.is(await codeOf(a.put("k", undefined)), "INVALID_ARGUMENT");
       assert.is(await codeOf(a.put("k", "", { signal: AbortSignal.abort() })), "ABORTED");
     });
   },
@@ -104,6 +110,7 @@ export const transactions: Feature = {
     test("a transaction succeeds only if all fields of all comparisons hold", async ([client]) => {
       const a = await client.put("a", "1");
       const b = await client.put("b", Uint8Array.of(7));
+      await Promise.all([client.put("nine", 9), client.put("flag", true)]);
       for (const [comparison, expected] of comparisons(a.revision, b.revision)) {
         const { succeeded } = await client.transaction({ if: [comparison] });
         assert.is(succeeded, expected, JSON.stringify(comparison));
@@ -115,10 +122,26 @@ export const transactions: Feature = {
       assert.not((await both({ key: "a", value: "2" }, isB)).succeeded);
     });
 
+    test("a string that stands for a number, or a comparison with an object, is rejected", async ([client]) => {
+      await Promise.all([client.put("text", "9"), client.put("number", 9), client.put("user", { name: "ann" })]);
+      const compare = (key: string, value: unknown) => client.transaction({ if: [{ key, value } as Comparison] });
+      assert.is(await codeOf(client.increment("text")), "NOT_A_NUMBER");
+      assert.is(await codeOf(compare("text", { greaterThan: 19 })), "NOT_A_NUMBER");
+      assert.is(await codeOf(compare("number", { greaterThan: "19" })), "INVALID_ARGUMENT");
+      assert.is(await codeOf(compare("text", { not: 9 })), "WRONG_TYPE");
+      assert.is(await codeOf(client.cas("text", { value: 9 }, 8)), "WRONG_TYPE");
+      assert.is(await codeOf(client.cas("number", { value: "9" }, "8")), "WRONG_TYPE");
+      assert.is(await codeOf(client.append("number", "0")), "WRONG_TYPE");
+      assert.match(String(await compare("user", { name: "ann" }).catch(String)), /Compare its `revision`/);
+      assert.is(await codeOf(client.cas("user", { value: { name: "ann" } as never }, null)), "INVALID_ARGUMENT");
+      assert.ok((await client.cas("number", { value: 9 }, -0)).swapped);
+      assert.ok((await client.cas("number", { value: 0 }, 1)).swapped);
+    });
+
     test("a transaction changes all of its keys or none, and returns the results of its operations", async ([a, b]) => {
-      await a.put("stock", "1");
+      await a.put("stock", 1);
       const buy = {
-        if: [{ key: "stock", value: "1" }],
+        if: [{ key: "stock", value: 1 }],
         then: [{ increment: "stock", by: -1 }, { put: "sold", value: "ann" }, { get: "sold" }, { delete: "none" }],
         else: [{ get: "stock" }],
       } as const;
@@ -128,7 +151,7 @@ export const transactions: Feature = {
       assert.ok(sold?.succeeded === true && late?.succeeded === false);
       const [stock, , entry, deleted] = sold.results;
       assert.equal([stock.value, entry?.value, deleted.existed], [0, "ann", false]);
-      assert.is(late.results[0]?.value, "0");
+      assert.is(late.results[0]?.value, 0);
       await a.put("text", "no number");
       assert.is(
         await codeOf(a.transaction({ then: [{ put: "k", value: "v" }, { increment: "text" }] })),

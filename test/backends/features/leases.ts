@@ -10,7 +10,7 @@ export const leases: Feature = {
   addTests(test) {
     test("the end of a lease deletes the keys that were last put with it", async ([a, b], { killLeader }) => {
       const [lease, other] = [await a.lease({ ttlMs: 20_000 }), await a.lease({ ttlMs: 20_000 })];
-      for (const key of ["put", "kept", "moved"]) await a.put(key, "1", { lease });
+      for (const key of ["put", "kept", "moved"]) await a.put(key, 1, { lease });
       await a.cas("cas", { revision: 0 }, "1", { lease });
       await a.transaction({
         then: [

@@ -3,6 +3,7 @@
 import { deepStrictEqual } from "node:assert";
 import * as assert from "uvu/assert";
 import { type Client, defineActor, hasCode, Rejection } from "../../../src/index.ts";
+import { nextOf } from "../../features/clients.ts";
 import type { Feature } from "../feature.ts";
 
 const BYTES = { buffer: Buffer.from("a"), array: Uint8Array.of(1) };
@@ -164,7 +165,27 @@ export const values: Feature = {
       { setup: { actors: [holder] } },
     );
 
-    test("a key keeps the type of its bytes, except in etcd, and rejects other values", async ([client]) => {
+    test("each way to read a key returns the plain value that was written", async ([client]) => {
+      const likeMarksOfEtcd = [0, 1, 2, 3].map((mark) => Uint8Array.of(0xff, mark, 49));
+      const primitives = [9, -0, 0.1, 1e21, Number.NaN, 1n, true, null, "9", "\ud83d"];
+      const objects = [{ encoded: Uint8Array.of(1) }, ...ACCEPTED.filter((value) => value !== BYTES.buffer)];
+      for (const [i, value] of [...likeMarksOfEtcd, ...primitives, ...objects].entries()) {
+        const key = `k/${i}/value`;
+        const { revision } = await client.put(key, value);
+        const { results } = await client.transaction({ then: [{ put: key, value }, { get: key }] });
+        const changes = client.watch(key, { fromRevision: revision });
+        const read = [await client.get(key), ...(await client.list(key)).entries, results[1], await nextOf(changes)];
+        await changes.return?.();
+        deepStrictEqual(
+          read.map((item) => item && "value" in item && item.value),
+          [value, value, value, value],
+        );
+      }
+      for (const [value, message] of REJECTED)
+        assert.match(String(await client.put("k", value).catch(String)), message);
+    });
+
+    test("a key keeps the type of its bytes, except in etcd", async ([client]) => {
       const keepsBuffers = await hasNodes(client);
       for (const [key, value] of Object.entries(BYTES)) {
         const typed = (bytes: number[]) =>
@@ -178,8 +199,6 @@ export const values: Feature = {
         await client.append(key, Uint8Array.of(7));
         deepStrictEqual((await client.get(key))?.value, typed([...value, 7]));
       }
-      const error = await client.put("a", {} as never).catch((reason: unknown) => reason);
-      assert.match(String(error), /Use JSON.stringify for other values/);
     });
   },
 };

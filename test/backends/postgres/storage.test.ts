@@ -99,7 +99,7 @@ test.slow("a holder that is cut off from the database neither writes, nor renews
   proxy.reset();
   assert.is((await read)?.value, "next");
   await written;
-  assert.is((await next.client.get("writes"))?.value, "1");
+  assert.is((await next.client.get("writes"))?.value, 1);
   assert.not(old.isLeader);
 });
 

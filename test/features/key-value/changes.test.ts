@@ -10,10 +10,10 @@ import {
   type KeyValueCommand,
   type Operation,
   type TransactionCommand,
-  type Value,
 } from "../../../src/features/key-value/commands.ts";
 import { FEED_BOUNDS, KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { type Change, decodeChanges } from "../../../src/features/key-value/responses.ts";
+import type { Value } from "../../../src/features/key-value/values.ts";
 import type { FeedBounds } from "../../../src/machine/change-feed.ts";
 import { HISTORY_PIECE } from "../../../src/machine/pieces.ts";
 import type { ChangesPage } from "../../../src/transport/protocol/changes-page.ts";
@@ -66,15 +66,15 @@ class Store {
 
 test("the log has every change, with the new value of the key", () => {
   const store = new Store();
-  store.put("a", "1");
+  store.put("a", 1);
   store.do({ op: "increment", key: "a", by: 2 });
-  store.do({ op: "append", key: "a", value: "!", maxValueBytes: 100 });
-  store.do({ op: "cas", key: "a", expected: { value: "3!" }, value: Uint8Array.of(1, 2) });
+  store.do({ op: "cas", key: "a", expected: { value: 3 }, value: Uint8Array.of(1) });
+  store.do({ op: "append", key: "a", value: Uint8Array.of(2), maxValueBytes: 100 });
   store.delete("a");
   assert.equal(store.changes(""), [
-    { type: "put", key: "a", value: "1", revision: 1 },
-    { type: "put", key: "a", value: "3", revision: 2 },
-    { type: "put", key: "a", value: "3!", revision: 3 },
+    { type: "put", key: "a", value: 1, revision: 1 },
+    { type: "put", key: "a", value: 3, revision: 2 },
+    { type: "put", key: "a", value: Uint8Array.of(1), revision: 3 },
     { type: "put", key: "a", value: Uint8Array.of(1, 2), revision: 4 },
     { type: "delete", key: "a", revision: 5 },
   ]);
@@ -229,7 +229,7 @@ test("each change of a transaction has its own revision, and all but the last ha
   assert.equal(store.changes("", 2), [
     { type: "put", key: "a", value: "1", revision: 2 },
     { type: "delete", key: "a", revision: 3, more: true },
-    { type: "put", key: "n", value: "1", revision: 4, more: true },
+    { type: "put", key: "n", value: 1, revision: 4, more: true },
     { type: "put", key: "b", value: "!", revision: 5 },
     { type: "put", key: "b", value: "", revision: 6 },
   ]);

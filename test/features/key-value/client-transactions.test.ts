@@ -92,12 +92,14 @@ const INVALID: readonly (readonly [string, unknown])[] = [
   ["a comparison without a key", { if: [{ exists: true }] }],
   ["a comparison with an unknown field", { if: [{ key: "a", exists: true, valeu: "1" }] }],
   ["a comparison with an undefined value", { if: [{ key: "a", value: undefined, exists: true }] }],
-  ["a comparison with a number as the value", { if: [{ key: "a", value: 1 }] }],
+  ["a comparison with an object as the value", { if: [{ key: "a", value: { name: "ann" } }] }],
+  ["an order between strings", { if: [{ key: "a", value: { lessThan: "10" } }] }],
+  ["an order with NaN", { if: [{ key: "a", value: { lessThan: Number.NaN } }] }],
   ["a comparison with text as the revision", { if: [{ key: "a", revision: "1" }] }],
   ["a comparison with a negative revision", { if: [{ key: "a", revision: { lessThan: -1 } }] }],
   ["a comparison with a list of revisions", { if: [{ key: "a", revision: [1, 2] }] }],
   ["an unknown relation", { if: [{ key: "a", revision: { atMost: 1 } }] }],
-  ["a relation to undefined", { if: [{ key: "a", value: { lessThan: undefined } }] }],
+  ["a relation to undefined", { if: [{ key: "a", value: { not: undefined } }] }],
   ["an object without a relation", { if: [{ key: "a", value: {} }] }],
   ["exists that is not a boolean", { if: [{ key: "a", exists: 1 }] }],
   ["an operation that is not an object", { then: [7] }],
@@ -142,7 +144,7 @@ test("a transaction with a key, a value or a total size above the limit rejects 
     const puts = (...keys: readonly string[]): Transaction => ({ then: keys.map((put) => ({ put, value })) });
     for (const transaction of [
       { if: [{ key: "12345", exists: true }] },
-      { if: [{ key: "a", value: { lessThan: `${value}x` } }] },
+      { if: [{ key: "a", value: { not: `${value}x` } }] },
       { then: [{ get: "12345" }] },
       { else: [{ append: "a", value: `${value}x` }] },
       puts("a", "b"),
@@ -195,7 +197,7 @@ test("concurrent transactions that together read more than a message can hold al
       all.map(({ results }) => results[0]?.value),
       Array.from({ length: 30 }, (_, i) => i + 1),
     );
-    assert.ok(all.every(({ results }) => results[1]?.value.length === 1024 * 1024));
+    assert.ok(all.every(({ results }) => (results[1]?.value as string | undefined)?.length === 1024 * 1024));
   }));
 
 test("a batch whose responses are too large is sent again in smaller batches, and takes effect once", () =>

@@ -15,7 +15,6 @@ import {
   MAX_TRANSACTION_LENGTH,
   type Operation,
   type TransactionCommand,
-  type Value,
   valueBytes,
 } from "../../../src/features/key-value/commands.ts";
 import {
@@ -33,6 +32,7 @@ import {
   type OperationOutcome,
   type TransactionOutcome,
 } from "../../../src/features/key-value/responses.ts";
+import type { Value } from "../../../src/features/key-value/values.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import type { ChangesPage } from "../../../src/transport/protocol/changes-page.ts";
 import {
@@ -46,7 +46,12 @@ import { runs, suite } from "../../support/suite.ts";
 const test = suite("key-value: commands");
 
 const text = fc.string({ unit: "binary", maxLength: 12 });
-const value: fc.Arbitrary<Value> = fc.oneof(text, fc.uint8Array({ maxLength: 12 }));
+const value: fc.Arbitrary<Value> = fc.oneof(
+  text,
+  fc.uint8Array({ maxLength: 12 }),
+  fc.double({ noNaN: true, noDefaultInfinity: true }),
+  record({ encoded: fc.uint8Array({ maxLength: 12 }) }),
+);
 const integer = fc.maxSafeInteger().map((one) => (Object.is(one, -0) ? 0 : one));
 const expected = fc.oneof(record({ value }), record({ revision: fc.maxSafeNat() }));
 const command: fc.Arbitrary<KeyValueCommand> = fc.oneof(
@@ -87,7 +92,7 @@ const query: fc.Arbitrary<KeyValueQuery> = fc.oneof(
     limit: fc.nat(2 ** 32 - 1),
   }),
 );
-const page: fc.Arbitrary<KeyValuePage> = record({
+const page: fc.Arbitrary<KeyValuePage<Value>> = record({
   entries: fc.array(record({ key: text, value, revision: fc.maxSafeNat() }), { maxLength: 5 }),
   more: fc.boolean(),
   revision: fc.maxSafeNat(),
@@ -98,7 +103,7 @@ const change = fc
     record({ type: fc.constant("delete" as const), key: text, revision: fc.maxSafeNat() }),
   )
   .chain((one) => fc.constantFrom(one, { ...one, more: true as const }));
-const changesPage: fc.Arbitrary<ChangesPage<Change>> = fc.oneof(
+const changesPage: fc.Arbitrary<ChangesPage<Change<Value>>> = fc.oneof(
   record({
     type: fc.constant("changes" as const),
     changes: fc.array(change, { maxLength: 5 }),

@@ -11,7 +11,6 @@ import {
   MAX_TRANSACTION_BYTES,
   type Operation,
   type TransactionCommand,
-  type Value,
 } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import {
@@ -21,6 +20,7 @@ import {
   decodeTransactionOutcome,
   type KeyValueEntry,
 } from "../../../src/features/key-value/responses.ts";
+import type { Value } from "../../../src/features/key-value/values.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { TransactionModel } from "./transaction-model.ts";
@@ -119,7 +119,7 @@ test("an operation has the same result as the command with its name, and its own
   );
   assert.equal(store.entries(), [
     { key: "a", value: "1", revision: 2 },
-    { key: "n", value: "5", revision: 4 },
+    { key: "n", value: 5, revision: 4 },
     { key: "t", value: "ü", revision: 5 },
   ]);
 });
@@ -168,23 +168,29 @@ test("revisions are compared as numbers, and a missing key has revision 0", () =
   assert.not(store.holds({ key: "none", relation: "not", revision: 0 }));
 });
 
-/** Text in order, and bytes in order. */
-const ORDERED: readonly (readonly Value[])[] = [
-  ["", "10", "9", "a", "aa", "b", "\u{1f600}", "\uffff"],
-  [bytes(), bytes(1), bytes(1, 0), bytes(1, 2), bytes(2), bytes(255)],
-];
+const RELATIONS = ["equal", "not", "less", "greater"] as const;
 
-test("text is ordered like keys, bytes are ordered byte by byte, and text and bytes are only unequal", () => {
-  const all = ORDERED.flat();
-  for (const value of all) {
+test("numbers are ordered by their size", () => {
+  const numbers = [-10, -9, 0, 0.5, 9, 10, 1e21];
+  for (const value of numbers) {
     const store = new Store();
     store.put("k", value);
-    for (const other of all) {
-      const list = ORDERED.find((one) => one.includes(value) && one.includes(other));
-      const difference = list === undefined ? Number.NaN : list.indexOf(value) - list.indexOf(other);
-      const relations = ["equal", "not", "less", "greater"] as const;
-      const found = relations.map((relation) => store.holds({ key: "k", relation, value: other }));
-      assert.equal(found, [difference === 0, difference !== 0, difference < 0, difference > 0], `${value} ${other}`);
+    for (const other of numbers) {
+      const found = RELATIONS.map((relation) => store.holds({ key: "k", relation, value: other }));
+      assert.equal(found, [value === other, value !== other, value < other, value > other], `${value} ${other}`);
+    }
+  }
+});
+
+test("values other than numbers are only equal or unequal", () => {
+  const values: Value[] = ["", "a", "\x01", bytes(), bytes(1), { encoded: bytes(1) }, { encoded: bytes(2) }];
+  for (const value of values) {
+    const store = new Store();
+    store.put("k", value);
+    for (const other of [...values, 1]) {
+      assert.is(store.holds({ key: "k", relation: "equal", value: other }), value === other);
+      assert.is(store.holds({ key: "k", relation: "not", value: other }), value !== other);
+      assert.is(store.do({ compare: [{ key: "k", relation: "less", value: other }] }), "NOT_A_NUMBER");
     }
   }
 });
@@ -255,11 +261,11 @@ test("bytes that a transaction stores do not share memory with the command", () 
 
 const key = fc.constantFrom("a", "b", "ab", "n");
 const value: fc.Arbitrary<Value> = fc.oneof(
-  fc.constantFrom("7", "x", ""),
+  fc.constantFrom<Value>(7, -1, "7", "x", ""),
   fc.string({ maxLength: 3 }),
   fc.uint8Array({ maxLength: 2 }),
 );
-const relation = fc.constantFrom("equal" as const, "not" as const, "less" as const, "greater" as const);
+const relation = fc.constantFrom(...RELATIONS);
 const condition: fc.Arbitrary<Condition> = fc.oneof(
   fc.record({ key, relation, value }),
   fc.record({ key, relation, revision: fc.nat(12) }),

@@ -12,7 +12,6 @@ import {
   type KeyValueQuery,
   MAX_DELETED_KEYS,
   MAX_LIST_LIMIT,
-  type Value,
 } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import {
@@ -21,6 +20,7 @@ import {
   type KeyValueEntry,
   type KeyValuePage,
 } from "../../../src/features/key-value/responses.ts";
+import type { Value } from "../../../src/features/key-value/values.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { cpuMs } from "../../support/cpu-time.ts";
 import { fromDisk } from "../../support/pieces.ts";
@@ -159,19 +159,19 @@ test("cas by revision swaps only a key with this revision, and 0 is the revision
   assert.equal(store.cas("k", { revision: 0 }, "c"), { swapped: true, revision: 5 });
 });
 
-test("increment starts at 0, accepts negative numbers, and stores the sum as text", () => {
+test("increment starts at 0, accepts negative numbers, and stores the sum as a number", () => {
   const store = new Store();
   assert.equal(store.increment("n", 5), { value: 5, revision: 1 });
   assert.equal(store.increment("n", -7), { value: -2, revision: 2 });
   assert.equal(store.increment("n", 2), { value: 0, revision: 3 });
-  assert.is(store.get("n")?.value, "0");
-  store.put("n", "-0041");
+  assert.is(store.get("n")?.value, 0);
+  store.put("n", -41);
   assert.equal(store.increment("n", -1), { value: -42, revision: 5 });
 });
 
 test("increment of a value that is not an integer changes nothing", () => {
   const store = new Store();
-  for (const value of ["", "x", "1.5", "1e3", " 1", "1 ", "+1", "0x1", "--1", "NaN", bytes(49)]) {
+  for (const value of ["", "1", 1.5, 2 ** 53, bytes(49), { encoded: bytes(129) }]) {
     store.put("n", value);
     assert.is(store.increment("n", 1), "NOT_A_NUMBER", JSON.stringify(value));
     assert.equal(store.get("n")?.value, value);

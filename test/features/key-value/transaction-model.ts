@@ -1,17 +1,27 @@
 /** A simple model of the key-value store: each transaction changes a copy, which replaces the state if it succeeds. */
 
-import type { Condition, TransactionCommand, Value } from "../../../src/features/key-value/commands.ts";
+import { isDeepStrictEqual } from "node:util";
+import type { Condition, TransactionCommand } from "../../../src/features/key-value/commands.ts";
 import type { Change, KeyValueEntry, OperationOutcome } from "../../../src/features/key-value/responses.ts";
+import type { Value } from "../../../src/features/key-value/values.ts";
 
 export class TransactionModel {
-  #entries = new Map<string, KeyValueEntry>();
-  changes: Change[] = [];
+  #entries = new Map<string, KeyValueEntry<Value>>();
+  changes: Change<Value>[] = [];
 
-  entries(): KeyValueEntry[] {
+  entries(): KeyValueEntry<Value>[] {
     return [...this.#entries.values()].sort((a, b) => (a.key < b.key ? -1 : 1));
   }
 
   do({ compare, success, failure, maxValueBytes }: TransactionCommand): unknown {
+    for (const condition of compare) {
+      const stored = this.#entries.get(condition.key)?.value;
+      if (stored === undefined || !("value" in condition)) continue;
+      const isOrdering = condition.relation === "less" || condition.relation === "greater";
+      if (isOrdering && typeof stored !== "number") return "NOT_A_NUMBER";
+      const types = [typeof stored, typeof condition.value].sort().join();
+      if (!isOrdering && types === "number,string" && `${stored}` === `${condition.value}`) return "WRONG_TYPE";
+    }
     const succeeded = compare.every((condition) => this.#holds(condition));
     const [entries, changes] = [new Map(this.#entries), [...this.changes]];
     const results: OperationOutcome[] = [];
@@ -37,16 +47,16 @@ export class TransactionModel {
         if (value !== undefined) change({ type: "delete", key });
         results.push({ existed: value !== undefined, revision: changes.length });
       } else if (op === "increment") {
-        if (value !== undefined && !(typeof value === "string" && /^-?[0-9]+$/.test(value))) return "NOT_A_NUMBER";
+        if (value !== undefined && typeof value !== "number") return "NOT_A_NUMBER";
         const sum = Number(value ?? 0) + operation.by;
-        results.push({ value: sum, revision: change({ type: "put", key, value: `${sum}` }) });
+        results.push({ value: sum, revision: change({ type: "put", key, value: sum }) });
       } else {
         const present = value ?? (typeof operation.value === "string" ? "" : new Uint8Array(0));
-        if (typeof present !== typeof operation.value) return "WRONG_TYPE";
+        if (typeof present === "number" || typeof present !== typeof operation.value) return "WRONG_TYPE";
         const joined =
           typeof present === "string"
             ? `${present}${operation.value}`
-            : Uint8Array.of(...present, ...(operation.value as Uint8Array));
+            : Uint8Array.of(...(present as Uint8Array), ...(operation.value as Uint8Array));
         const size = Buffer.from(joined as string).byteLength;
         if (size > maxValueBytes) return "TOO_LARGE";
         results.push({ bytes: size, revision: change({ type: "put", key, value: joined }) });
@@ -64,7 +74,7 @@ export class TransactionModel {
     if ("revision" in condition) return signs.includes(Math.sign((entry?.revision ?? 0) - condition.revision));
     if (entry === undefined) return false;
     const [a, b] = [entry.value, condition.value];
-    if (typeof a !== typeof b) return condition.relation === "not";
-    return signs.includes(typeof a === "string" ? Number(a > b) - Number(a < b) : Buffer.compare(a, b as Uint8Array));
+    if (typeof a === "number" && typeof b === "number") return signs.includes(Math.sign(a - b));
+    return condition.relation === (isDeepStrictEqual(a, b) ? "equal" : "not");
   }
 }

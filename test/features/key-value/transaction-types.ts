@@ -9,7 +9,7 @@ export async function check(): Promise<void> {
     if: [
       { key: "a", value: "1" },
       { key: "b", revision: { lessThan: 17, not: 3 }, exists: true },
-      { key: "c", value: { greaterThan: Uint8Array.of(1) } },
+      { key: "c", value: { greaterThan: 1 } },
     ],
     then: [
       { put: "a", value: "2" },

@@ -11,7 +11,8 @@ import { type Scripts, times } from "./scripted-log.ts";
 
 const SPACES = ["", ...BUILT_IN_MACHINES.flatMap((machine) => ("commands" in machine ? [] : machine.name))];
 const KEYS = [`${prefixOf("a")}1`, `${prefixOf("a")}2`, "b/é"];
-const VALUES = ["1", "1", "-5", `${Number.MAX_SAFE_INTEGER}`, "text €", Uint8Array.of(1, 2), Buffer.from("1")];
+const NUMBERS = [1, 1, -5, 0.5, Number.MAX_SAFE_INTEGER];
+const VALUES = [...NUMBERS, "1", "text €", Uint8Array.of(1, 2), Buffer.from("1"), { encoded: encodeValue({ a: 1 }) }];
 
 const withLease = (call: Uint8Array): Uint8Array => encodeLeaseCommand({ type: "call", id: "a", handle: 1, call });
 
@@ -21,7 +22,7 @@ export const KEY_SCRIPTS: Scripts = {
     const put = { op: "put", key: "k", value: "1", expiry: 100 } as const;
     const commands: Command[] = [
       { ...put, op: "cas", expected: { value: "1" } },
-      { op: "increment", key: "k", by: 2 },
+      { op: "increment", key: "n", by: 2 },
       { op: "append", key: "k", value: "2", maxValueBytes: 2 },
       { op: "delete", key: "k" },
       { op: "deletePrefix", prefix: "k" },

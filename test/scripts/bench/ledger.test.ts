@@ -139,7 +139,7 @@ class LossyStore {
     this.#lostRevision = lostRevision;
   }
 
-  async put(key: string, value: string | Uint8Array): Promise<{ revision: number }> {
+  async put(key: string, value: unknown): Promise<{ revision: number }> {
     const revision = ++this.#revision;
     if (revision !== this.#lostRevision) this.#entries.set(key, { key, value: String(value), revision });
     return { revision };
@@ -147,7 +147,7 @@ class LossyStore {
 
   async list(_prefix: string, { limit = 0, after = "" }: { readonly limit?: number; readonly after?: string } = {}) {
     const found = [...this.#entries.values()].sort((a, b) => (a.key < b.key ? -1 : 1)).filter(({ key }) => key > after);
-    return { entries: found.slice(0, limit), more: found.length > limit, revision: this.#revision };
+    return { entries: found.slice(0, limit) as never[], more: found.length > limit, revision: this.#revision };
   }
 }
 

@@ -95,7 +95,7 @@ test.virtual.slow("no token, revision or term is used again, whichever backups a
     const useNumbers = async (): Promise<void> => {
       const ticket = await client.machine(tickets).next();
       await using lock = await client.lock("invoice");
-      const numbers = [ticket, lock.fencingToken, (await client.put("n", "1")).revision, client.leader?.term ?? 0];
+      const numbers = [ticket, lock.fencingToken, (await client.put("n", 1)).revision, client.leader?.term ?? 0];
       assert.ok(
         numbers.every((number, i) => Number.isSafeInteger(number) && number > (last[i] ?? 0)),
         `${numbers} after ${last}`,

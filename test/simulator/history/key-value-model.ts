@@ -4,7 +4,8 @@
  */
 
 import type { Comparison, TransactionOperation } from "../../../src/client.ts";
-import type { Expected, Value } from "../../../src/features/key-value/commands.ts";
+import type { Expected } from "../../../src/features/key-value/commands.ts";
+import type { Comparable } from "../../../src/features/key-value/transactions.ts";
 import {
   areEqual,
   concat,
@@ -12,7 +13,6 @@ import {
   EMPTY_STORE,
   getRevisions,
   getValue,
-  isLess,
   restrictRevision,
   type StoreState,
   setStoreRevision,
@@ -20,6 +20,7 @@ import {
   toBytes,
   toNumber,
   toText,
+  type Value,
 } from "./key-value-state.ts";
 import type { Model } from "./linearizability.ts";
 import type { RevisionSpan } from "./order.ts";
@@ -30,12 +31,12 @@ type KeyOperation =
   | { readonly op: "put"; readonly key: string; readonly value: Value }
   | { readonly op: "delete"; readonly key: string }
   | { readonly op: "increment"; readonly key: string; readonly by: number }
-  | { readonly op: "append"; readonly key: string; readonly value: Value };
+  | { readonly op: "append"; readonly key: string; readonly value: string | Uint8Array };
 
 /** An operation of a client on the key-value store: the method and its arguments. */
 export type KeyValueOperation =
   | KeyOperation
-  | { readonly op: "cas"; readonly key: string; readonly expected: Expected; readonly value: Value }
+  | { readonly op: "cas"; readonly key: string; readonly expected: Expected<Comparable>; readonly value: Value }
   | {
       readonly op: "transaction";
       readonly if?: readonly Comparison[];
@@ -49,7 +50,7 @@ type TransactionCall = Extract<KeyValueOperation, { readonly op: "transaction" }
 export type KeyValueResult = (ResultFields & { readonly revision: number }) | null;
 
 interface ResultFields {
-  readonly value?: Value | number;
+  readonly value?: unknown;
   readonly existed?: boolean;
   readonly swapped?: boolean;
   readonly bytes?: number;
@@ -125,7 +126,7 @@ const getOperations = (transaction: TransactionCall, succeeded: boolean): KeyOpe
 
 function toKeyOperation(operation: TransactionOperation): KeyOperation {
   if (operation.get !== undefined) return { op: "get", key: operation.get };
-  if (operation.put !== undefined) return { op: "put", key: operation.put, value: operation.value };
+  if (operation.put !== undefined) return { op: "put", key: operation.put, value: operation.value as Value };
   if (operation.delete !== undefined) return { op: "delete", key: operation.delete };
   if (operation.append !== undefined) return { op: "append", key: operation.append, value: operation.value };
   return { op: "increment", key: operation.increment, by: operation.by ?? 1 };
@@ -172,14 +173,16 @@ function compare(
   return { succeeding, failing };
 }
 
-function matchesValue(value: Value | null, expected: NonNullable<Comparison["value"]>): boolean {
+function matchesValue(value: Value | null, expected: Comparison["value"]): boolean {
   if (value === null) return false;
-  if (typeof expected === "string" || expected instanceof Uint8Array) return areEqual(value, expected);
+  if (typeof expected !== "object" || expected === null || expected instanceof Uint8Array) {
+    return areEqual(value, expected);
+  }
   const { not, lessThan, greaterThan } = expected;
   return (
     (not === undefined || !areEqual(value, not)) &&
-    (lessThan === undefined || isLess(value, lessThan)) &&
-    (greaterThan === undefined || isLess(greaterThan, value))
+    (lessThan === undefined || (typeof value === "number" && value < lessThan)) &&
+    (greaterThan === undefined || (typeof value === "number" && value > greaterThan))
   );
 }
 
@@ -287,7 +290,7 @@ function getEffect(state: StoreState, operation: KeyOperation): Effect | null {
       return { isChange: value !== null, value: null, expected: { existed: value !== null } };
     case "increment": {
       const sum = toNumber(value) + operation.by;
-      return Number.isSafeInteger(sum) ? { isChange: true, value: String(sum), expected: { value: sum } } : null;
+      return Number.isSafeInteger(sum) ? { isChange: true, value: sum, expected: { value: sum } } : null;
     }
     case "append": {
       const joined = concat(value, operation.value);

@@ -3,7 +3,8 @@
  * of keys that are checked separately. So the model knows only a range for a revision, until a result shows its value.
  */
 
-import type { Value } from "../../../src/features/key-value/commands.ts";
+/** The kinds of values that the model knows. */
+export type Value = string | number | Uint8Array | { readonly number: number };
 
 interface KeyState {
   readonly value: Value;
@@ -77,37 +78,25 @@ export function describeStore({ keys, minRevision: minStoreRevision }: StoreStat
   return [...parts, `the revision of the store is at least ${minStoreRevision}`].join(", ");
 }
 
-export function areEqual(a: Value | number | undefined, b: Value | number | undefined): boolean {
-  if (!(a instanceof Uint8Array && b instanceof Uint8Array)) return a === b;
-  return a.length === b.length && a.every((byte, i) => byte === b[i]);
-}
-
-/** Compares two strings, or two byte arrays. A string is neither less nor greater than bytes. */
-export function isLess(a: Value, b: Value): boolean {
-  if (typeof a === "string" && typeof b === "string") return a < b;
-  if (typeof a === "string" || typeof b === "string") return false;
-  const difference = a.findIndex((byte, i) => byte !== b[i]);
-  if (difference === -1) return a.length < b.length;
-  return difference < b.length && (a[difference] ?? 0) < (b[difference] ?? 0);
-}
+export const areEqual = (a: unknown, b: unknown): boolean =>
+  a === b || (typeof a === "object" && typeof b === "object" && toText(a) === toText(b));
 
 /** Converts a value to a number. Returns 0 for a missing key, and NaN if the value is not a safe integer. */
 export function toNumber(value: Value | null): number {
   if (value === null) return 0;
-  const number = typeof value === "string" && /^-?\d+$/.test(value) ? Number(value) : Number.NaN;
-  return Number.isSafeInteger(number) ? number : Number.NaN;
+  return Number.isSafeInteger(value) ? Number(value) : Number.NaN;
 }
 
-/** Appends a suffix to a value. Returns null if one is a text and the other is bytes, because they can't be joined. */
-export function concat(value: Value | null, suffix: Value): Value | null {
+/** Appends a suffix to a value. Returns null unless both are strings, or both are bytes. */
+export function concat(value: Value | null, suffix: string | Uint8Array): string | Uint8Array | null {
   if (value === null) return suffix;
   if (typeof value === "string" && typeof suffix === "string") return value + suffix;
-  if (typeof value === "string" || typeof suffix === "string") return null;
-  return Uint8Array.of(...value, ...suffix);
+  return value instanceof Uint8Array && suffix instanceof Uint8Array ? Uint8Array.of(...value, ...suffix) : null;
 }
 
 const encoder = new TextEncoder();
-export const toBytes = (value: Value): Uint8Array => (typeof value === "string" ? encoder.encode(value) : value);
+export const toBytes = (value: string | Uint8Array): Uint8Array =>
+  typeof value === "string" ? encoder.encode(value) : value;
 
 /** Returns JSON in which bytes differ from text. */
 export const toText = (value: unknown): string =>

@@ -8,11 +8,13 @@ import type {
   TransactionOperation,
   TransactionResult,
 } from "../../../src/client.ts";
-import type { Expected, Value } from "../../../src/features/key-value/commands.ts";
+import type { Expected } from "../../../src/features/key-value/commands.ts";
 import type { KeyValueResults } from "../../../src/features/key-value/responses.ts";
+import type { Comparable } from "../../../src/features/key-value/transactions.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import type { History } from "./history.ts";
 import type { KeyValueOperation, KeyValueResult } from "./key-value-model.ts";
+import type { Value } from "./key-value-state.ts";
 
 /** A failed command can have taken effect only if its error is `UNKNOWN_OUTCOME` or `MACHINE_FAILED`. */
 const hasNoEffect = (error: unknown): boolean =>
@@ -48,7 +50,12 @@ export class RecordedClient {
     return this.#record({ op: "delete", key }, () => this.#client.delete(key, options));
   }
 
-  cas(key: string, expected: Expected, value: Value, options: CallOptions = {}): Promise<KeyValueResults["cas"]> {
+  cas(
+    key: string,
+    expected: Expected<Comparable>,
+    value: Value,
+    options: CallOptions = {},
+  ): Promise<KeyValueResults["cas"]> {
     return this.#record({ op: "cas", key, expected, value }, () => this.#client.cas(key, expected, value, options));
   }
 
@@ -56,7 +63,7 @@ export class RecordedClient {
     return this.#record({ op: "increment", key, by }, () => this.#client.increment(key, by, options));
   }
 
-  append(key: string, value: Value, options: CallOptions = {}): Promise<KeyValueResults["append"]> {
+  append(key: string, value: string | Uint8Array, options: CallOptions = {}): Promise<KeyValueResults["append"]> {
     return this.#record({ op: "append", key, value }, () => this.#client.append(key, value, options));
   }
 

@@ -36,10 +36,10 @@ const CHANGES = [
   { type: "put", key: "a", value: "1", revision: 1 },
   { type: "put", key: "b", value: "1", revision: 2 },
   { type: "put", key: "a", value: "12", revision: 3 },
-  { type: "put", key: "n", value: "3", revision: 4 },
+  { type: "put", key: "n", value: 3, revision: 4 },
   { type: "delete", key: "b", revision: 5 },
   { type: "put", key: "a", value: "3", revision: 6 },
-  { type: "put", key: "b", value: "1", revision: 7 },
+  { type: "put", key: "b", value: 1, revision: 7 },
 ] as const satisfies readonly Change[];
 const [change1, change2, change3, change4, change5, change6, change7] = CHANGES;
 
@@ -192,7 +192,7 @@ const TRANSACTION_CHANGES = [
   { type: "put", key: "a", value: "1", revision: 1 },
   { type: "put", key: "b", value: "2", revision: 2, more: true },
   { type: "put", key: "a", value: "13", revision: 3, more: true },
-  { type: "put", key: "n", value: "4", revision: 4 },
+  { type: "put", key: "n", value: 4, revision: 4 },
   { type: "put", key: "c", value: "2", revision: 5 },
 ] as const satisfies readonly Change[];
 const [before, inTransaction1, inTransaction2, inTransaction3, after] = TRANSACTION_CHANGES;

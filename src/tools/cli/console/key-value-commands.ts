@@ -1,6 +1,7 @@
 /** Commands that read and write the key-value store. */
 
 import type { Change, Client, KeyValueEntry, ReadOptions } from "../../../client.ts";
+import type { Comparable } from "../../../features/key-value/transactions.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { hasCode, invalidArgument } from "../../../platform/errors.ts";
 import {
@@ -11,7 +12,8 @@ import {
   nodeOption,
   parseInteger,
 } from "./command.ts";
-import { colours, jsonEntry, revisionText, table, valueText } from "./text.ts";
+import { toJson } from "./listing.ts";
+import { colours, parseValue, revisionText, table, valueText } from "./text.ts";
 import { txn } from "./transaction.ts";
 
 const READ_OPTIONS = { "--stale": null, "--lease": null, ...NODE_OPTION };
@@ -33,13 +35,13 @@ const put: ConsoleCommand = {
   name: "put",
   aliases: ["set"],
   usage: "put KEY VALUE [--ttl-ms N]",
-  help: "write a key; with --ttl-ms, it is deleted after N milliseconds",
+  help: "write JSON or text to a key; with --ttl-ms, it is deleted after N milliseconds",
   words: [2, 2],
   options: { "--ttl-ms": "a number" },
   run: async ({ words: [key = "", value = ""], options }, { client, signal, print }) => {
     const ttl = options.get("--ttl-ms");
     const expiry = ttl === undefined ? {} : { ttlMs: parseInteger(ttl, "--ttl-ms") };
-    const result = await client.put(key, value, { ...expiry, signal });
+    const result = await client.put(key, parseValue(value), { ...expiry, signal });
     print(`ok, ${revisionText(result.revision)}`);
     return result;
   },
@@ -54,7 +56,7 @@ const get: ConsoleCommand = {
   run: async (args, context) => {
     const entry = await context.client.get(args.words[0] ?? "", await readOptions(args, context));
     context.print(entry === null ? colours.dim(NO_SUCH_KEY) : valueText(entry.value));
-    return entry === null ? null : jsonEntry(entry);
+    return toJson(entry);
   },
 };
 
@@ -96,7 +98,7 @@ const list: ConsoleCommand = {
     ]);
     print(rows.length === 0 ? colours.dim("(no keys)") : table([["key", "revision", "value"], ...rows]));
     if (page.more) print(colours.dim("(there are more)"));
-    return { ...page, entries: page.entries.map(jsonEntry) };
+    return toJson(page);
   },
 };
 
@@ -112,7 +114,7 @@ const watch: ConsoleCommand = {
     try {
       for await (const change of client.watch(prefix, { signal: watchSignal, ...fromRevision })) {
         print(changeText(change));
-        emit?.(change.type === "put" ? jsonEntry(change) : change);
+        emit?.(toJson(change));
       }
     } catch (error) {
       if (!hasCode(error, "ABORTED")) throw error;
@@ -140,8 +142,8 @@ const cas: ConsoleCommand = {
     const [key = "", second = "", third = ""] = words;
     const result =
       revision === undefined
-        ? await client.cas(key, { value: second }, third, { signal })
-        : await client.cas(key, { revision: parseInteger(revision, "--revision") }, second, { signal });
+        ? await client.cas(key, { value: parseValue(second) as Comparable }, parseValue(third), { signal })
+        : await client.cas(key, { revision: parseInteger(revision, "--revision") }, parseValue(second), { signal });
     print(
       result.swapped ? `ok, ${revisionText(result.revision)}` : `not written: ${await conflict(client, key, signal)}`,
     );

@@ -47,7 +47,7 @@ function linesOf({ text, isBad, hasLines, branch = "" }: Cell): string[] {
 const MAX_JSON_DEPTH = 500;
 
 /** Converts the values that JSON lacks, such as those in the data of a job. */
-function toJson(value: unknown, depth = 0): unknown {
+export function toJson(value: unknown, depth = 0): unknown {
   if (depth > MAX_JSON_DEPTH) return "…";
   if (typeof value === "bigint") return String(value);
   if (typeof value !== "object" || value === null || value instanceof Date) return value;

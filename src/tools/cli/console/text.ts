@@ -1,11 +1,11 @@
 /** Terminal output: colours, escaping, tables, and how values, sizes and errors are shown. */
 
 import * as path from "node:path";
-import { stripVTControlCharacters } from "node:util";
+import { inspect, stripVTControlCharacters } from "node:util";
 import { Chalk, type ChalkInstance, default as chalk, chalkStderr } from "chalk";
-import type { LeaderInfo, Value } from "../../../client.ts";
+import type { LeaderInfo } from "../../../client.ts";
 import { escapeControls, onOneLine } from "../../../platform/codec/escape.ts";
-import { messageOf } from "../../../platform/errors.ts";
+import { invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { mayHaveSecret, REDACTED } from "../../../platform/security/redact.ts";
 
 // Chalk respects FORCE_COLOR, but not NO_COLOR (https://no-color.org).
@@ -57,11 +57,13 @@ const widthOf = (text: string): number => stripVTControlCharacters(text).length;
 export const describeMissingPayloads = (count: number): string =>
   `It lacks ${count} damaged ${count === 1 ? "payload" : "payloads"} of jobs. A job fails if no node has its data.`;
 
+const ON_ONE_LINE = { depth: 8, breakLength: Number.POSITIVE_INFINITY, compact: true };
 const utf8 = new TextDecoder("utf-8", { fatal: true });
 
-/** A value of the key-value store as text, or its length if it is not text. */
-export function valueText(value: Value): string {
-  if (typeof value === "string") return escapeControls(value);
+/** Formats the value of a key. Quotes a string such as "10", to tell it from the number. Bytes are shown as text if they can be. */
+export function valueText(value: unknown): string {
+  if (typeof value === "string") return escapeControls(parseJson(value) === undefined ? value : JSON.stringify(value));
+  if (!(value instanceof Uint8Array)) return escapeControls(inspect(value, ON_ONE_LINE));
   try {
     return escapeControls(utf8.decode(value));
   } catch {
@@ -69,11 +71,25 @@ export function valueText(value: Value): string {
   }
 }
 
-/** An entry for JSON output. Binary values become `{ base64 }`. */
-export const jsonEntry = <Entry extends { readonly value: Value }>(entry: Entry): unknown =>
-  typeof entry.value === "string"
-    ? entry
-    : { ...entry, value: { base64: Buffer.from(entry.value).toString("base64") } };
+/** Parses the value of a key as JSON, or else as a string. A number that would lose digits, such as 1.10, is a string. */
+export function parseValue(word: string): unknown {
+  const value = parseJson(word);
+  if (value === undefined && /^(\{.*\}|\[.*\])$/s.test(word)) {
+    throw invalidArgument(
+      `The value is not valid JSON. Put JSON in single quotes, as in '{"name":"ann"}' or '"[text]"'.`,
+    );
+  }
+  return value === undefined || (typeof value === "number" && `${value}` !== word) ? word : value;
+}
+
+/** Returns undefined if the text is not JSON. */
+function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return undefined;
+  }
+}
 
 export const revisionText = (revision: number): string => colours.dim(`revision ${revision}`);
 

@@ -6,7 +6,8 @@ import { onOneLine } from "../../../platform/codec/escape.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";
 import { type ConsoleCommand, parseInteger } from "./command.ts";
-import { colours, jsonEntry, revisionText, valueText } from "./text.ts";
+import { toJson } from "./listing.ts";
+import { colours, parseValue, revisionText, valueText } from "./text.ts";
 
 const USAGE = "txn [if COMPARISON...] then OPERATION [; ...] [else OPERATION [; ...]]";
 const COMPARISONS = "KEY=VALUE, !=, < or > for values, and KEY@N, @!=N, @<N or @>N for revisions";
@@ -24,7 +25,7 @@ export const txn: ConsoleCommand = {
     const operations = succeeded ? transaction.then : transaction.else;
     const lines = operations.map((operation, i) => resultText(operation, results[i] ?? null));
     print([`${succeeded ? "then" : "else"} ${revisionText(revision)}`, ...lines].join("\n"));
-    return { succeeded, results: results.map(jsonResult), revision };
+    return { succeeded, results: toJson(results), revision };
   },
 };
 
@@ -55,12 +56,12 @@ function parseComparison(word: string): Comparison {
   const match = /^(?<key>.+?)(?:@(?<by>=|!=|<|>)?(?<revision>\d+)|(?<relation>=|!=|<|>)(?<value>.*))$/s.exec(word);
   const { key = "", by, revision, relation, value = "" } = match?.groups ?? {};
   if (match === null) throw invalidArgument(`"${word}" is not a comparison. Use ${COMPARISONS}.`);
-  return revision === undefined
-    ? { key, value: operand(relation, value) }
-    : { key, revision: operand(by, parseInteger(revision, "A revision")) };
+  if (revision !== undefined) return { key, revision: operand(by, parseInteger(revision, "A revision")) };
+  // The cast is safe, because the client rejects a value that does not fit the relation.
+  return { key, value: operand(relation, parseValue(value) as number) };
 }
 
-function operand<T>(relation: string | undefined, value: T) {
+function operand(relation: string | undefined, value: number) {
   if (relation === "!=") return { not: value };
   if (relation === "<") return { lessThan: value };
   return relation === ">" ? { greaterThan: value } : value;
@@ -102,7 +103,7 @@ function takeOperation(words: string[]): TransactionOperation {
   }
   if (value === undefined) throw invalidArgument(`An operation is ${OPERATIONS}.`);
   remove(3);
-  return name === "put" ? { put: key, value } : { append: key, value };
+  return name === "put" ? { put: key, value: parseValue(value) } : { append: key, value };
 }
 
 type Result = OperationResult<TransactionOperation>;
@@ -119,5 +120,3 @@ function resultText(operation: TransactionOperation, result: Result): string {
   if ("value" in result) return `incr ${key} ${result.value} ${revisionText(result.revision)}`;
   return `put ${key} ${revisionText(result.revision)}`;
 }
-
-const jsonResult = (result: Result): unknown => (result !== null && "key" in result ? jsonEntry(result) : result);

@@ -6,6 +6,7 @@
 import * as path from "node:path";
 import type { NodeReport } from "../../../client.ts";
 import { decodeCommand } from "../../../features/key-value/commands.ts";
+import { decodeKeyValue } from "../../../features/key-value/values.ts";
 import type { ProcessState } from "../../../live-page/protocol.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { shorten } from "../../../platform/errors.ts";
@@ -166,5 +167,6 @@ function commandText(bytes: Uint8Array): string {
   const { machine, name, keys } = describeCall(bytes);
   if (machine !== "") return `${machine}.${name}`;
   const command = decodeCommand(bytes);
-  return [name, ...keys, ...("value" in command ? [textOf(command.value)] : [])].join(" ");
+  const values = "value" in command ? [textOf(decodeKeyValue(command.key, command.value))] : [];
+  return [name, ...keys, ...values].join(" ");
 }

@@ -122,7 +122,9 @@ test("an increment returns the sum, and an append the length in bytes", () => {
     { op: "append", key, value },
     { bytes, revision },
   ];
-  accepts(increment(5, 5, 1), increment(-7, -2, 2), get("-2", 2), append("0", 3, 3), increment(0, -20, 4));
+  accepts(increment(5, 5, 1), increment(-7, -2, 2), increment(0, -2, 3));
+  rejects(increment(5, 5, 1), get("5", 1));
+  rejects(increment(5, 5, 1), append("0", 2, 2));
   rejects(increment(5, 5, 1), increment(1, 5, 2));
   rejects(put("one", 1), increment(1, 1, 2));
   accepts(append("ü", 2, 1), append("€", 5, 2), get("ü€", 2));

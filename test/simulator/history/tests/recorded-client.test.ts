@@ -20,7 +20,7 @@ function createClient(code: ErrorCode | null = null) {
   const forwarded: unknown[][] = [];
   const client = new RecordedClient(
     {
-      get: (...args) => respond({ key: "k", value: "1", revision: forwarded.push(["get", ...args]) }),
+      get: (...args) => respond({ key: "k", value: "1" as never, revision: forwarded.push(["get", ...args]) }),
       put: (...args) => respond({ revision: forwarded.push(["put", ...args]) }),
       delete: (...args) => respond({ existed: true, revision: forwarded.push(["delete", ...args]) }),
       cas: (...args) => respond({ swapped: true, revision: forwarded.push(["cas", ...args]) }),

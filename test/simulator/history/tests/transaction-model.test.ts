@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import type { Comparison, TransactionOperation, Value } from "../../../../src/client.ts";
+import type { Comparison, TransactionOperation } from "../../../../src/client.ts";
 import { runs, suite } from "../../../support/suite.ts";
 import type { Call } from "../history.ts";
 import {
@@ -32,7 +32,7 @@ const transaction = (
 const unknown = (given: Transaction): Step => [{ op: "transaction", ...given }, "unknown"];
 const put = (key: string, value: string, revision: number): Step => [{ op: "put", key, value }, { revision }];
 const unknownPut = (key: string, value: string): Step => [{ op: "put", key, value }, "unknown"];
-const get = (key: string, value: string, revision: number): Step => [
+const get = (key: string, value: string | number, revision: number): Step => [
   { op: "get", key },
   { value, revision },
 ];
@@ -58,7 +58,7 @@ test("each operation has its own result, and each change its own revision", () =
   ];
   const before = [put("x", "1", 3), put("y", "1", 4)];
   const valid = transaction(swap, true, [...responses, ...more], 9);
-  accepts(...before, valid, get("x", "2", 6), getNothing("y"), get("n", "3", 8), get("t", "ü", 9), put("x", "3", 10));
+  accepts(...before, valid, get("x", "2", 6), getNothing("y"), get("n", 3, 8), get("t", "ü", 9), put("x", "3", 10));
   rejects(...before, valid, get("x", "1", 3));
   rejects(...before, valid, get("y", "1", 4));
   rejects(...before, valid, put("y", "1", 9));
@@ -89,11 +89,6 @@ const COMPARISONS: readonly (readonly [Comparison, boolean])[] = [
   [{ key: "x", value: Uint8Array.of(53) }, false],
   [{ key: "x", value: { not: "5" } }, false],
   [{ key: "x", value: { not: Uint8Array.of(53) } }, true],
-  [{ key: "x", value: { lessThan: "6" } }, true],
-  [{ key: "x", value: { lessThan: "5" } }, false],
-  [{ key: "x", value: { greaterThan: "10" } }, true],
-  [{ key: "x", value: { greaterThan: "5" } }, false],
-  [{ key: "x", value: { lessThan: Uint8Array.of(255) } }, false],
   [{ key: "none", value: { not: "5" } }, false],
   [{ key: "x", revision: 7 }, true],
   [{ key: "x", revision: 6 }, false],
@@ -210,9 +205,10 @@ test("different transactions have different descriptions", () => {
 });
 
 const key = fc.constantFrom("x", "y", "z");
-const value: fc.Arbitrary<Value> = fc.constantFrom("1", "2", "a", Uint8Array.of(1));
+const sequence = fc.constantFrom<string | Uint8Array>("a", Uint8Array.of(1));
+const value = fc.oneof(fc.constantFrom(1, 2), sequence);
 const relations = <T>(of: fc.Arbitrary<T>) =>
-  fc.oneof(of, fc.record({ not: of }), fc.record({ lessThan: of }), fc.record({ greaterThan: of }));
+  fc.oneof(of, fc.record({ not: of }), fc.record({ lessThan: fc.nat(8) }), fc.record({ greaterThan: fc.nat(8) }));
 const comparison: fc.Arbitrary<Comparison> = fc.oneof(
   fc.record({ key, value: relations(value) }),
   fc.record({ key, revision: relations(fc.nat(8)) }),
@@ -223,7 +219,7 @@ const one = fc.oneof(
   fc.record({ put: key, value }),
   fc.record({ delete: key }),
   fc.record({ increment: key, by: fc.integer({ min: -2, max: 2 }) }),
-  fc.record({ append: key, value }),
+  fc.record({ append: key, value: sequence }),
 ) as fc.Arbitrary<TransactionOperation>;
 const changed = (operation: TransactionOperation): unknown =>
   operation.get === undefined ? Object.values(operation)[0] : operation;

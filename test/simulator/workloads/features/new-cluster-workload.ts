@@ -92,7 +92,7 @@ export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
         if (entry?.value !== value || waiting !== 1 || sum !== 1) {
           report(
             "backup-exact",
-            `a cluster of one node has the value ${entry?.value.slice(0, 10)}, ${waiting} jobs and the sum ${sum}`,
+            `a cluster of one node has the value ${String(entry?.value).slice(0, 10)}, ${waiting} jobs and the sum ${sum}`,
           );
         }
         if (!node.isLeader) report("status-exact", "the only node of a cluster responds, but does not lead");

@@ -3,17 +3,14 @@
  * does not trust the changes that the store remembers.
  */
 
-import {
-  type Command,
-  decodeCommand,
-  keysOf,
-  type Operation,
-  type Value,
-} from "../../../../src/features/key-value/commands.ts";
+import { type Command, decodeCommand, keysOf, type Operation } from "../../../../src/features/key-value/commands.ts";
 import { type Change, decodeResult, decodeTransactionOutcome } from "../../../../src/features/key-value/responses.ts";
+import { isEncoded, type Value } from "../../../../src/features/key-value/values.ts";
 import { ownIdOfDeferred } from "../../../../src/machine/deferred-sizes.ts";
 import type { ApplyContext, RawMachine } from "../../../../src/machine/index.ts";
+import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
 import { observeCommands, overrideMachine } from "../../checkers/observed-machine.ts";
+import { areEqual } from "../../history/key-value-state.ts";
 import type { Worker } from "../../workload.ts";
 import { ChangeChecker } from "../change-checker.ts";
 
@@ -27,7 +24,7 @@ interface WriteResult {
   readonly revision: number;
   readonly existed?: boolean;
   readonly swapped?: boolean;
-  readonly value?: Value | number;
+  readonly value?: number;
 }
 
 const NEVER = Number.POSITIVE_INFINITY;
@@ -38,7 +35,7 @@ export class WatchChecker {
     // The changes of a transaction are discarded together.
     canContinueAt: (revision) => this.#changes.getChange(revision - 1)?.more !== true,
   });
-  readonly #values = new Map<string, Value>();
+  readonly #values = new Map<string, unknown>();
   /**
    * The keys that expire. `dueMs` is the elapsed time of the expiry, or infinite for a lease. `since` is the command
    * that has set it.
@@ -151,9 +148,9 @@ export class WatchChecker {
     const { key } = write;
     if (write.op === "delete") return existed === true ? [{ type: "delete", key, revision }] : [];
     if (swapped === false) return [];
-    if (write.op === "increment") return [{ type: "put", key, value: String(value), revision }];
+    if (write.op === "increment") return [{ type: "put", key, value, revision }];
     const written = write.op === "append" ? appendText(this.#values.get(key), write.value) : write.value;
-    return [{ type: "put", key, value: written, revision }];
+    return [{ type: "put", key, value: isEncoded(written) ? decodeValue(written.encoded) : written, revision }];
   }
 
   /**
@@ -174,7 +171,7 @@ const isSameChange = (a: Change, b: Change): boolean =>
   a.key === b.key &&
   a.revision === b.revision &&
   a.more === b.more &&
-  (a.type !== "put" || b.type !== "put" || a.value === b.value);
+  (a.type !== "put" || b.type !== "put" || areEqual(a.value, b.value));
 
 /** Treats values as text, because the workload writes no binary values. */
-const appendText = (before: Value | undefined, text: Value): Value => `${before ?? ""}${text}`;
+const appendText = (before: unknown, text: Value): string => `${before ?? ""}${text}`;

@@ -17,12 +17,14 @@ import { checkLinearizability } from "../../history/linearizability.ts";
 import { checkClientOrder, checkRealTimeOrder, type RevisionSpan, type WrongOrder } from "../../history/order.ts";
 import { RecordedClient } from "../../history/recorded-client.ts";
 import type { Worker, Workload, WorkloadContext } from "../../workload.ts";
-import { createTransaction, TRANSACTION_KEYS } from "./random-transaction.ts";
+import { createTransaction, createValue, TRANSACTION_KEYS } from "./random-transaction.ts";
 import { ReadProbes } from "./read-probes.ts";
 import { WatchChecker } from "./watch-checker.ts";
 
+/** This key has only strings, so that every append to it succeeds. */
+const TEXT_KEY = "a";
 /** Few keys, so that clients read what others have written. */
-const KEYS = ["a", "b"];
+const KEYS = [TEXT_KEY, "b"];
 /** The share of operations on single keys that use one of `TRANSACTION_KEYS`. */
 const TRANSACTION_KEY_SHARE = 0.1;
 /** Large values that are never read. With them, snapshots are transferred in several chunks. */
@@ -117,21 +119,21 @@ export function keyValueWorkload({
     expect((await recorded.increment(`${key}/watched`, 1, { timeoutMs })).revision);
   };
 
-  const transact = async (worker: Worker, recorded: RecordedClient, value: string, options: TimedOptions) => {
+  const transact = async (worker: Worker, recorded: RecordedClient, number: number, options: TimedOptions) => {
     const { prng } = worker;
     const run = <T>(call: () => Promise<T>): Promise<T> => timed(worker, options.timeoutMs, call);
     if (prng.chance(CONDITIONAL_TRANSACTION_SHARE)) {
       const reads = TRANSACTION_KEYS.map((key) => ({ get: key }));
       const { results } = await run(() => recorded.transaction({ then: reads }, options));
       const unchanged = TRANSACTION_KEYS.map((key, i) => ({ key, revision: results[i]?.revision ?? 0 }));
-      const puts = TRANSACTION_KEYS.map((key) => ({ put: key, value }));
+      const puts = TRANSACTION_KEYS.map((key) => ({ put: key, value: createValue(number) }));
       await run(() => recorded.transaction({ if: unchanged, then: puts }, options));
       return;
     }
     try {
-      await run(() => recorded.transaction(createTransaction(prng, value, watches.revision), options));
+      await run(() => recorded.transaction(createTransaction(prng, number, watches.revision), options));
     } catch (error) {
-      if (!hasCode(error, "NOT_A_NUMBER")) throw error;
+      if (!hasCode(error, "NOT_A_NUMBER", "WRONG_TYPE")) throw error;
     }
   };
 
@@ -143,6 +145,7 @@ export function keyValueWorkload({
       const recorded = new RecordedClient(client, name, history);
       const key = prng.pick(prng.chance(TRANSACTION_KEY_SHARE) ? TRANSACTION_KEYS : KEYS);
       const value = `${++writes}`;
+      const stored = key === TEXT_KEY ? value : createValue(writes);
       const options = { timeoutMs: prng.chance(0.2) ? prng.between(1, 100) : prng.between(500, 3_000) };
       const isNewWorker = !readShares.has(worker);
       const readShare = readShares.get(worker) ?? (prng.chance(READER_SHARE) ? READS_OF_READERS : 0);
@@ -158,18 +161,20 @@ export function keyValueWorkload({
         else if (choice < 0.43) {
           const large = value.repeat(LARGE_VALUE_REPETITIONS);
           await run(() => client.put(`bulk/${prng.below(LARGE_KEYS)}`, large, options));
-        } else if (choice < 0.52) await run(() => recorded.put(key, value, options));
+        } else if (choice < 0.52) await run(() => recorded.put(key, stored, options));
         else if (choice < 0.64) await run(() => recorded.append(key, `,${value}`, options));
         else if (choice < 0.71) await run(() => recorded.increment("counter", prng.below(5) + 1, options));
         else if (choice < 0.83) {
           const entry = await run(() => recorded.get(key, options));
-          const comparesRevision = prng.chance(0.5) || entry === null;
-          const expected = comparesRevision ? { revision: entry?.revision ?? 0 } : { value: entry.value };
-          await run(() => recorded.cas(key, expected, value, options));
-        } else if (choice < 0.95) await transact(worker, recorded, value, options);
+          const seen = entry?.value;
+          const comparesValue = prng.chance(0.5) && (typeof seen === "string" || typeof seen === "number");
+          const expected = comparesValue ? { value: seen } : { revision: entry?.revision ?? 0 };
+          await run(() => recorded.cas(key, expected, stored, options));
+        } else if (choice < 0.95) await transact(worker, recorded, writes, options);
         else await run(() => recorded.delete(key, options));
       } catch (error) {
         if (!(error instanceof ConclaveError)) throw error;
+        if (error.code === "WRONG_TYPE" && key !== TEXT_KEY) return;
         if (!isUnavailable(error) && error.code !== "CLOSED") report("workload", String(error));
       }
     },

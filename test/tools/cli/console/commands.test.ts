@@ -200,7 +200,7 @@ const LINES: readonly (readonly [string, unknown, readonly unknown[], string, un
   [
     "txn then put a 1",
     { succeeded: true, results: [{ revision: 7 }], revision: 7 },
-    ["transaction", { if: [], then: [{ put: "a", value: "1" }], else: [] }, OPTIONS],
+    ["transaction", { if: [], then: [{ put: "a", value: 1 }], else: [] }, OPTIONS],
     "then revision 7\nput a revision 7",
     { succeeded: true, results: [{ revision: 7 }], revision: 7 },
   ],
@@ -223,13 +223,13 @@ const LINES: readonly (readonly [string, unknown, readonly unknown[], string, un
       "transaction",
       {
         if: [
-          { key: "a", value: "1" },
+          { key: "a", value: 1 },
           { key: "b", revision: 0 },
         ],
         then: [
           { get: "a" },
           { get: "none" },
-          { put: "a", value: "2" },
+          { put: "a", value: 2 },
           { delete: "b" },
           { delete: "none" },
           { increment: "n", by: 1 },
@@ -270,15 +270,15 @@ const LINES: readonly (readonly [string, unknown, readonly unknown[], string, un
       "transaction",
       {
         if: [
-          { key: "a", value: { not: "1" } },
-          { key: "b", value: { lessThan: "2" } },
-          { key: "c", value: { greaterThan: "3" } },
+          { key: "a", value: { not: 1 } },
+          { key: "b", value: { lessThan: 2 } },
+          { key: "c", value: { greaterThan: 3 } },
           { key: "d", revision: 4 },
           { key: "e", revision: 5 },
           { key: "f", revision: { not: 6 } },
           { key: "g", revision: { lessThan: 7 } },
           { key: "h", revision: { greaterThan: 8 } },
-          { key: "m@b.c", value: "9" },
+          { key: "m@b.c", value: 9 },
           { key: "k", value: "a=b@1" },
           { key: "l", value: "" },
         ],
@@ -303,6 +303,25 @@ const LINES: readonly (readonly [string, unknown, readonly unknown[], string, un
   ],
 ];
 
+for (const [word, value, printed] of [
+  ["9", 9, "9"],
+  [`'"9"'`, "9", '"9"'],
+  ["1.10", "1.10", '"1.10"'],
+  ["true", true, "true"],
+  [`'{"name":"ann"}'`, { name: "ann" }, "{ name: 'ann' }"],
+  [`'"[text]"'`, "[text]", "[text]"],
+] as const) {
+  test(`put k ${word} stores a ${typeof value}, which get prints as ${printed}`, async () => {
+    const [put, get] = [start(`put k ${word}`, { revision: 4 }), start("get k", { key: "k", value, revision: 4 })];
+    await Promise.all([put.result, get.result]);
+    assert.equal([put.stub.calls, get.printed], [[["put", "k", value, OPTIONS]], [printed]]);
+  });
+}
+
+test("put rejects JSON whose quotes were taken for the quotes of a word", async () => {
+  assert.match(String(await start('put k {"name":"ann"}').result.catch(String)), /Put JSON in single quotes/);
+});
+
 for (const [line, response, called, printed, returned] of LINES) {
   test(`${line}: ${printed}`, async () => {
     const run = start(line, response);
@@ -326,7 +345,7 @@ for (const [entry, printed] of [
 }
 
 test("list shows a table, and whether there are more keys", async () => {
-  const entries = [{ key: "a", value: "1", revision: 10 }];
+  const entries = [{ key: "a", value: 1, revision: 10 }];
   const run = start("list a 1 --stale", { entries, more: true, revision: 10 });
   assert.equal(await run.result, { entries, more: true, revision: 10 });
   assert.equal(run.stub.calls, [["list", "a", { consistency: "stale", limit: 1 }]]);
@@ -459,7 +478,7 @@ test("leader --watch shows the leader and every new one, until Ctrl-C", async ()
 
 /** The changes that a watch delivers before it ends with an error. */
 const CHANGES: readonly Change[] = [
-  { type: "put", key: "a", value: "1", revision: 7 },
+  { type: "put", key: "a", value: 1, revision: 7 },
   { type: "put", key: "b\n", value: bytes, revision: 8 },
   { type: "delete", key: "a", revision: 9 },
 ];

@@ -1,0 +1,73 @@
+/** Encoded values of keys, as clients and pages read them. `test/backends/features/values.ts` has all kinds of values. */
+
+import * as assert from "uvu/assert";
+import type { Client } from "../../../src/client.ts";
+import { Checks } from "../../../src/features/key-value/checks.ts";
+import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
+import { hasCode } from "../../../src/platform/errors.ts";
+import { startSite } from "../../pages/site.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { nextOf } from "../clients.ts";
+
+const test = virtualSuite("key-value: values");
+
+/** Stores bytes as an encoded value, as a client could that skips its checks. */
+function forge(client: Client, key: string, encoded: Uint8Array): Promise<unknown> {
+  const { value } = Checks.prototype;
+  Checks.prototype.value = () => ({ encoded });
+  try {
+    return client.put(key, null);
+  } finally {
+    Checks.prototype.value = value;
+  }
+}
+
+const FORGED = {
+  "bytes that are no value": Uint8Array.of(10, 200),
+  "a Set with too many numbers": encodeValue(new Set(Array.from({ length: 20_000 }, (_, i) => i))),
+};
+
+function assertUnreadable(item: object | null | undefined): void {
+  assert.throws(
+    () => (item as { value: unknown }).value,
+    (error: unknown) => hasCode(error, "BAD_MESSAGE") && String(error).includes('"news/forged"'),
+  );
+}
+
+for (const [kind, encoded] of Object.entries(FORGED)) {
+  test(`a key with ${kind} throws when its value is read, and affects no other key`, async () => {
+    await using site = await startSite();
+    const { client } = site;
+    const { page } = await site.open();
+    await client.put("news/first", { n: 1 });
+    const watches = [client.watch("news/", { fromRevision: 1 }), page.watch("news/")];
+    for (const watch of watches) await nextOf(watch);
+    await forge(client, "news/forged", encoded);
+    await client.put("news/last", { n: 2 });
+    for (const watch of watches) {
+      assertUnreadable(await nextOf(watch));
+      assert.equal(await nextOf(watch), { type: "put", key: "news/last", value: { n: 2 }, revision: 3 });
+    }
+    for (const reader of [client, page]) {
+      assertUnreadable(await reader.get("news/forged"));
+      const [first, forged, last] = (await reader.list("news/")).entries;
+      assertUnreadable(forged);
+      assert.equal([first?.value, last?.value], [{ n: 1 }, { n: 2 }]);
+    }
+    const { results } = await client.transaction({ then: [{ get: "news/forged" }, { put: "news/forged", value: 1 }] });
+    assertUnreadable(results[0]);
+    assert.is((await page.get("news/forged"))?.value, 1);
+  });
+}
+
+test("readers of one value get objects of their own, and an object with the field `encoded` stays an object", async () => {
+  await using site = await startSite();
+  const { client } = site;
+  const { page } = await site.open();
+  const value = { encoded: Uint8Array.of(1) };
+  await client.put("news/a", value);
+  (await client.get<typeof value>("news/a"))?.value.encoded.fill(0);
+  assert.equal([(await client.get("news/a"))?.value, (await page.get("news/a"))?.value], [value, value]);
+});
+
+test.run();
