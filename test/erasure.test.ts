@@ -101,7 +101,7 @@ for (const ids of [["a"], ["a", "b", "c"]]) {
 
 /** Returns the key of the oldest change, or the code of the error. */
 async function readOldest(client: Client): Promise<string> {
-  for await (const { key } of client.watch("", { fromRevision: 1 })) return key;
+  for await (const { key } of client.watchPrefix("", { fromRevision: 1 })) return key;
   return "";
 }
 
@@ -121,7 +121,7 @@ test("a quiet cluster keeps a change for an hour, drops it within 90 minutes, an
   await client.put("first", "1");
   await cluster.advanceTime(29 * MINUTE);
   await client.put("second", "1");
-  await client.deletePrefix("");
+  await client.store.deletePrefix("");
   await cluster.advanceTime(60 * MINUTE);
   assert.is(await readOldest(client), "first");
   const before = status();
@@ -152,7 +152,11 @@ test("the histories of locks and queues end by age too, also after a restart fro
 test("age ends no watch that waits, is not read, or has not been started, also across failovers", async () => {
   await using cluster = await testCluster();
   const { client } = cluster;
-  const [waiting, paused, unstarted] = [client.watch("rare/"), client.watch("busy/"), client.watch("")];
+  const [waiting, paused, unstarted] = [
+    client.watchPrefix("rare/"),
+    client.watchPrefix("busy/"),
+    client.watchPrefix(""),
+  ];
   const rare = nextKey(waiting).catch(String);
   await client.put("busy/0", "");
   assert.is(await nextKey(paused), "busy/0");
@@ -171,7 +175,7 @@ test("age ends no watch that waits, is not read, or has not been started, also a
 
 test.virtual.slow("a watch that is not read buffers at most one history, and then ends with COMPACTED", async () => {
   await using cluster = await testCluster({ nodes: 1 });
-  const watch = cluster.client.watch("");
+  const watch = cluster.client.watchPrefix("");
   for (let i = 0; i < 20; i++) {
     await cluster.client.put(`${i}`, "x".repeat(1_000_000));
     await cluster.advanceTime(2 * 60 * MINUTE);
@@ -185,7 +189,10 @@ test.virtual.slow(
   async () => {
     await using cluster = await testCluster({ nodes: 1 });
     const { client } = cluster;
-    const [small, ...large] = [client.watch("small/"), ...Array.from({ length: 40 }, () => client.watch("large"))];
+    const [small, ...large] = [
+      client.watchPrefix("small/"),
+      ...Array.from({ length: 40 }, () => client.watchPrefix("large")),
+    ];
     await client.put("large", "x".repeat(900_000));
     for (const key of ["small/1", "small/2"]) {
       await client.put(key, "");
@@ -199,7 +206,7 @@ test("a watch gets the changes that it has missed just before an outage of any l
   withNodes({}, async (hosts) => {
     const { client } = await hosts.start("a", { peers: peersOf("a") });
     const watcher = await hosts.connectTo("a");
-    const watch = watcher.watch("");
+    const watch = watcher.watchPrefix("");
     await watcher.get("the watch has started");
     hosts.cut("host", "a");
     await client.put("missed", "");

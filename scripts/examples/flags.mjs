@@ -20,7 +20,7 @@ class Flags {
   async follow(signal, onChange) {
     const { entries, revision } = await client.list(PREFIX);
     for (const { key, value } of entries) this.#set(key, value === true, onChange);
-    for await (const change of client.watch(PREFIX, { fromRevision: revision + 1, signal })) {
+    for await (const change of client.watchPrefix(PREFIX, { fromRevision: revision + 1, signal })) {
       this.#set(change.key, change.type === "put" && change.value === true, onChange);
     }
   }

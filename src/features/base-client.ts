@@ -26,10 +26,11 @@ import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { type Counter, counter } from "./counter/client.ts";
 import { type KeySpace, type KeyValueStore, PUT_OPTIONS, type PutOptions } from "./key-value/client.ts";
 import type { Expected } from "./key-value/commands.ts";
+import { checkDeletedPrefix, checkWatchedKey } from "./key-value/prefixes.ts";
 import type { Change, KeyValueEntry, KeyValuePage, KeyValueResults, OperationOutcome } from "./key-value/responses.ts";
 import { ONCE, RATE_LIMITS } from "./key-value/spaces.ts";
 import type { Comparable, Transaction, TransactionOperation, TransactionResult } from "./key-value/transactions.ts";
-import { decodeItem } from "./key-value/values.ts";
+import { decodeItem, decodeItems } from "./key-value/values.ts";
 import type { ElectedLeader, LockBackend } from "./lock/backend.ts";
 import {
   ELECT_OPTIONS,
@@ -179,10 +180,13 @@ export abstract class BaseClient {
    * console.log(deleted); // 2
    * ```
    *
-   * @throws ConclaveError `TOO_LARGE` if more than 10,000 keys have the prefix. Then none is deleted.
+   * @throws ConclaveError `INVALID_ARGUMENT` if the prefix is empty or ends in a letter or digit, because "carts/7" would
+   * also match "carts/70"; `TOO_LARGE` if more than 10,000 keys have the prefix. Then none is deleted.
    */
-  deletePrefix(prefix: string, options?: CallOptions): Promise<KeyValueResults["deletePrefix"]> {
-    return rejectInvalid("deletePrefix", options, CALL_OPTIONS) ?? this.store.deletePrefix(prefix, options);
+  async deletePrefix(prefix: string, options: CallOptions = {}): Promise<KeyValueResults["deletePrefix"]> {
+    checkOptions("deletePrefix", options, CALL_OPTIONS);
+    checkDeletedPrefix(prefix);
+    return await this.store.deletePrefix(prefix, options);
   }
 
   /**
@@ -271,8 +275,26 @@ export abstract class BaseClient {
   }
 
   /**
-   * Yields every change of the keys with a prefix, once and in order, even if nodes fail. Unread changes stay in the
-   * cluster, so a slow reader does not use up the client's memory.
+   * Yields every change of one key, as `watchPrefix` does for many keys.
+   *
+   * @example
+   * ```ts
+   * const changes = client.watch<string>("orders/7");
+   * await client.put("orders/7", "paid");
+   * for await (const change of changes) if (change.type === "put" && change.value === "paid") break;
+   * ```
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT` if the key is empty or ends in "/"; otherwise like `watchPrefix`
+   */
+  watch<T = unknown>(key: string, options: WatchOptions = {}): AsyncIterableIterator<Change<NoInfer<T>>> {
+    checkOptions("watch", options, WATCH_OPTIONS);
+    checkWatchedKey(key);
+    return decodeItems(this.store.watch(key, options));
+  }
+
+  /**
+   * Yields every change of the keys with a prefix, once and in order, even if nodes fail. While your loop is busy, the
+   * client buffers up to 8 MiB of changes.
    *
    * By default the watch starts with new changes, which include all writes that this client sends after the call. To
    * continue after a list or another watch, pass its revision plus 1 as `fromRevision`. The changes of one transaction
@@ -282,7 +304,7 @@ export abstract class BaseClient {
    * ```ts
    * const { entries, revision } = await client.list("prices/");
    * await client.put("prices/tea", 3);
-   * for await (const change of client.watch("prices/", { fromRevision: revision + 1 })) {
+   * for await (const change of client.watchPrefix("prices/", { fromRevision: revision + 1 })) {
    *   console.log(change.key, change.type); // prices/tea put
    *   break;
    * }
@@ -291,16 +313,9 @@ export abstract class BaseClient {
    * @throws ConclaveError `COMPACTED` if the reader is so slow that the cluster no longer keeps the next change.
    * `details.firstRevision` is then the oldest revision that is kept. Also `ABORTED`, `CLOSED`
    */
-  watch<T = unknown>(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change<NoInfer<T>>> {
-    checkOptions("watch", options, WATCH_OPTIONS);
-    const changes = this.store.watch(prefix, options);
-    // Not a generator, whose `return` would wait for a pending `next`.
-    const decoded: AsyncIterableIterator<Change<T>> = {
-      next: () => changes.next().then((next) => (next.done ? next : { done: false, value: decodeItem(next.value) })),
-      return: async () => (await changes.return?.()) as IteratorReturnResult<undefined>,
-      [Symbol.asyncIterator]: () => decoded,
-    };
-    return decoded;
+  watchPrefix<T = unknown>(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change<NoInfer<T>>> {
+    checkOptions("watchPrefix", options, WATCH_OPTIONS);
+    return decodeItems(this.store.watchPrefix(prefix, options));
   }
 
   /**

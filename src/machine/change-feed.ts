@@ -39,6 +39,8 @@ export interface FeedOwner {
 export interface FeedQuery {
   /** Null for all changes. */
   readonly key: string | null;
+  /** True leaves out the longer keys, even if the feed matches prefixes. */
+  readonly isExact?: boolean;
   readonly fromRevision: number;
   /** The maximum number of changes in a page. A page can have more, because it never splits a transaction. */
   readonly limit: number;
@@ -228,8 +230,9 @@ export class ChangeFeed<Change extends FeedChange> {
     return key === null || this.#lastOfKey === null || (this.#lastOfKey.get(key) ?? 0) >= fromRevision;
   }
 
-  #scan({ key, fromRevision, limit }: FeedQuery): ChangesPage<Change> {
+  #scan(query: FeedQuery): ChangesPage<Change> {
     const { match, bytesOf } = this.#options;
+    const { key, isExact = match === "exact", fromRevision, limit } = query;
     const changes: Change[] = [];
     const end = fromRevision + MAX_PAGE_SCANNED;
     let revision = fromRevision;
@@ -240,7 +243,7 @@ export class ChangeFeed<Change extends FeedChange> {
       if (change === undefined) break;
       revision++;
       isInTransaction = change.more === true;
-      if (key === null || (match === "exact" ? change.key === key : change.key.startsWith(key))) {
+      if (key === null || (isExact ? change.key === key : change.key.startsWith(key))) {
         changes.push(change);
         bytes += bytesOf(change);
       } else if (!isInTransaction) endTransaction(changes);

@@ -61,7 +61,8 @@ const FROM_PAGE = {
   heartbeat: { needsResponse: "flag" },
   get: { id: "count", key: "text" },
   list: { id: "count", prefix: "text", after: "text", limit: "number" },
-  watch: { id: "count", prefix: "text" },
+  /** With `isExact`, the watch is for the one key that equals the prefix. */
+  watch: { id: "count", prefix: "text", isExact: "flag" },
   subscribe: { id: "count", name: "text", isActor: "flag" },
   /** See `UserCall`. The `id` is also the number of the call in its conversation. */
   call: {

@@ -43,7 +43,7 @@ for (const packageName of ["croner", "node-cron", "@nestjs/schedule"]) {
       try {
         // If the process whose clock is late ran alone at first, the start of another one would skip runs.
         await Promise.all([start(0), start(5 * SECOND_MS)]);
-        const runs = node.client.watch("runs/");
+        const runs = node.client.watchPrefix("runs/");
         await Promise.all([start(-3 * SECOND_MS), waitForRuns(runs, 3)]);
         processes[0]?.kill("SIGKILL");
         await Promise.all([start(0), waitForRuns(runs, 3)]);

@@ -67,7 +67,7 @@ const NODE_TESTS: Readonly<Record<string, () => void | Promise<void>>> = {
     withFakes(async ({ client }) => {
       const reader = await client();
       const shared = new AbortController();
-      for (let i = 0; i < 20; i++) reader.watch(`${i}`, { signal: shared.signal });
+      for (let i = 0; i < 20; i++) reader.watchPrefix(`${i}`, { signal: shared.signal });
       await reader.put("a", "1"); // Commands wait until the start of each watch is known.
       assert.is(listenersOf(shared), 0);
     }),

@@ -168,7 +168,7 @@ const CALLS: Readonly<Record<string, (client: Client) => Promise<unknown>>> = {
   "a write": (client) => client.put("a", "1", { timeoutMs: 60_000 }),
   "a lock": (client) => client.lock("a"),
   "a job": (client) => client.queue("a").push(1, { timeoutMs: 60_000 }),
-  "a watch": (client) => client.watch("a").next(),
+  "a watch": (client) => client.watchPrefix("a").next(),
   "a subscription": (client) => client.subscribe("a", () => {}),
   "a call of an actor": (client) => client.actor(room, "a").say(),
   "a backup": (client) => client.cluster.backup()[Symbol.asyncIterator]().next(),

@@ -40,7 +40,7 @@ test("a watch returns the changes of keys with the prefix in order, from the req
     const writer = await client();
     await putAll(writer, "a1", "b", "a2");
     await writer.delete("a1");
-    const watch = writer.watch("a", { fromRevision: 2 });
+    const watch = writer.watchPrefix("a", { fromRevision: 2 });
     assert.equal(await take(watch, 2), ["+a2=a2 @3", "-a1 @4"]);
     const later = take(watch, 1);
     await putAll(writer, "b", "a3");
@@ -58,7 +58,7 @@ test("by default a watch starts with the first command that its client sends aft
         void reading.promise.then(() => n1.serve(read, responder));
       }),
     ];
-    const watch = writer.watch("");
+    const watch = writer.watchPrefix("");
     const put = writer.put("after", "1");
     await n1.reads.first(1);
     assert.is(n1.batches.all.length, 1, "the command waits");
@@ -74,7 +74,7 @@ test("a command does not wait for the start of a later watch", () =>
     await putAll(writer, "before");
     n1.readScript = [silent];
     const put = writer.put("a", "1");
-    writer.watch("");
+    writer.watchPrefix("");
     assert.equal(await put, { revision: 2 });
   }));
 
@@ -83,7 +83,7 @@ test("commands no longer wait for the start of a watch that has ended", () =>
     const writer = await client({ nodes: [n1.url] });
     await putAll(writer, "before");
     n1.readScript = [silent];
-    const watch = writer.watch("");
+    const watch = writer.watchPrefix("");
     const put = writer.put("after", "1");
     await n1.reads.first(1);
     const next = watch.next();
@@ -97,7 +97,7 @@ test("the request for the start of a watch is sent again until it gets a respons
     const writer = await client();
     await putAll(writer, "before");
     n1.readScript = [failing(scriptedError("NOT_LEADER")), failing(scriptedError("BUSY"))];
-    const watch = writer.watch("");
+    const watch = writer.watchPrefix("");
     const change = take(watch, 1);
     await putAll(writer, "after");
     assert.equal(await change, ["+after=after @2"]);
@@ -107,7 +107,7 @@ test("a watch reads from the leader, and continues with another node if the lead
   withFakes(async ({ client, n1, n2 }) => {
     const writer = await client();
     await putAll(writer, "a", "b");
-    const watch = writer.watch("", { fromRevision: 1 });
+    const watch = writer.watchPrefix("", { fromRevision: 1 });
     assert.equal(await take(watch, 2), ["+a=a @1", "+b=b @2"]);
     assert.is(n2.polls.all.length, 0);
     const later = take(watch, 2);
@@ -123,7 +123,7 @@ test("a watch leaves a leader that hangs as soon as the next one is connected", 
   withFakes(async ({ client, directory, n1, n2 }) => {
     const writer = await client();
     await putAll(writer, "a");
-    const watch = writer.watch("", { fromRevision: 1 });
+    const watch = writer.watchPrefix("", { fromRevision: 1 });
     await take(watch, 1);
     n1.pollScript = [silent];
     const later = take(watch, 1);
@@ -143,7 +143,7 @@ for (const code of ["BUSY", "NO_LEADER", "MACHINE_FAILED", "BAD_MESSAGE", "UNKNO
       const writer = await client();
       await putAll(writer, "a");
       n1.pollScript = [times(Number.POSITIVE_INFINITY, (_poll, responder) => responder.fail(scriptedError(code)))];
-      assert.equal(await take(writer.watch("", { fromRevision: 1 }), 1), ["+a=a @1"]);
+      assert.equal(await take(writer.watchPrefix("", { fromRevision: 1 }), 1), ["+a=a @1"]);
       assert.is(n2.polls.all.length, 1);
     }));
 }
@@ -153,7 +153,7 @@ test("if a node does not respond, a watch cancels its poll and continues with an
     const writer = await client();
     await putAll(writer, "a");
     n1.pollScript = [silent];
-    const watch = writer.watch("", { fromRevision: 1 });
+    const watch = writer.watchPrefix("", { fromRevision: 1 });
     assert.equal(await take(watch, 1), ["+a=a @1"]);
     assert.equal([n1.polls.all.length, n2.polls.all.length], [1, 1]);
     assert.equal(await n1.pollsEnded.first(1), [n1.polls.all[0]?.id]);
@@ -171,7 +171,7 @@ test("a watch retries until a node responds, and misses no change", () =>
     const refusing = times(3, (_poll: Poll, responder) => responder.fail(scriptedError("NO_LEADER")));
     n1.pollScript = [refusing];
     n2.pollScript = [refusing];
-    const change = take(writer.watch("", { fromRevision: 1 }), 1);
+    const change = take(writer.watchPrefix("", { fromRevision: 1 }), 1);
     await putAll(writer, "a");
     assert.equal(await change, ["+a=a @1"]);
     assert.is(n1.polls.all.length + n2.polls.all.length, 4);
@@ -186,7 +186,7 @@ for (const [role, id, options, longMs] of [
       const writer = await client();
       await putAll(writer, "other");
       node.pollScript = [times(3, (_poll, responder) => responder.ok({ type: "polled", result: null }))];
-      const change = take(writer.watch("a", { fromRevision: 1, ...options }), 1);
+      const change = take(writer.watchPrefix("a", { fromRevision: 1, ...options }), 1);
       await node.polls.first(4);
       await putAll(writer, "a");
       assert.equal(await change, ["+a=a @2"]);
@@ -202,7 +202,7 @@ test("a watch continues after the changes of other keys, so that no node searche
     const writer = await client();
     const page = encodeChanges({ type: "changes", changes: [], nextRevision: 1_000 });
     n1.pollScript = [once((_poll, responder) => responder.ok({ type: "polled", result: page }))];
-    const watch = writer.watch("a", { fromRevision: 1 });
+    const watch = writer.watchPrefix("a", { fromRevision: 1 });
     const ended = codeOf(watch.next());
     assert.equal((await n1.polls.first(2)).map(fromOf), [1, 1_000]);
     await writer.close();
@@ -214,7 +214,7 @@ test("a watch with `node` asks only that node", () =>
     const writer = await client();
     await putAll(writer, "a");
     n2.pollScript = [failing(scriptedError("BUSY"))];
-    assert.equal(await take(writer.watch("", { fromRevision: 1, node: "n2" }), 1), ["+a=a @1"]);
+    assert.equal(await take(writer.watchPrefix("", { fromRevision: 1, node: "n2" }), 1), ["+a=a @1"]);
     assert.equal([n1.polls.all.length, n2.polls.all.length], [0, 2]);
   }));
 
@@ -223,12 +223,12 @@ test("a watch ends with COMPACTED and the first available revision if its next c
     async ({ client }) => {
       const writer = await client();
       await putAll(writer, "a", "b", "c", "d");
-      const watch = writer.watch("", { fromRevision: 2 });
+      const watch = writer.watchPrefix("", { fromRevision: 2 });
       const error = await watch.next().catch((thrown: unknown) => thrown);
       assert.ok(error instanceof ConclaveError && error.code === "COMPACTED");
       assert.equal(error.details, { firstRevision: 3 });
       assert.is((await watch.next()).done, true, "the watch has ended");
-      assert.equal(await take(writer.watch("", { fromRevision: 3 }), 2), ["+c=c @3", "+d=d @4"]);
+      assert.equal(await take(writer.watchPrefix("", { fromRevision: 3 }), 2), ["+c=c @3", "+d=d @4"]);
     },
     { maxCount: 2, maxBytes: 1_000 },
   ));
@@ -244,7 +244,7 @@ test("a watch continues from the revision of a progress message, although its op
         void sleep(10).then(() => responder.ok({ type: "polled", result }));
       }),
     );
-    assert.equal(await take(writer.watch("a", { fromRevision: 1 }), 1), ["+a=a @3"]);
+    assert.equal(await take(writer.watchPrefix("a", { fromRevision: 1 }), 1), ["+a=a @3"]);
     assert.equal(n1.polls.all.map(fromOf), [1, 3]);
   }));
 
@@ -252,7 +252,7 @@ test("a watch requests the next page only after the last one was read", () =>
   withFakes(async ({ client, n1 }) => {
     const writer = await client();
     await Promise.all(Array.from({ length: 1_500 }, (_, i) => writer.put(`k${i}`, "")));
-    const watch = writer.watch("", { fromRevision: 1 });
+    const watch = writer.watchPrefix("", { fromRevision: 1 });
     await take(watch, 1);
     await putAll(writer, "more");
     await take(watch, 999);
@@ -265,7 +265,7 @@ test("watches of the same prefix share their polls, and each gets its own copy o
   withFakes(async ({ client, n1 }) => {
     const writer = await client();
     const reads = Array.from({ length: 10 }, async () => {
-      const { value: change } = await writer.watch("a", { fromRevision: 1 }).next();
+      const { value: change } = await writer.watchPrefix("a", { fromRevision: 1 }).next();
       return change.value[0]++;
     });
     await writer.put("a", Uint8Array.of(7));
@@ -277,7 +277,7 @@ test("watches of different prefixes or nodes do not share a poll", () =>
   withFakes(async ({ client, n2 }) => {
     const writer = await client();
     await putAll(writer, "a", "b");
-    const read = (prefix: string, options = {}) => take(writer.watch(prefix, { fromRevision: 1, ...options }), 1);
+    const read = (prefix: string, options = {}) => take(writer.watchPrefix(prefix, { fromRevision: 1, ...options }), 1);
     const changes = await Promise.all([read("a"), read("b"), read("a", { node: "n2" })]);
     assert.equal(changes.flat(), ["+a=a @1", "+b=b @2", "+a=a @1"]);
     assert.is(n2.polls.all.length, 1);
@@ -286,7 +286,7 @@ test("watches of different prefixes or nodes do not share a poll", () =>
 test("a slow watch does not delay another watch, and shares its polls again after it has caught up", () =>
   withFakes(async ({ client, n1 }) => {
     const writer = await client();
-    const [fast, slow] = [writer.watch(""), writer.watch("")];
+    const [fast, slow] = [writer.watchPrefix(""), writer.watchPrefix("")];
     await Promise.all([take(fast, 1), take(slow, 1), putAll(writer, "a")]);
     for (const key of ["b", "c"]) await Promise.all([take(fast, 1), putAll(writer, key)]);
     assert.equal(await take(slow, 2), ["+b=b @2", "+c=c @3"]);
@@ -297,14 +297,14 @@ test("a slow watch does not delay another watch, and shares its polls again afte
 test("a shared poll continues when the watch that has started it ends, and is cancelled with its last watch", () =>
   withFakes(async ({ client, n1 }) => {
     const writer = await client();
-    const [first, second] = [writer.watch(""), writer.watch("")];
+    const [first, second] = [writer.watchPrefix(""), writer.watchPrefix("")];
     const reads = Promise.all([take(first, 2), take(second, 2)]);
     await n1.polls.first(1);
     await first.return?.();
     await putAll(writer, "a");
     await n1.polls.first(2);
     void second.return?.();
-    const later = take(writer.watch("", { fromRevision: 2 }), 1);
+    const later = take(writer.watchPrefix("", { fromRevision: 2 }), 1);
     await putAll(writer, "b");
     assert.equal([...(await reads), await later], [[], ["+a=a @1"], ["+b=b @2"]]);
     assert.equal(n1.pollsEnded.all, [2]);
@@ -321,12 +321,12 @@ test("a watch requests smaller pages if one does not fit into a message", () =>
         return true;
       },
     ];
-    assert.is((await take(writer.watch("", { fromRevision: 1 }), 4)).length, 4);
+    assert.is((await take(writer.watchPrefix("", { fromRevision: 1 }), 4)).length, 4);
     n1.pollScript = [
       times(Number.POSITIVE_INFINITY, (_poll, responder) => responder.fail(scriptedError("RESPONSE_TOO_LARGE"))),
     ];
     const alone = await client({ nodes: [n1.url] });
-    assert.is(await codeOf(alone.watch("", { fromRevision: 1, node: "n1" }).next()), "RESPONSE_TOO_LARGE");
+    assert.is(await codeOf(alone.watchPrefix("", { fromRevision: 1, node: "n1" }).next()), "RESPONSE_TOO_LARGE");
   }));
 
 /** Ends a watch while its poll waits at the node. Returns the result of its `next`. */
@@ -337,7 +337,7 @@ async function endedBy(act: (fakes: { watch: Watch; abort: AbortController; clie
     const reader = await client();
     await putAll(reader, "a");
     const abort = new AbortController();
-    const watch = reader.watch("", { fromRevision: 2, signal: abort.signal });
+    const watch = reader.watchPrefix("", { fromRevision: 2, signal: abort.signal });
     const next = watch.next().then(
       ({ done }) => (done === true ? "done" : "a change"),
       (error: unknown) => (error instanceof ConclaveError ? error.code : error),
@@ -367,7 +367,7 @@ test("a watch sends no polls after `break`", () =>
   withFakes(async ({ client, n1 }) => {
     const writer = await client();
     await putAll(writer, "a", "b");
-    for await (const change of writer.watch("", { fromRevision: 1 })) {
+    for await (const change of writer.watchPrefix("", { fromRevision: 1 })) {
       assert.is(format(change), "+a=a @1");
       break;
     }
@@ -378,12 +378,12 @@ test("a watch sends no polls after `break`", () =>
 test("a watch that was aborted or closed before its first `next` ends with ABORTED or CLOSED", () =>
   withFakes(async ({ client }) => {
     const reader = await client();
-    assert.is(await codeOf(reader.watch("", { signal: AbortSignal.abort() }).next()), "ABORTED");
-    const [started, starting] = [reader.watch("", { fromRevision: 1 }), reader.watch("")];
+    assert.is(await codeOf(reader.watchPrefix("", { signal: AbortSignal.abort() }).next()), "ABORTED");
+    const [started, starting] = [reader.watchPrefix("", { fromRevision: 1 }), reader.watchPrefix("")];
     await reader.close();
     assert.is(await codeOf(started.next()), "CLOSED");
     assert.is(await codeOf(starting.next()), "CLOSED");
-    assert.is(await codeOf(reader.watch("").next()), "CLOSED");
+    assert.is(await codeOf(reader.watchPrefix("").next()), "CLOSED");
   }));
 
 test("an aborted watch does not return the other changes of its last page", () =>
@@ -391,7 +391,7 @@ test("an aborted watch does not return the other changes of its last page", () =
     const writer = await client();
     await putAll(writer, "a", "b");
     const abort = new AbortController();
-    const watch = writer.watch("", { fromRevision: 1, signal: abort.signal });
+    const watch = writer.watchPrefix("", { fromRevision: 1, signal: abort.signal });
     await watch.next();
     abort.abort();
     assert.is(await codeOf(watch.next()), "ABORTED");
@@ -415,7 +415,7 @@ for (const [what, result] of [
       const writer = await client();
       await putAll(writer, "a", "b");
       respondToPollWith(n1, result);
-      assert.equal(await take(writer.watch("", { fromRevision: 2 }), 1), ["+b=b @2"]);
+      assert.equal(await take(writer.watchPrefix("", { fromRevision: 2 }), 1), ["+b=b @2"]);
       assert.equal([n1.polls.all.length, n2.polls.all.length], [1, 1]);
     }));
 }
@@ -424,10 +424,10 @@ test("`watch` throws at once if an argument is invalid", () =>
   withFakes(async ({ client }) => {
     const reader = await client();
     for (const fromRevision of [0, -1, 1.5, 2 ** 53]) {
-      assert.throws(() => reader.watch("", { fromRevision }), /fromRevision must be/);
+      assert.throws(() => reader.watchPrefix("", { fromRevision }), /fromRevision must be/);
     }
-    assert.throws(() => reader.watch("\ud800"), /lone surrogates/);
-    assert.throws(() => reader.watch("k".repeat(2_000)), /2000 bytes/);
+    assert.throws(() => reader.watchPrefix("\ud800"), /lone surrogates/);
+    assert.throws(() => reader.watchPrefix("k".repeat(2_000)), /2000 bytes/);
   }));
 
 test.run();

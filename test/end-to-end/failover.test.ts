@@ -59,7 +59,8 @@ test.slow("a watch delivers every acknowledged write once and in order while lea
     const [writer, reader] = [await cluster.client(), await cluster.client()];
     const seen = (async () => {
       const keys: string[] = [];
-      for await (const { key } of reader.watch("", { fromRevision: 1 })) if (keys.push(key) && key === "last") break;
+      for await (const { key } of reader.watchPrefix("", { fromRevision: 1 }))
+        if (keys.push(key) && key === "last") break;
       return keys;
     })();
     const written: string[] = [];

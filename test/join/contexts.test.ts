@@ -85,7 +85,7 @@ const OF_CLIENT: Readonly<Record<string, (client: Client, probe: () => undefined
   "Queue.push(onDuplicate)": (client, onDuplicate) =>
     Promise.all([1, 2].map((data) => client.queue("twice").push(data, { id: "same", onDuplicate }))),
   "Redlock.using(routine)": (client, probe) => new Redlock(client).using(["a"], 60_000, async () => probe()),
-  "the loop of a watch": (client, probe) => void client.watch("key", { fromRevision: 1 }).next().then(probe),
+  "the loop of a watch": (client, probe) => void client.watchPrefix("key", { fromRevision: 1 }).next().then(probe),
   "the signal of a lease": async (client, probe) => (await client.lease()).signal.addEventListener("abort", probe),
   "the signal of a job": async (client, probe) =>
     (await client.queue("twice").take()).signal.addEventListener("abort", probe),

@@ -44,7 +44,7 @@ test("a token for a prefix can read only the keys and changes below it", () =>
       entries.map(({ key }) => key),
       ["a/1"],
     );
-    const watch = user.watch("a/");
+    const watch = user.watchPrefix("a/");
     assert.is((await watch.next()).value?.key, "a/1");
     await admin.put("b/secret", "2");
     await admin.put("a/2", "2");
@@ -54,7 +54,7 @@ test("a token for a prefix can read only the keys and changes below it", () =>
       get: () => user.get("b/secret"),
       list: () => user.list(""),
       "list of a shorter prefix": () => user.list("a"),
-      watch: () => user.watch("").next(),
+      watch: () => user.watchPrefix("").next(),
       subscribe: () => user.subscribe("a/1", () => {}),
     };
     for (const [name, attempt] of Object.entries(attempts)) assert.is(await codeOf(attempt()), "FORBIDDEN", name);

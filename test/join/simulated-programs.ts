@@ -162,7 +162,7 @@ export class Programs {
       for (const signal of rooms) void watch("actor", signal);
       const { revision } = await client.put(name, "", { lease: await client.lease() });
       void (async () => {
-        for await (const _ of observer.client.watch(name, { fromRevision: revision + 1 })) lost.add("key");
+        for await (const _ of observer.client.watchPrefix(name, { fromRevision: revision + 1 })) lost.add("key");
       })().catch(() => {});
       await client.presence(name, { value: name });
       await observer.client.presence(name, { onChange: ({ type }) => type === "left" && lost.add("presence") });

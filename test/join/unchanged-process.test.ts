@@ -70,7 +70,7 @@ function listChanges(before: Map<string, readonly unknown[]>): string[] {
 
 async function useFeatures(client: Client, folder: string): Promise<void> {
   await client.put("key", "1", { lease: await client.lease() });
-  for await (const _ of client.watch("key", { fromRevision: 1 })) break;
+  for await (const _ of client.watchPrefix("key", { fromRevision: 1 })) break;
   await Promise.all([
     client.transaction({ then: [{ get: "key" }] }),
     client.counter("count").add(),

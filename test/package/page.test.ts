@@ -72,7 +72,7 @@ async function collect(stream) {
   for await (const item of stream) items.push(item);
   return items;
 }
-const watchEnded = code(follow(client.watch("key/")));
+const watchEnded = code(follow(client.watchPrefix("key/")));
 await counter.subscribe((sums) => show("sum " + sums.get("😀")));
 client.on("state", () => show(client.state));
 Object.assign(globalThis, { client, counter, code, collect, watchEnded });

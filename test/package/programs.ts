@@ -131,7 +131,7 @@ import { connect, hasCode, type PageClient } from "conclave/browser";
 
 const client: PageClient = await connect({ accessToken: async () => (await fetch("/token")).text() });
 client.on("state", () => document.body.classList.toggle("offline", client.state === "offline"));
-for await (const change of client.watch("t")) if (change.type === "put") document.title = String(change.value);
+for await (const change of client.watchPrefix("t")) if (change.type === "put") document.title = String(change.value);
 await client.get("title").catch((error: unknown) => hasCode(error, "FORBIDDEN"));
 // @ts-expect-error a page can't write keys
 client.put;

@@ -86,7 +86,7 @@ test(
   "a user has a limited number of subscriptions and watches over all connections, which no longer count once they end",
   withGateway(async ({ open }) => {
     const follow = (i: number): RawRequest =>
-      i % 50 === 0 ? { type: "watch", prefix: "a/" } : { type: "subscribe", name: "a", isActor: false };
+      i % 50 === 0 ? { type: "watch", prefix: "a/", isExact: false } : { type: "subscribe", name: "a", isActor: false };
     const count = TOKEN_LIMITS.subscriptions.subject / 4;
     const pages = await Promise.all(numbers(4).map(() => open(EVE)));
     for (const page of pages) {
@@ -110,14 +110,14 @@ test.virtual.slow(
     const outcomes: (string | null)[] = [];
     for (const user of numbers(65)) {
       const page = await open(tokenFor(`${user}`, ALL));
-      const ids = numbers(64).map((i) => page.start({ type: "watch", prefix: `${user}/${i}/` }));
+      const ids = numbers(64).map((i) => page.start({ type: "watch", prefix: `${user}/${i}/`, isExact: false }));
       await eventually("the responses", () => page.received.length > ids.length);
       outcomes.push(...ids.map((id) => page.outcomeOf(id)));
     }
     assert.equal([outcomes.lastIndexOf("done"), outcomes.at(-1)], [4_095, "BUSY"]);
     assert.is(await (await open(ANN)).ask(GET), "done");
     const { revision } = await server.put("a", "1");
-    assert.is((await server.watch("a", { fromRevision: revision }).next()).value.key, "a");
+    assert.is((await server.watchPrefix("a", { fromRevision: revision }).next()).value.key, "a");
   }),
 );
 
@@ -369,10 +369,12 @@ test(
     eve.isReading = false;
     eve.start(GET);
     await sleep(100);
-    const watch = server.watch.bind(server);
+    const watch = server.store.watchPrefix.bind(server.store);
     let watchCount = 0;
-    Object.assign(server, { watch: (prefix: string, options: object) => ++watchCount && watch(prefix, options) });
-    const id = eve.start({ type: "watch", prefix: `a/${"x".repeat(2_000)}` });
+    Object.assign(server.store, {
+      watchPrefix: (prefix: string, options: object) => ++watchCount && watch(prefix, options),
+    });
+    const id = eve.start({ type: "watch", prefix: `a/${"x".repeat(2_000)}`, isExact: false });
     await sleep(100);
     eve.isReading = true;
     await sleep(100);
@@ -487,7 +489,7 @@ test.virtual.slow(
       gateway.cluster,
       gateway.volatile,
     );
-    const follower = { prefix: "", onValue: () => {}, onVolatile: () => {}, onActive: () => {}, onError: () => {} };
+    const follower = { onlyKey: null, onValue: () => {}, onVolatile: () => {}, onActive: () => {}, onError: () => {} };
     const visit = async (i: number) => feeds.follow("actor", `sink/${i}`, { ...follower, subject: `${i % 100}` })();
     assert.equal(await exhaust((i) => outcomeOf(visit(i))), [64_000, "BUSY"]);
     await sleep(60_000);

@@ -119,7 +119,7 @@ test("a new token ends the subscriptions and watches that it does not allow", as
   const { page } = await site.open(() => site.tokenOf({ allow, expiresInMs: 10_000 }));
   const events: unknown[] = [];
   await page.subscribe("news", (message) => events.push(message), { onError: ({ code }) => events.push(code) });
-  const change = codeOf(page.watch("news/").next());
+  const change = codeOf(page.watchPrefix("news/").next());
   allow = { topics: [], keys: [] };
   assert.is(await change, "FORBIDDEN");
   assert.equal([await site.client.publish("news", "secret"), events], [0, ["FORBIDDEN"]]);
@@ -131,7 +131,7 @@ test("a watch yields the current values and no history, also after a gap", async
   for (const key of ["deleted", "kept", "later deleted"]) await client.put(`news/${key}`, "old");
   await client.delete("news/deleted");
   const { tab, page } = await site.open();
-  const watch = page.watch("news/");
+  const watch = page.watchPrefix("news/");
   const next = async () => {
     const { value: change } = await watch.next();
     return `${change.key} ${change.value ?? change.type}`;
@@ -145,13 +145,13 @@ test("a watch yields the current values and no history, also after a gap", async
   assert.equal([await next(), await next()], ["news/new current", "news/later deleted delete"]);
   await client.put("news/kept", "live");
   assert.is(await next(), "news/kept live");
-  assert.is(await codeOf(page.watch("news/", { fromRevision: 1 } as never).next()), "INVALID_ARGUMENT");
+  assert.is(await codeOf(page.watchPrefix("news/", { fromRevision: 1 } as never).next()), "INVALID_ARGUMENT");
 });
 
 test("a watch gets only its own keys, and the end of their transaction, from the watch that it shares with others", async () => {
   await using site = await startSite();
   const { page } = await site.open();
-  const changes = ["news/a", "news/b"].map((prefix) => page.watch(prefix).next());
+  const changes = ["news/a", "news/b"].map((prefix) => page.watchPrefix(prefix).next());
   await sleep(100);
   const keys = ["news/c", "news/b1", "news/a1", "news/b2", "other"];
   await site.client.transaction({ then: keys.map((put) => ({ put, value: "" })) });
@@ -160,6 +160,26 @@ test("a watch gets only its own keys, and the end of their transaction, from the
     ["news/a1 undefined", "news/b1 true"],
   );
 });
+
+for (const key of ["orders/7", "theme"]) {
+  test(`a watch of the key "${key}" needs only that key in its token, and gets no longer key`, async () => {
+    await using site = await startSite();
+    const { client } = site;
+    await client.put(`${key}0`, "secret");
+    const { tab, page } = await site.open(() => site.tokenOf({ allow: { keys: [key] } }));
+    const watch = page.watch(key);
+    await page.get(key);
+    await client.put(`${key}1`, "secret");
+    await client.transaction({ then: [key, `${key}2`].map((put) => ({ put, value: { put } })) });
+    assert.equal((await watch.next()).value, { type: "put", key, value: { put: key }, revision: 3 });
+    tab.drop();
+    await client.delete(key);
+    const { value: change } = await watch.next();
+    assert.equal([change.type, change.key, change.more], ["delete", key, undefined]);
+    assert.is(await codeOf(page.watchPrefix(key).next()), "FORBIDDEN");
+    assert.is(await codeOf(page.watch(`${key}/`).next()), "INVALID_ARGUMENT");
+  });
+}
 
 test("the pages of one gateway share a subscription, and each gets a burst completely", async () => {
   await using site = await startSite();

@@ -30,7 +30,10 @@ type Rule = readonly [needed: "its name" | "its prefix", Part, toRequest: (name:
 const RULES: Record<FromPage["type"], readonly Rule[]> = {
   get: [["its name", "keys", (key) => ({ type: "get", key })]],
   list: [["its prefix", "keys", (prefix) => ({ type: "list", prefix, after: "", limit: 10 })]],
-  watch: [["its prefix", "keys", (prefix) => ({ type: "watch", prefix })]],
+  watch: [
+    ["its name", "keys", (key) => ({ type: "watch", prefix: key, isExact: true })],
+    ["its prefix", "keys", (prefix) => ({ type: "watch", prefix, isExact: false })],
+  ],
   subscribe: [
     ["its name", "topics", (name) => ({ type: "subscribe", name, isActor: false })],
     ["its name", "actors.read", (name) => ({ type: "subscribe", name, isActor: true })],
@@ -146,7 +149,7 @@ test(
   withGateway(async ({ server, open }) => {
     const [ann, eve] = [await open(tokenFor("ann", ALL)), await open(tokenFor("eve", { keys: ["a/1"] }))];
     const requests: RawRequest[] = [
-      { type: "watch", prefix: "a/1" },
+      { type: "watch", prefix: "a/1", isExact: false },
       { type: "subscribe", name: "a/1", isActor: false },
     ];
     for (const request of requests)
@@ -164,7 +167,7 @@ test(
   "a token that replaces another on an open connection ends what only the earlier token has allowed",
   withGateway(async ({ server, open }) => {
     const eve = await open(tokenFor("eve", ALL));
-    await eve.ask({ type: "watch", prefix: "a/" });
+    await eve.ask({ type: "watch", prefix: "a/", isExact: false });
     for (const name of ["news", "weather"]) await eve.ask({ type: "subscribe", name, isActor: false });
     eve.send({ type: "token", token: tokenFor("eve", { topics: ["weather"] }) });
     assert.is(await eve.ask({ type: "get", key: "a/1" }), "FORBIDDEN");

@@ -151,8 +151,8 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
     serve: () => ask(subscribe(HONEST)),
   }),
   watchFeeds: ({ flood, ask }) => ({
-    take: (account) => flood(account, 1_000, (i) => ({ type: "watch", prefix: `${account}/${i}/` })),
-    serve: () => ask({ type: "watch", prefix: `${HONEST}/` }),
+    take: (account) => flood(account, 1_000, (i) => ({ type: "watch", prefix: `${account}/${i}/`, isExact: false })),
+    serve: () => ask({ type: "watch", prefix: `${HONEST}/`, isExact: false }),
   }),
   reportBytes: ({ flood, ask }) => ({
     take: (account) => flood(account, 2_000, () => subscribe(`room/${"€".repeat(160)}`, true)),
@@ -164,7 +164,7 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
       gateway.cluster,
       gateway.volatile,
     );
-    const follower = { prefix: "", onValue: () => {}, onVolatile: () => {}, onActive: () => {}, onError: () => {} };
+    const follower = { onlyKey: null, onValue: () => {}, onVolatile: () => {}, onActive: () => {}, onError: () => {} };
     const visit = async (user: string, i: number) =>
       feeds.follow("actor", `room/${user}-${i}`, { ...follower, subject: user })();
     return {

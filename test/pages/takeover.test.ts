@@ -117,7 +117,7 @@ test("without a leader, a token still expires, and a renewal waits", async (host
 test("a page gets nothing more if its token was revoked while its gateway had no leader", async (host) => {
   const { admin, gateway, other, tokenOf, cutOff, repair } = await start(host);
   const page = await RawPage.open(gateway, tokenOf("eve"));
-  assert.is(await page.ask({ type: "watch", prefix: "news/" }), "done");
+  assert.is(await page.ask({ type: "watch", prefix: "news/", isExact: false }), "done");
   host.network.cut("holder", "other");
   await cutOff([other]);
   const { length } = page.received;

@@ -113,7 +113,7 @@ test(
     const [eve, ann] = [await open(tokenFor("eve", ALL)), await open(tokenFor("ann", ALL))];
     for (const page of [eve, ann]) {
       await page.ask({ type: "subscribe", name: "news", isActor: false });
-      await page.ask({ type: "watch", prefix: "" });
+      await page.ask({ type: "watch", prefix: "", isExact: false });
     }
     await server.cluster.revokeSecret("eve", { expiresInMs: 1_000 });
     await Promise.all([server.publish("news", "late"), server.put("a", "late")]);

@@ -42,7 +42,7 @@ test("the client, and each object that it returns, works inside a ref", async ()
   await actor.say("hello");
   for await (const item of ref(actor.count()).value) add(item);
   for await (const item of ref(await actor.count()).value) add(item);
-  for await (const { key } of ref(page.watch("news/")).value) {
+  for await (const { key } of ref(page.watchPrefix("news/")).value) {
     add(key);
     break;
   }

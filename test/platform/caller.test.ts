@@ -108,7 +108,7 @@ test.virtual("the errors of the program's functions and the reason of its signal
   assert.is(await errorOf(checkOut(client.runSingleton("a", () => Promise.reject(other)))), other);
   assert.is(own.stack, stack);
   const signal = AbortSignal.abort(new ConclaveError("LOST", "The lock is lost."));
-  assert.is(await errorOf(checkOut(firstOf(client.watch("", { signal })))), signal.reason);
+  assert.is(await errorOf(checkOut(firstOf(client.watchPrefix("", { signal })))), signal.reason);
   assert.is((await errorOf(checkOut(client.get("a", { signal })))).cause, signal.reason);
 });
 
@@ -135,7 +135,8 @@ async function createLateCalls(cluster: TestCluster): Promise<Record<string, () 
   limits.init({ windowMs: 1_000 });
   await client.close();
   return {
-    "Client.watch": () => firstOf(client.watch("")),
+    "Client.watch": () => firstOf(client.watch("a")),
+    "Client.watchPrefix": () => firstOf(client.watchPrefix("")),
     "Client.watchElection": () => firstOf(client.watchElection("a")),
     "ClusterAdmin.backup": () => firstOf(client.cluster.backup()),
     "ActorsStatus.list": () => firstOf(client.actors.list(cart)),

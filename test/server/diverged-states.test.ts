@@ -162,7 +162,7 @@ test("a diverged node ends its watches, and serves no read and no request for a 
     const diverged = otherThan(cluster, await cluster.leader());
     await states.corrupt(diverged);
     const node = cluster.ref(cluster.system(), diverged);
-    const query = encodeQuery({ op: "changes", prefix: "", fromRevision: 1, limit: 1 });
+    const query = encodeQuery({ op: "changes", prefix: "", isExact: false, fromRevision: 1, limit: 1 });
     const watch = codeOf(node.ask({ type: "poll", id: 1, waitMs: 60_000, query }, ASK));
     const wrong = await node.ask({ type: "take-snapshot" }, ASK);
     assert.ok(wrong.type === "snapshot");

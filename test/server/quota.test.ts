@@ -183,7 +183,7 @@ test.virtual.slow(
       await using lease = await client.lease({ ttlMs: 700 });
       await client.runOnce("migration", () => {}, { rememberMs: 86_400_000 });
       await keyvStore(client).set("cached", "value");
-      await client.watch("expiring").next();
+      await client.watchPrefix("expiring").next();
       assert.ok(lock.isHeld && lease.isHeld);
       for (let left = count; left > 0; left--) await (await client.queue("mail").take()).ack({ result: LARGE });
       await client.put("writable", LARGE);

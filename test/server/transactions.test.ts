@@ -87,7 +87,7 @@ test("the sum of two accounts is constant for all readers and watchers while lea
         { put: "a/2", value: 0 },
       ],
     });
-    const watched = sumsOf(reader.watch("a/", { fromRevision: revision - 1 }));
+    const watched = sumsOf(reader.watchPrefix("a/", { fromRevision: revision - 1 }));
     watched.catch(() => {}); // Another failure should be reported first.
     let isOver = false;
     const isDone = (): boolean => isOver;

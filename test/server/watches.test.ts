@@ -50,9 +50,12 @@ test("all watches see each change once and in order while leaders change, whiche
     await writer.put("first", "");
     const readers = [
       ...[undefined, ...cluster.ids].map((node) =>
-        readTo("a/last", reader.watch("a/", node === undefined ? { fromRevision: 1 } : { fromRevision: 1, node })),
+        readTo(
+          "a/last",
+          reader.watchPrefix("a/", node === undefined ? { fromRevision: 1 } : { fromRevision: 1, node }),
+        ),
       ),
-      readTo("a/last", writer.watch("a/")),
+      readTo("a/last", writer.watchPrefix("a/")),
     ];
     let isOver = false;
     const writing = [writeUntil(() => isOver, writer, "a/"), writeUntil(() => isOver, reader, "b/")];
@@ -82,9 +85,9 @@ test("a node without a leader ends its polls, and watches continue where they we
     const leader = await cluster.leader();
     const [left = "", other = ""] = cluster.ids.filter((id) => id !== leader);
     const node = cluster.ref(cluster.system(), left);
-    const query = encodeQuery({ op: "changes", prefix: "", fromRevision: 2, limit: 1 });
+    const query = encodeQuery({ op: "changes", prefix: "", isExact: false, fromRevision: 2, limit: 1 });
     const pending = codeOf(node.ask({ type: "poll", id: 1, waitMs: 60_000, query }, { timeoutMs: 60_000 }));
-    const watch = readTo("b", client.watch("", { fromRevision: 1, node: left }));
+    const watch = readTo("b", client.watchPrefix("", { fromRevision: 1, node: left }));
     await Promise.all([cluster.stop(leader), cluster.stop(other)]);
     assert.is(await pending, "NO_LEADER");
     await Promise.all([cluster.startServer(leader), cluster.startServer(other)]);
@@ -105,9 +108,9 @@ test("a waiting watch gets the changes of transactions, deleted prefixes, expire
     await client.put("lease/key", "", { lease });
     await client.put("expiry/key", "", { ttlMs: 5_000 });
     const prefixes = ["prefix/", "transaction/", "lease/", "expiry/"];
-    const changes = Promise.all(prefixes.map((prefix) => client.watch(prefix).next()));
+    const changes = Promise.all(prefixes.map((prefix) => client.watchPrefix(prefix).next()));
     await client.put("other", "");
-    await client.deletePrefix("pre");
+    await client.store.deletePrefix("pre");
     await client.transaction({ then: [{ delete: "other" }, { delete: "transaction/key" }] });
     await lease.release();
     assert.equal(
@@ -120,12 +123,12 @@ test("a quiet watch continues at another node after other keys have replaced the
   withNodes({ nodes: 3 }, async (cluster) => {
     await cluster.startServers();
     const client = await cluster.connect();
-    const watch = client.watch("quiet");
+    const watch = client.watchPrefix("quiet");
     // The first poll is short, and would get the latest revision when its time is over.
     await Promise.all([watch.next(), client.put("quiet", "")]);
     const change = watch.next();
     for (let i = 0; i < 20; i++) await client.put("busy", new Uint8Array(500_000));
-    assert.is(await codeOf(client.watch("busy", { fromRevision: 2 }).next()), "COMPACTED");
+    assert.is(await codeOf(client.watchPrefix("busy", { fromRevision: 2 }).next()), "COMPACTED");
     await cluster.stop(await cluster.leader());
     await client.put("quiet", "");
     assert.is((await change).value.revision, 22);
@@ -138,7 +141,7 @@ test("a poll waits for a change, and returns without one when its time is over",
     await client.put("a", "1");
     const node = cluster.ref(cluster.system(), "n1");
     const ask = (id: number, waitMs: number, fromRevision: number) => {
-      const query = encodeQuery({ op: "changes", prefix: "", fromRevision, limit: 1 });
+      const query = encodeQuery({ op: "changes", prefix: "", isExact: false, fromRevision, limit: 1 });
       return node.ask({ type: "poll", id, waitMs, query }, ASK);
     };
     const hasResult = async (response: ReturnType<typeof ask>): Promise<boolean | string> => {
@@ -157,7 +160,7 @@ test("polls that are cancelled or have lost their connection no longer count tow
   withNodes({ nodes: 1, limits: { maxWatches: 4 } }, async (cluster) => {
     await cluster.startServers();
     await (await cluster.connect()).put("a", "1");
-    const query = encodeQuery({ op: "changes", prefix: "", fromRevision: 2, limit: 1 });
+    const query = encodeQuery({ op: "changes", prefix: "", isExact: false, fromRevision: 2, limit: 1 });
     const system = cluster.system();
     const node = cluster.ref(system, "n1");
     const poll = (id: number) => codeOf(node.ask({ type: "poll", id, waitMs: 60_000, query }, { timeoutMs: 30_000 }));

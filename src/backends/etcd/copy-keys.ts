@@ -14,7 +14,7 @@ import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 
-export type Store = Pick<KeyValueStore, "list" | "watch" | "put" | "delete">;
+export type Store = Pick<KeyValueStore, "list" | "watchPrefix" | "put" | "delete">;
 
 export interface KeyCopyOptions {
   readonly environment: ClientEnvironment;
@@ -169,7 +169,7 @@ export async function writeDifferences(options: KeyCopyOptions): Promise<Compari
 export async function followChanges(options: KeyCopyOptions, revision: number, signal: AbortSignal): Promise<void> {
   const writer = new Writer(options);
   try {
-    for await (const change of options.source.watch("", { fromRevision: revision + 1, signal })) {
+    for await (const change of options.source.watchPrefix("", { fromRevision: revision + 1, signal })) {
       if (change.key >= options.firstKey) await writer.write(change.key, change.type === "put" ? change : null);
     }
   } catch (error) {

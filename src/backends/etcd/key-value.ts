@@ -129,7 +129,15 @@ export class EtcdKeyValue implements KeyValueStore {
     }
   }
 
-  watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change<Value>> {
+  watch(key: string, options: WatchOptions = {}): AsyncIterableIterator<Change<Value>> {
+    return this.#watch(key, true, options);
+  }
+
+  watchPrefix(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change<Value>> {
+    return this.#watch(prefix, false, options);
+  }
+
+  #watch(prefix: string, isExact: boolean, options: WatchOptions): AsyncIterableIterator<Change<Value>> {
     this.#checks.watch(prefix, options);
     this.#checkPrefix(prefix);
     rejectNode(options);
@@ -138,7 +146,7 @@ export class EtcdKeyValue implements KeyValueStore {
       const start = fromRevision === undefined ? this.#nextRevision(callerSignal) : Promise.resolve(fromRevision);
       const known = start.catch(() => {}).finally(() => this.#starting.delete(known));
       if (fromRevision === undefined) this.#starting.add(known);
-      return this.#changes(prefix, start, signal);
+      return this.#changes(prefix, isExact, start, signal);
     });
   }
 
@@ -390,11 +398,12 @@ export class EtcdKeyValue implements KeyValueStore {
 
   async *#changes(
     prefix: string,
+    isExact: boolean,
     start: Promise<number>,
     signal: AbortSignal,
   ): AsyncGenerator<Change<Value>, void, undefined> {
     try {
-      for await (const { type, record, more } of this.#records.changes(prefix, await start, signal)) {
+      for await (const { type, record, more } of this.#records.changes(prefix, await start, signal, isExact)) {
         const { key, value, revision } = record;
         const together = more ? ({ more } as const) : {};
         yield type === "delete" ? { type, key, revision, ...together } : { type, key, value, revision, ...together };

@@ -186,13 +186,16 @@ export class Records {
    * Yields the changes of keys with a prefix from a revision on, each once and in order. Continues with another member
    * when one fails.
    *
+   * @param isExact true selects only the key that equals the prefix
    * @throws ConclaveError `COMPACTED`, `FORBIDDEN`, `CLOSED`; the reason of the signal
    */
   async *changes(
     prefix: string,
     fromRevision: number,
     signal: AbortSignal,
+    isExact = false,
   ): AsyncGenerator<RecordChange, void, undefined> {
+    const keys = isExact ? { key: this.encodeKey(prefix) } : this.range(prefix);
     const backoff = new Backoff(this.#api.environment);
     for (let next = fromRevision; ; ) {
       /**
@@ -206,7 +209,7 @@ export class Records {
         next = Math.max(next, (changes[0]?.record.revision ?? 0) + 1);
         for (const [i, change] of changes.entries()) yield { ...change, more: i < changes.length - 1 };
       };
-      const create_request = { ...this.range(prefix), start_revision: `${next}`, ...WATCH_OPTIONS };
+      const create_request = { ...keys, start_revision: `${next}`, ...WATCH_OPTIONS };
       try {
         for await (const response of this.#api.stream<WatchResponse>("watch", { create_request }, signal)) {
           const { events = [], fragment = false } = response;

@@ -53,7 +53,8 @@ export const PUT_OPTIONS: OptionTypes<PutOptions> = { ...CALL_OPTIONS, ttlMs: "n
 export interface KeyValueStore {
   get(key: string, options?: ReadOptions): Promise<KeyValueEntry<Value> | null>;
   list(prefix: string, options?: ListOptions): Promise<KeyValuePage<Value>>;
-  watch(prefix: string, options?: WatchOptions): AsyncIterableIterator<Change<Value>>;
+  watch(key: string, options?: WatchOptions): AsyncIterableIterator<Change<Value>>;
+  watchPrefix(prefix: string, options?: WatchOptions): AsyncIterableIterator<Change<Value>>;
   put(key: string, value: unknown, options?: PutOptions): Promise<KeyValueResults["put"]>;
   delete(key: string, options?: CallOptions): Promise<KeyValueResults["delete"]>;
   deletePrefix(prefix: string, options?: CallOptions): Promise<KeyValueResults["deletePrefix"]>;
@@ -109,15 +110,23 @@ export class KeyValueClient implements KeySpace {
     return readPage(await this.#client.query(query, options));
   }
 
-  watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change<Value>> {
+  watch(key: string, options: WatchOptions = {}): AsyncIterableIterator<Change<Value>> {
+    return this.#watch(key, true, options);
+  }
+
+  watchPrefix(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change<Value>> {
+    return this.#watch(prefix, false, options);
+  }
+
+  #watch(prefix: string, isExact: boolean, options: WatchOptions): AsyncIterableIterator<Change<Value>> {
     this.#checks.watch(prefix, options);
     const source: WatchSource<Change<Value>> = {
-      id: JSON.stringify([this.#space, prefix]),
+      id: JSON.stringify([this.#space, prefix, isExact]),
       // Uses `get` only for the store's revision in its response. The key is the prefix, because the client's secret
       // might allow no other key.
       newestQuery: encodeQuery({ op: "get", key: prefix }, this.#space),
       newest: (response) => decodePage(response).revision,
-      query: (from, limit) => encodeQuery({ op: "changes", prefix, fromRevision: from, limit }, this.#space),
+      query: (from, limit) => encodeQuery({ op: "changes", prefix, isExact, fromRevision: from, limit }, this.#space),
       read: decodeChanges,
     };
     return this.#client.watch(source, options);

@@ -70,7 +70,16 @@ export type KeyValueQuery =
   | { readonly op: "get"; readonly key: string }
   /** The list starts after the key `after`; "" for the first key. */
   | { readonly op: "list"; readonly prefix: string; readonly after: string; readonly limit: number }
-  | { readonly op: "changes"; readonly prefix: string; readonly fromRevision: number; readonly limit: number };
+  | ChangesQuery;
+
+export interface ChangesQuery {
+  readonly op: "changes";
+  readonly prefix: string;
+  /** True selects only the key that equals the prefix. */
+  readonly isExact: boolean;
+  readonly fromRevision: number;
+  readonly limit: number;
+}
 
 /** The maximum number of keys that one command can delete. */
 export const MAX_DELETED_KEYS = 10_000;
@@ -349,11 +358,11 @@ const tooLong = (count: number): RangeError =>
 
 export function encodeQuery(query: KeyValueQuery, space = ""): Uint8Array {
   const key = query.op === "get" ? query.key : query.prefix;
-  const rest = query.op === "list" ? 8 + query.after.length : query.op === "changes" ? 12 : 0;
+  const rest = query.op === "list" ? 8 + query.after.length : query.op === "changes" ? 13 : 0;
   const writer = new ByteWriter(TARGET_BYTES + space.length + query.op.length + key.length + rest);
   writeTarget(writer, { type: "query", machine: space, name: query.op, keys: [key] });
   if (query.op === "list") writer.text(query.after).u32(query.limit);
-  else if (query.op === "changes") writer.u53(query.fromRevision).u32(query.limit);
+  else if (query.op === "changes") writer.u8(Number(query.isExact)).u53(query.fromRevision).u32(query.limit);
   return writer.finish();
 }
 
@@ -374,7 +383,13 @@ function readQuery(reader: ByteReader, space: string): KeyValueQuery {
     case "list":
       return { op: "list", prefix: key, after: reader.text(), limit: reader.u32() };
     case "changes":
-      return { op: "changes", prefix: key, fromRevision: reader.u53(), limit: reader.u32() };
+      return {
+        op: "changes",
+        prefix: key,
+        isExact: reader.u8() === 1,
+        fromRevision: reader.u53(),
+        limit: reader.u32(),
+      };
     default:
       throw new RangeError(`unknown query "${name}"`);
   }

@@ -18,6 +18,7 @@ import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
 import { checkSizes } from "./checks.ts";
 import {
+  type ChangesQuery,
   type Command,
   decodeCommand,
   decodeQuery,
@@ -354,7 +355,8 @@ export class KeyValueMachine implements NamedMachine {
       if (found.length === MAX_DELETED_KEYS) {
         if (isPartial) break;
         const message = `More than ${MAX_DELETED_KEYS} keys start with ${quoteKey(prefix)}.`;
-        return encodeRejected({ code: "TOO_LARGE", message: `${message} Delete them in parts, with longer prefixes.` });
+        const remedy = "Read them with `list` and its option `limit`, and delete each key.";
+        return encodeRejected({ code: "TOO_LARGE", message: `${message} ${remedy}` });
       }
       found.push(entry);
     }
@@ -445,8 +447,9 @@ const usesLease = (command: Command): boolean =>
       )
     : "expiry" in command && command.expiry === "lease";
 
-const feedQueryOf = ({ prefix, fromRevision, limit }: KeyValueQuery & { readonly op: "changes" }): FeedQuery => ({
+const feedQueryOf = ({ prefix, isExact, fromRevision, limit }: ChangesQuery): FeedQuery => ({
   key: prefix,
+  isExact,
   fromRevision,
   limit: Math.min(limit, MAX_LIST_LIMIT),
 });

@@ -11,6 +11,9 @@ type EncodedValue = { readonly encoded: Uint8Array };
 /** A value as the store keeps it. It is a plain value itself, so a gateway passes it on to pages without decoding it. */
 export type Value = string | number | Uint8Array | EncodedValue;
 
+/** An entry or a change. */
+type StoredItem = { readonly key: string; readonly value?: Value };
+
 export const isEncoded = (value: Value | undefined): value is EncodedValue =>
   typeof value === "object" && !ArrayBuffer.isView(value);
 
@@ -38,7 +41,7 @@ export function decodeKeyValue(key: string, value: Value): unknown {
  * Returns an entry or a change as the program sees it. A value that can't be decoded throws only when the program reads
  * it, so that one key can't fail a whole list, end a watch, or hide the result of a transaction.
  */
-export function decodeItem<Decoded>(item: { readonly key: string; readonly value?: Value } | null): Decoded {
+export function decodeItem<Decoded>(item: StoredItem | null): Decoded {
   if (item === null || !isEncoded(item.value)) return item as Decoded;
   try {
     return { ...item, value: decodeKeyValue(item.key, item.value) } as Decoded;
@@ -50,4 +53,17 @@ export function decodeItem<Decoded>(item: { readonly key: string; readonly value
       },
     } as Decoded;
   }
+}
+
+/** Applies `decodeItem` to the changes of a watch. It is no generator, whose `return` would wait for a pending `next`. */
+export function decodeItems<Decoded>(items: AsyncIterableIterator<StoredItem>): AsyncIterableIterator<Decoded> {
+  const decode = (step: IteratorResult<StoredItem>): IteratorResult<Decoded> =>
+    step.done === true ? step : { done: false, value: decodeItem(step.value) };
+  return {
+    next: async () => decode(await items.next()),
+    return: async () => decode((await items.return?.()) ?? { done: true, value: undefined }),
+    [Symbol.asyncIterator]() {
+      return this;
+    },
+  };
 }

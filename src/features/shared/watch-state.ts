@@ -111,7 +111,7 @@ export async function nextChange<Change>(
 /** Watches the keys of a store with a prefix, see `watchState`. */
 export function watchPrefix(
   environment: ClientEnvironment,
-  store: Pick<KeyValueStore, "list" | "watch">,
+  store: Pick<KeyValueStore, "list" | "watchPrefix">,
   prefix: string,
   signal: AbortSignal | undefined,
 ): AsyncGenerator<StateUpdate<KeyValueEntry<Value>, KeyChange<Value>>, void, undefined> {
@@ -121,7 +121,7 @@ export function watchPrefix(
     signal,
     page: (after) => store.list(prefix, { ...OWN_REQUEST, ...options, after, limit: MAX_LIST_LIMIT }),
     changes: async function* (fromRevision) {
-      for await (const change of store.watch(prefix, { ...options, fromRevision })) {
+      for await (const change of store.watchPrefix(prefix, { ...options, fromRevision })) {
         yield { revision: change.revision, change };
       }
     },

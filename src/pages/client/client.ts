@@ -6,6 +6,7 @@ import { callListener } from "../../client/call-listener.ts";
 import type { CallOptions, ListOptions } from "../../client/options.ts";
 import { createActorProxy } from "../../features/actors/by-name.ts";
 import type { AnyActor, CalledMethods, MessageOf, Subscribe } from "../../features/actors/definition.ts";
+import { checkWatchedKey } from "../../features/key-value/prefixes.ts";
 import type { Change, KeyValueEntry, KeyValuePage } from "../../features/key-value/responses.ts";
 import { decodeItem, type Value } from "../../features/key-value/values.ts";
 import { checkWholePage, MAX_WHOLE_LIST } from "../../features/shared/whole-list.ts";
@@ -154,13 +155,27 @@ export class PageClient {
    * @throws ConclaveError `TOO_LARGE` if the prefix has more than 10,000 keys or 2 MiB; `FORBIDDEN`, `BUSY`, `ABORTED`,
    * `CLOSED`
    */
-  watch<T = unknown>(
+  watchPrefix<T = unknown>(
     prefix: string,
     options: Pick<CallOptions, "signal"> = {},
   ): AsyncIterableIterator<Change<NoInfer<T>>> {
-    return watch<T>(this.#requests, prefix, options?.signal, () =>
-      checkArguments("watch", [prefix], options, ["signal"]),
-    );
+    const check = (): void => checkArguments("watchPrefix", [prefix], options, ["signal"]);
+    return watch<T>(this.#requests, { prefix, isExact: false }, options?.signal, check);
+  }
+
+  /**
+   * Like `watchPrefix`, for one key. The token has to allow only that key.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT` if the key is empty or ends in "/"; otherwise like `watchPrefix`
+   */
+  watch<T = unknown>(
+    key: string,
+    options: Pick<CallOptions, "signal"> = {},
+  ): AsyncIterableIterator<Change<NoInfer<T>>> {
+    return watch<T>(this.#requests, { prefix: key, isExact: true }, options?.signal, () => {
+      checkArguments("watch", [key], options, ["signal"]);
+      checkWatchedKey(key);
+    });
   }
 
   /**

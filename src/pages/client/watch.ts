@@ -16,7 +16,7 @@ const MAX_UNREAD = 20_000;
 /** @param check throws if an argument is wrong, which the first `next` then reports */
 export function watch<T>(
   requests: Requests,
-  prefix: string,
+  { prefix, isExact }: { readonly prefix: string; readonly isExact: boolean },
   signal: AbortSignal | undefined,
   check: () => void,
 ): AsyncIterableIterator<Change<T>> {
@@ -55,7 +55,7 @@ export function watch<T>(
   const open = (): void => {
     try {
       check();
-      const toMessage = ({ id }: Request) => ({ type: "watch", id, prefix }) as const;
+      const toMessage = ({ id }: Request) => ({ type: "watch", id, prefix, isExact }) as const;
       const handler = { title: "watch", isCall: false, bytes: textBytes(prefix), toMessage, onOpened, onItem, onError };
       request = requests.open(handler, { timeoutMs: Number.POSITIVE_INFINITY, hasDefaultTimeout: false, signal });
     } catch (error) {

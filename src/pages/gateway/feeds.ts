@@ -2,8 +2,8 @@
  * The subscriptions and watches of a gateway. All pages that follow one topic, actor or prefix share a *feed*, so the
  * leader's work does not grow with their number, and each message is encoded once.
  *
- * The feed of a watch has its prefix up to the last "/". A token that allows a prefix allows that part too. Otherwise a
- * page could get a large value sent to this process once for each character of its key.
+ * The feed of a watch has its prefix up to the last "/". Otherwise a page could get a large value sent to this process
+ * once for each character of its key. A key without a "/" has its own feed, because the shared one would be the whole store.
  *
  * A feed counts toward the user who has started it, until its last page leaves. If it counted only while that user follows
  * it, two accounts could start feeds for each other without end.
@@ -19,10 +19,11 @@ import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
 import { TOKEN_LIMITS, TokenLimit } from "../../platform/security/token-limits.ts";
+import { PrefixIndex } from "../../server/requests/prefix-index.ts";
 import { compact } from "../protocol.ts";
 import type { ClusterView } from "./cluster-view.ts";
 
-export type FeedKind = "topic" | "actor" | "prefix";
+export type FeedKind = "topic" | "actor" | "key" | "prefix";
 
 export interface FeedValue {
   readonly bytes: Uint8Array;
@@ -34,8 +35,8 @@ export interface FeedValue {
 
 export interface Follower {
   readonly subject: string | null;
-  /** Only the changes of keys that begin with this prefix are passed on. It is empty for a subscription. */
-  readonly prefix: string;
+  /** The key of a watch for one key. Null for other followers. */
+  readonly onlyKey: string | null;
   onValue(value: FeedValue): void;
   /** @param tab the sender */
   onVolatile(value: Uint8Array, tab: string): void;
@@ -52,6 +53,8 @@ interface Feed {
   /** The user who has started the feed. */
   readonly subject: string | null;
   readonly followers: Set<Follower>;
+  /** The followers of a watch by their prefix or key, so that a change costs nothing for those that it does not concern. */
+  readonly watches: PrefixIndex<Follower> | null;
   readonly ending: AbortController;
   isActive: boolean;
 }
@@ -78,15 +81,18 @@ export class Feeds {
   }
 
   /** Returns a function that stops following the feed. @throws ConclaveError `BUSY` */
-  follow(kind: FeedKind, given: string, follower: Follower): () => void {
+  follow(wanted: FeedKind, given: string, follower: Follower): () => void {
+    const kind = wanted === "key" && given.includes("/") ? "prefix" : wanted;
     const name = kind === "prefix" ? given.slice(0, given.lastIndexOf("/") + 1) : given;
     const key = `${kind} ${name}`;
-    const limit = kind === "prefix" ? this.#watches : this.#subscriptions;
+    const limit = isWatch(kind) ? this.#watches : this.#subscriptions;
     const feed = this.#feeds.get(key) ?? this.#start(kind, name, follower.subject, limit);
     this.#feeds.set(key, feed);
     feed.followers.add(follower);
+    feed.watches?.add(given, follower);
     if (feed.isActive) follower.onActive();
     return () => {
+      feed.watches?.delete(follower);
       if (!feed.followers.delete(follower) || feed.followers.size > 0) return;
       this.#feeds.delete(key);
       limit.add(feed.subject, -1);
@@ -97,13 +103,14 @@ export class Feeds {
   /** @throws ConclaveError `BUSY` */
   #start(kind: FeedKind, name: string, subject: string | null, limit: TokenLimit): Feed {
     if (!limit.hasCapacity(subject)) {
-      const what = kind === "prefix" ? "watch too many different prefixes" : "subscribe to too many different names";
+      const what = isWatch(kind) ? "watch too many different prefixes" : "subscribe to too many different names";
       throw new ConclaveError("BUSY", `This user, or all users together, ${what}. Close some, or add a server.`);
     }
     if (kind === "actor") this.#countActor(subject);
     limit.add(subject, 1);
-    const feed: Feed = { subject, followers: new Set(), ending: new AbortController(), isActive: false };
-    (kind === "prefix" ? this.#watch(name, feed) : this.#subscribe(kind, name, feed)).catch((error) => {
+    const watches = isWatch(kind) ? new PrefixIndex<Follower>() : null;
+    const feed: Feed = { subject, followers: new Set(), watches, ending: new AbortController(), isActive: false };
+    (isWatch(kind) ? this.#watch(kind, name, feed) : this.#subscribe(kind, name, feed)).catch((error) => {
       for (const follower of feed.followers) follower.onError(error);
     });
     return feed;
@@ -142,7 +149,7 @@ export class Feeds {
     activate(feed);
   }
 
-  async #watch(prefix: string, feed: Feed): Promise<void> {
+  async #watch(kind: FeedKind, name: string, feed: Feed): Promise<void> {
     const { client, environment } = this.#context;
     const { signal } = feed.ending;
     for (;;) {
@@ -155,7 +162,9 @@ export class Feeds {
       activate(feed);
       const changes: Change<Value>[] = [];
       try {
-        for await (const change of client.store.watch(prefix, { fromRevision: revision + 1, signal })) {
+        const options = { fromRevision: revision + 1, signal };
+        const watch = kind === "key" ? client.store.watch(name, options) : client.store.watchPrefix(name, options);
+        for await (const change of watch) {
           changes.push(change);
           if (change.more) continue;
           const transaction = changes.splice(0);
@@ -169,6 +178,8 @@ export class Feeds {
   }
 }
 
+const isWatch = (kind: FeedKind): boolean => kind === "key" || kind === "prefix";
+
 export function countUsers(followers: Iterable<Follower>): number {
   const users = new Set<string | null>();
   for (const { subject } of followers) users.add(subject);
@@ -181,13 +192,16 @@ function activate(feed: Feed): void {
 }
 
 /** The last change that a follower gets has no `more`, even if the transaction continues with other keys. */
-function passTransaction(feed: Feed, changes: readonly Change<Value>[]): void {
-  const all = [...feed.followers];
-  const lasts = all.map(({ prefix }) => changes.findLast(({ key }) => key.startsWith(prefix)));
+function passTransaction({ watches }: Feed, changes: readonly Change<Value>[]): void {
+  const followersOf = ({ key }: Change<Value>): Follower[] =>
+    watches?.find(key).filter(({ onlyKey }) => onlyKey === null || onlyKey === key) ?? [];
+  const lasts = new Map<Follower, Change<Value>>();
+  for (const change of changes) for (const follower of followersOf(change)) lasts.set(follower, change);
   for (const change of changes) {
     const { more: _, ...end } = change;
-    const continuing = all.filter(({ prefix }, i) => lasts[i] !== change && change.key.startsWith(prefix));
-    const ending = all.filter((_, i) => lasts[i] === change);
+    const followers = followersOf(change);
+    const continuing = followers.filter((follower) => lasts.get(follower) !== change);
+    const ending = followers.filter((follower) => lasts.get(follower) === change);
     pass(continuing, change, change.revision);
     pass(ending, end, change.revision);
   }

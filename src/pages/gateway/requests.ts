@@ -76,6 +76,7 @@ export const isFromViewer = (user: User, { name }: CallRequest): boolean =>
 export function accessOf(user: User, request: PageRequest): Access {
   if (request.type === "get") return ["readKey", request.key];
   if (request.type === "call") return [isFromViewer(user, request) ? "subscribeToActor" : "callActor", request.name];
+  if (request.type === "watch" && request.isExact) return ["readKey", request.prefix];
   if (request.type !== "subscribe") return ["readPrefix", request.prefix];
   return [request.isActor ? "subscribeToActor" : "subscribeToTopic", request.name];
 }
@@ -106,7 +107,7 @@ export function startRequest(page: Requester, user: User, request: PageRequest):
     throw new ConclaveError("TOO_LARGE", `The prefix of a watch can have at most ${MAX_PREFIX_LENGTH} characters.`);
   }
   if (request.type === "call") return new PageCall(page, user, request);
-  if (request.type === "watch") return new Following(page, request.id, "prefix", access);
+  if (request.type === "watch") return new Following(page, request.id, request.isExact ? "key" : "prefix", access);
   if (request.type === "subscribe") return new Following(page, request.id, request.isActor ? "actor" : "topic", access);
   const { id } = request;
   const stop = read(
@@ -164,7 +165,7 @@ function read(
 export class Following implements OpenRequest, Follower {
   readonly access: Access;
   readonly isWatch: boolean;
-  readonly prefix: string;
+  readonly onlyKey: string | null;
   readonly #page: Requester;
   readonly #id: number;
   readonly #stop: (() => void)[] = [];
@@ -180,8 +181,8 @@ export class Following implements OpenRequest, Follower {
   /** @throws ConclaveError `BUSY` */
   constructor(page: Requester, id: number, kind: FeedKind, access: Access) {
     this.access = access;
-    this.isWatch = kind === "prefix";
-    this.prefix = this.isWatch ? access[1] : "";
+    this.isWatch = kind === "key" || kind === "prefix";
+    this.onlyKey = kind === "key" ? access[1] : null;
     this.#page = page;
     this.#id = id;
     this.#isActor = kind === "actor";
@@ -261,10 +262,14 @@ export class Following implements OpenRequest, Follower {
     let revision = 0;
     const list = async (signal: AbortSignal) => {
       const { client } = this.#page.shared.context;
-      const page = await client.store.list(this.prefix, { ...OWN_REQUEST, limit: MAX_LIST_LIMIT, signal });
+      // One key is read with `list` too, because `get` does not return the revision of the store.
+      const limit = this.onlyKey === null ? MAX_LIST_LIMIT : 1;
+      const page = await client.store.list(this.access[1], { ...OWN_REQUEST, limit, signal });
       ({ revision } = page);
-      if (!page.more) return page;
+      const isWanted = this.onlyKey === null ? !page.more : page.entries[0]?.key === this.onlyKey;
+      if (isWanted) return { entries: page.entries, revision };
       this.#page.addBytes(page.entries.reduce((bytes, { key, value }) => bytes + key.length + lengthOf(value), 0));
+      if (this.onlyKey !== null) return { entries: [], revision };
       throw new ConclaveError("TOO_LARGE", "A page can watch at most 10,000 keys with 2 MiB. Watch a longer prefix.");
     };
     const stop = read(this.#page, list, ({ type, value }) => {

@@ -49,13 +49,19 @@ export class PrefixIndex<Item> {
 
   /** Deletes and returns the items with whose prefixes the key starts. */
   take(key: string): Item[] {
+    const found = this.find(key);
+    for (const item of found) this.delete(item);
+    return found;
+  }
+
+  /** Returns the items with whose prefixes the key starts. */
+  find(key: string): Item[] {
     const found: Item[] = [];
     for (let node: TreeNode<Item> | undefined = this.#root; node !== undefined; node = childFor(node, key)) {
       if (node.items.size === 0) continue;
       if (!key.startsWith(node.prefix)) break;
       for (const item of node.items) found.push(item);
     }
-    for (const item of found) this.delete(item);
     return found;
   }
 }

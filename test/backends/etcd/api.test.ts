@@ -131,7 +131,7 @@ test("a watch continues after etcd was too busy to accept it", () => {
   return withServer(
     () => responses.shift() ?? null,
     async (client) => {
-      const changes = client.watch("k", { fromRevision: 1 });
+      const changes = client.watchPrefix("k", { fromRevision: 1 });
       assert.is((await changes.next()).value?.revision, 2);
       await changes.return?.();
     },
@@ -230,7 +230,7 @@ test("a watch gets a new token when etcd no longer accepts the old one", () => {
     return JSON.stringify({ result: token === "t1" ? { canceled: true, cancel_reason: reason } : { created: true } });
   };
   return withServer(respond, async (client, received) => {
-    const changes = client.watch("k", { fromRevision: 1 });
+    const changes = client.watchPrefix("k", { fromRevision: 1 });
     const next = changes.next();
     await eventually("a watch with the new token", () =>
       received.some(({ path, token }) => path === "watch" && token === "t2"),

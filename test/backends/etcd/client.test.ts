@@ -92,11 +92,11 @@ else {
     for (let i = 0; i < 5; i++) await client.put("k", `${i}`);
     await cluster.request("kv/compaction", { revision: "5" });
     const error = await client
-      .watch("k", { fromRevision: 2 })
+      .watchPrefix("k", { fromRevision: 2 })
       .next()
       .catch((reason) => reason);
     assert.equal([error.code, error.details], ["COMPACTED", { firstRevision: 5 }]);
-    const { value } = await client.watch("k", { fromRevision: 5 }).next();
+    const { value } = await client.watchPrefix("k", { fromRevision: 5 }).next();
     assert.is(value?.revision, 5);
   });
 
@@ -129,7 +129,7 @@ else {
         await using _lock = await ann.lock("door", { ttlMs: 2_000 });
         await using outside = await connect({ nodes, tls, user });
         assert.is(await codeOf(outside.put("other", "v")), "FORBIDDEN");
-        assert.is(await codeOf(outside.watch("other", { fromRevision: 1 }).next()), "FORBIDDEN");
+        assert.is(await codeOf(outside.watchPrefix("other", { fromRevision: 1 }).next()), "FORBIDDEN");
       },
     );
   }

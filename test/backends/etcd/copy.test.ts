@@ -57,7 +57,7 @@ test.virtual("a copy has all keys, and the changes that programs make while it r
   })();
   const copy = await startCopy(client, target.client);
   assert.ok(copy.keys >= 100);
-  await client.deletePrefix("k/1");
+  await client.store.deletePrefix("k/1");
   await client.put("k/2", "changed");
   while ((await target.client.get("k/2"))?.value !== "changed");
   isWriting = false;
@@ -73,7 +73,7 @@ test.virtual("of a key that changes faster than the target writes, a copy writes
   const { store, space, runBackend } = target.client;
   const slow = {
     list: store.list.bind(store),
-    watch: store.watch.bind(store),
+    watchPrefix: store.watchPrefix.bind(store),
     delete: store.delete.bind(store),
     async put(key: string, value: unknown) {
       writes++;

@@ -156,7 +156,7 @@ else {
       // Each client begins with a random member.
       const nodes = [follower, last];
       const clients = await Promise.all(Array.from({ length: 6 }, () => connect({ nodes, prefix: "paused/" })));
-      const changes = clients.map((client) => client.watch("k", { fromRevision: 1 }));
+      const changes = clients.map((client) => client.watchPrefix("k", { fromRevision: 1 }));
       await other.put("k", "1");
       for (const watch of changes) await nextOf(watch);
       const next = changes.map(nextOf);

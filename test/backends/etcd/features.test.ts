@@ -180,12 +180,12 @@ add("a call of a rate limiter whose response is lost fails with UNKNOWN_OUTCOME,
 });
 
 add("the keys of features are in no list or watch of the key-value store", async ({ client }) => {
-  const changes = client.watch("");
+  const changes = client.watchPrefix("");
   await client.runOnce("job", () => {}, REMEMBER);
   await keyvStore(client).set("k", "v");
   await client.rateLimiter("api", { limit: 1, windowMs: HOUR_MS }).take();
   await client.runBackend.finish({ name: "report", timeMs: 1 });
-  assert.is((await client.deletePrefix("")).deleted, 0);
+  assert.is((await client.store.deletePrefix("")).deleted, 0);
   await client.put("mine", "");
   assert.equal([(await nextOf(changes)).key, (await client.list("")).entries.length], ["mine", 1]);
   await changes.return?.();
@@ -194,7 +194,7 @@ add("the keys of features are in no list or watch of the key-value store", async
 add("no prefix of the key-value store reaches the locks and the keys of features", async ({ client }) => {
   assert.is(await codeOf(client.deletePrefix("\x01")), "INVALID_ARGUMENT");
   assert.is(await codeOf(client.list("\x01locks/")), "INVALID_ARGUMENT");
-  assert.throws(() => client.watch("\x01"), /must not be empty/);
+  assert.throws(() => client.watchPrefix("\x01"), /must not be empty/);
 });
 
 add("a list passes many keys that have expired with few requests", async ({ client, proxy }) => {
@@ -219,7 +219,7 @@ add("a key of another program that is not UTF-8 ends a list and a watch with a r
   await using client = await connect({ nodes: cluster.urls, prefix: "bytes/", timeoutMs: 30_000 });
   await cluster.request("kv/put", { key: btoa("bytes/\xff") });
   assert.is(await codeOf(client.list("")), "BAD_MESSAGE");
-  assert.is(await codeOf(client.watch("", { fromRevision: 1 }).next()), "BAD_MESSAGE");
+  assert.is(await codeOf(client.watchPrefix("", { fromRevision: 1 }).next()), "BAD_MESSAGE");
 });
 
 add("a request beyond a limit of etcd fails with TOO_LARGE, and not with an error that passes", async ({ other }) => {

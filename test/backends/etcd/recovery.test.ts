@@ -105,7 +105,7 @@ add("a watch starts again if its request gets no response", 1, async (_, proxy) 
   await using client = await connect({ nodes: [proxy.url] });
   await client.put("k", "v");
   void proxy.failNext(({ path }) => path === "watch", "hold-response");
-  assert.is((await nextOf(client.watch("k", { fromRevision: 1 }))).key, "k");
+  assert.is((await nextOf(client.watchPrefix("k", { fromRevision: 1 }))).key, "k");
 });
 
 add(

@@ -77,8 +77,21 @@ export const keys: Feature = {
         ["k", "l"],
       );
       await using _lock = await a.lock("door");
-      assert.is((await b.deletePrefix("")).deleted, 2);
+      assert.is((await b.store.deletePrefix("")).deleted, 2);
       assert.is(await b.tryLock("door"), null, "the store does not include locks");
+    });
+
+    test("deletePrefix rejects a prefix that is empty, or ends in a letter or digit of any script", async ([
+      client,
+    ]) => {
+      const prefixes = ["", "carts/7", "carts/ann", "carts/é", "carts/e\u0301", "carts/東", "carts/٧", "carts/𐐀"];
+      for (const prefix of prefixes) {
+        await client.put(`${prefix}0`, "");
+        assert.is(await codeOf(client.deletePrefix(prefix)), "INVALID_ARGUMENT", prefix);
+      }
+      assert.is((await client.list("")).entries.length, prefixes.length);
+      for (const prefix of ["carts/7/", "carts:7:", "carts-7-"])
+        assert.is((await client.deletePrefix(prefix)).deleted, 0);
     });
 
     test("a value is replaced only if it is the expected one, and numbers and strings can be extended", async ([
@@ -163,15 +176,26 @@ export const transactions: Feature = {
 };
 
 export const watches: Feature = {
-  title: "[`watch`](store-and-watch-keys.md)",
+  title: "[`watch`, `watchPrefix`](store-and-watch-keys.md)",
   addTests(test) {
+    test("a watch of one key gets no change of a longer key, and rejects a prefix", async ([client]) => {
+      const changes = client.watch("orders/7");
+      await client.put("orders/70", "paid");
+      await client.transaction({ then: ["orders/7", "orders/7/tea"].map((put) => ({ put, value: "paid" })) });
+      await client.delete("orders/70");
+      await client.delete("orders/7");
+      const [first, second] = [await nextOf(changes), await nextOf(changes)];
+      assert.equal([first.key, first.more, second.key, second.type], ["orders/7", undefined, "orders/7", "delete"]);
+      for (const prefix of ["", "orders/"]) assert.throws(() => client.watch(prefix), /Call `watchPrefix`/);
+    });
+
     test("a watch yields every change once and in order, also after the leader has failed", async ([a, b], {
       killLeader,
     }) => {
       const { revision } = await a.put("w/1", "1");
       await a.put("other", "1");
-      const fromStart = b.watch("w/", { fromRevision: revision });
-      const onlyNew = a.watch("w/");
+      const fromStart = b.watchPrefix("w/", { fromRevision: revision });
+      const onlyNew = a.watchPrefix("w/");
       const next = nextOf(onlyNew);
       await a.put("w/2", "2");
       assert.is((await next).key, "w/2");
@@ -194,10 +218,10 @@ export const watches: Feature = {
       await fromStart.return?.();
       assert.is((await waiting).done, true);
       const end = new AbortController();
-      const aborted = codeOf(b.watch("w/", { signal: end.signal }).next());
+      const aborted = codeOf(b.watchPrefix("w/", { signal: end.signal }).next());
       end.abort();
       assert.is(await aborted, "ABORTED");
-      const closed = codeOf(b.watch("w/").next());
+      const closed = codeOf(b.watchPrefix("w/").next());
       await b.close();
       assert.is(await closed, "CLOSED");
       assert.is(await codeOf(b.get("k")), "CLOSED");
@@ -209,7 +233,7 @@ export const expiry: Feature = {
   title: "[`ttlMs` of a key](store-and-watch-keys.md)",
   addTests(test) {
     test("a key is deleted after its time to live, unless a put replaces that, and watches see it", async ([a, b]) => {
-      const changes = b.watch("", { fromRevision: (await a.list("")).revision + 1 });
+      const changes = b.watchPrefix("", { fromRevision: (await a.list("")).revision + 1 });
       const ttlMs = 3_000;
       await a.put("kept", "1", { ttlMs });
       await a.put("kept", "2");

@@ -31,7 +31,7 @@ export const leases: Feature = {
       ];
       assert.is(await codeOf(a.transaction({ then: both })), "INVALID_ARGUMENT");
       await killLeader();
-      const changes = b.watch("put", { fromRevision: revision + 1 });
+      const changes = b.watchPrefix("put", { fromRevision: revision + 1 });
       await lease.release();
       assert.is((await nextOf(changes)).type, "delete");
       await changes.return?.();

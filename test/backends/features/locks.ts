@@ -111,7 +111,7 @@ export const locks: Feature = {
         a.put("door", "open", options),
         a.increment("door", 1, options),
         a.list("", options),
-        a.watch("door", options).next(),
+        a.watchPrefix("door", options).next(),
         a.rateLimiter("door", { limit: 1, windowMs: 1_000 }).take("ann", 1, options),
       ];
       assert.equal([...new Set(await Promise.all(calls.map(codeOf)))], ["ABORTED"]);

@@ -47,7 +47,7 @@ export interface Flooded {
 
 serveCalls({
   status: () => node.status(),
-  clear: () => client.deletePrefix("k1", LONG),
+  clear: () => client.store.deletePrefix("k1", LONG),
 
   /** Lets every job fail once, so that all of them have the counters that the quota does not count. */
   async failJobs(): Promise<void> {

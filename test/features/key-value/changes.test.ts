@@ -47,7 +47,9 @@ class Store {
     this.transaction(...keys.map((key) => ({ op: "put" as const, key, value: "" })));
   }
   page(prefix: string, fromRevision = 1, limit = 1_000): ChangesPage<Change> {
-    return decodeChanges(this.machine.query(encodeQuery({ op: "changes", prefix, fromRevision, limit })));
+    return decodeChanges(
+      this.machine.query(encodeQuery({ op: "changes", prefix, isExact: false, fromRevision, limit })),
+    );
   }
   changes(prefix: string, fromRevision = 1, limit = 1_000): readonly Change[] {
     const page = this.page(prefix, fromRevision, limit);
@@ -55,7 +57,9 @@ class Store {
     return page.changes;
   }
   poll(prefix: string, fromRevision: number): ChangesPage<Change> | null {
-    const response = this.machine.poll(encodeQuery({ op: "changes", prefix, fromRevision, limit: 1_000 }));
+    const response = this.machine.poll(
+      encodeQuery({ op: "changes", prefix, isExact: false, fromRevision, limit: 1_000 }),
+    );
     return response === null ? null : decodeChanges(response);
   }
   firstRevision(): number {

@@ -88,6 +88,7 @@ const query: fc.Arbitrary<KeyValueQuery> = fc.oneof(
   record({
     op: fc.constant("changes" as const),
     prefix: text,
+    isExact: fc.boolean(),
     fromRevision: fc.maxSafeNat(),
     limit: fc.nat(2 ** 32 - 1),
   }),

@@ -42,7 +42,7 @@ test("no key is read that has expired while the cluster was down, also if more a
     ["later"],
   );
   assert.ok(Number(entries[0]?.ttlMs) <= 50_000);
-  const changes = client.watch("k", { fromRevision: revision + 1 });
+  const changes = client.watchPrefix("k", { fromRevision: revision + 1 });
   for (let i = 1; i <= 1_200; i++) assert.is((await nextOf(changes)).revision, revision + i);
   await changes.return?.();
 });
@@ -61,7 +61,7 @@ test("the keys of a client that is cut off are deleted after its signal has fire
     const lease = await client.lease({ ttlMs: 500 });
     const { revision } = await client.put("k", "v", { lease });
     isolate(cluster, "n1");
-    const changes = a.watch("k", { fromRevision: revision + 1 });
+    const changes = a.watchPrefix("k", { fromRevision: revision + 1 });
     assert.equal(await nextOf(changes), { type: "delete", key: "k", revision: revision + 1 });
     assert.ok(lease.signal.aborted);
     await changes.return?.();
@@ -74,7 +74,7 @@ test("the features that are built on the store leave its keys, revisions and cha
     const cache = keyvStore(a);
     await cache.set("k", "v");
     assert.equal(await a.list(""), { entries: [], more: false, revision: 0 });
-    await a.deletePrefix("");
+    await a.store.deletePrefix("");
     assert.is(await cache.get("k"), "v");
   }));
 
@@ -90,7 +90,9 @@ test("a command treats a key as expired before its timer fires, also after a sna
     decodeResult("increment", apply(machine, elapsedMs, { op: "increment", key: "a", by: 1 }));
   assert.equal(add(100), { value: 6, revision: 3, ttlMs: 1 });
   assert.equal(add(101), { value: 1, revision: 5 });
-  const page = decodeChanges(machine.query(encodeQuery({ op: "changes", prefix: "", fromRevision: 4, limit: 1 })));
+  const page = decodeChanges(
+    machine.query(encodeQuery({ op: "changes", prefix: "", isExact: false, fromRevision: 4, limit: 1 })),
+  );
   assert.equal(page, { type: "changes", changes: [{ type: "delete", key: "a", revision: 4 }], nextRevision: 5 });
   const get = encodeQuery({ op: "get", key: "b" });
   assert.equal(decodePage(machine.query(get, { elapsedMs: 101, nowMs: 101 })).entries, []);

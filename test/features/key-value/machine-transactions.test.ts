@@ -66,7 +66,7 @@ class Store {
     return decodePage(this.machine.query(encodeQuery({ op: "list", prefix: "", after: "", limit: 1_000 }))).entries;
   }
   changes(prefix = "", fromRevision = 1, limit = 1_000): readonly Change[] {
-    const query = encodeQuery({ op: "changes", prefix, fromRevision, limit });
+    const query = encodeQuery({ op: "changes", prefix, isExact: false, fromRevision, limit });
     const page = decodeChanges(this.machine.query(query));
     return page.type === "changes" ? page.changes : [];
   }

@@ -41,7 +41,7 @@ test("a space reports its changes and the topics of its watches under its own na
   machine.onChange((notice) => notices.push(notice));
   put(machine, "api\0one");
   assert.equal(notices, [{ type: "changed", machine: "space", key: "api\0one", revision: 1 }]);
-  const query = encodeQuery({ op: "changes", prefix: "api\0", fromRevision: 1, limit: 1 }, "space");
+  const query = encodeQuery({ op: "changes", prefix: "api\0", isExact: false, fromRevision: 1, limit: 1 }, "space");
   assert.equal(machine.topicOf(query), { machine: "space", prefix: "api\0" });
 });
 

@@ -40,7 +40,7 @@ for (const [kind, encoded] of Object.entries(FORGED)) {
     const { client } = site;
     const { page } = await site.open();
     await client.put("news/first", { n: 1 });
-    const watches = [client.watch("news/", { fromRevision: 1 }), page.watch("news/")];
+    const watches = [client.watchPrefix("news/", { fromRevision: 1 }), page.watchPrefix("news/")];
     for (const watch of watches) await nextOf(watch);
     await forge(client, "news/forged", encoded);
     await client.put("news/last", { n: 2 });

@@ -110,7 +110,10 @@ for (const type of ["subscribe", "watch"] as const) {
     withUsers(async ({ open }) => {
       const [eve, mallory] = [await open(tokenFor("eve", ALL)), await open(tokenFor("mallory", ALL))];
       for (const [i, name] of NAMES.entries()) {
-        assert.is(await (i % 2 === 0 ? eve : mallory).ask({ type, name, prefix: `${name}/`, isActor: false }), "done");
+        assert.is(
+          await (i % 2 === 0 ? eve : mallory).ask({ type, name, prefix: `${name}/`, isActor: false, isExact: false }),
+          "done",
+        );
       }
     }),
   );

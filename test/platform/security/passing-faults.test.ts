@@ -93,7 +93,7 @@ function startLoops(client: Client): Events<string> {
   const follow = async (name: string, changes: AsyncIterable<unknown>): Promise<void> => {
     for await (const _ of changes) events.add(name);
   };
-  follow("watch", client.watch("theme", { fromRevision: 1 })).catch(ended);
+  follow("watch", client.watchPrefix("theme", { fromRevision: 1 })).catch(ended);
   follow("election", client.watchElection("mailer")).catch(ended);
   return events;
 }
@@ -134,12 +134,13 @@ test.virtual("loops end with the reason if their secret was never accepted, or w
   ] as const) {
     await using client = await connect({ nodes: [PEERS.a], secret });
     assert.is(await codeOf(client.runSingleton("mailer", () => {})), code);
-    for (const options of [{}, { fromRevision: 1 }]) assert.is(await codeOf(client.watch("a", options).next()), code);
+    for (const options of [{}, { fromRevision: 1 }])
+      assert.is(await codeOf(client.watchPrefix("a", options).next()), code);
     assert.is(await codeOf(client.actor(room, "a").enter()), code);
   }
   await using client = await connect({ nodes: [PEERS.a], secret: secretFor({ right: "write", id: "shop" }) });
   await client.put("a", "1");
-  const ended = [client.queue("mails").take(), client.watch("b").next()].map(codeOf);
+  const ended = [client.queue("mails").take(), client.watchPrefix("b").next()].map(codeOf);
   await client.put("a", "2");
   await node.client.cluster.revokeSecret("shop");
   assert.equal(await Promise.all(ended), ["SECRET_EXPIRED", "SECRET_EXPIRED"]);

@@ -94,7 +94,7 @@ test("a node that catches up with a revocation after its end keeps the connectio
     await sleep(1_000);
     await using ann = await connectAs("ann");
     const lock = await ann.lock("report");
-    const watched = ann.watch("a", { node: behind }).next();
+    const watched = ann.watchPrefix("a", { node: behind }).next();
     hosts.network.heal();
     await ann.put("a", "1");
     assert.is((await watched).value?.key, "a");

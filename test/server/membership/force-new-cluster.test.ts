@@ -274,7 +274,7 @@ test("nodes of the old cluster stop when they meet the new one, and can join it 
     const client = await cluster.connect();
     for (let i = 0; i < 5; i++) await client.put(`old${i}`, "1");
     const { revision } = await client.put("last", "1");
-    const watch = client.watch("", { fromRevision: revision + 1 });
+    const watch = client.watchPrefix("", { fromRevision: revision + 1 });
     // Waits until n2 has applied all writes.
     while ((await client.get("last", { node: "n2", consistency: "linearizable" })) === null) await sleep(10);
     await Promise.all(cluster.ids.map((id) => cluster.stop(id)));

@@ -118,7 +118,7 @@ test("a running client continues, and what it remembers of the old generation fa
   withNodes({}, async (hosts) => {
     const { client, backup } = await prepare(hosts);
     const { revision } = await client.put("k", "lost");
-    const watched = codeOf(client.watch("", { fromRevision: revision + 1 }).next());
+    const watched = codeOf(client.watchPrefix("", { fromRevision: revision + 1 }).next());
     const lease = await client.lease({ ttlMs: 600_000 });
     await client.elect("mailer", { value: "lost", ttlMs: 600_000 });
     const leaders = client.watchElection("mailer");

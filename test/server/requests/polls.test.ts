@@ -302,7 +302,7 @@ function setUpWithStore() {
       node.run();
     },
     watch: (prefix: string, waitMs = 1_000): void => {
-      const query = encodeQuery({ op: "changes", prefix, fromRevision: 1, limit: 10 });
+      const query = encodeQuery({ op: "changes", prefix, isExact: false, fromRevision: 1, limit: 10 });
       const ok = (response: NodeResponse): void => {
         const page = response.type === "polled" && response.result !== null ? decodeChanges(response.result) : null;
         const text = page?.type === "changes" && `[${page.changes.map(({ key }) => key)}], next ${page.nextRevision}`;

@@ -57,7 +57,7 @@ export const OPERATIONS: Readonly<Record<string, (context: OperationContext) => 
 
   async watch({ client, name, values, prng }) {
     const value = values.create(prng.pick(SIZES));
-    const changes = client.watch(name);
+    const changes = client.watchPrefix(name);
     const [change] = await Promise.all([changes.next(), client.put(name, value)]);
     expect(change.value?.value === value, "the watch yields another value");
     await changes.return?.();

@@ -69,7 +69,7 @@ class ObservedStore {
     }
   }
 
-  /** Starts a watch. Each list is what one call of `client.watch` yields. */
+  /** Starts a watch. Each list is what one call of `client.watchPrefix` yields. */
   watch(prefix: string, from: number | null, ...received: readonly (readonly (Change | ConclaveError)[])[]) {
     const remaining = [...received];
     const fromRevisions: (number | undefined)[] = [];
@@ -81,14 +81,14 @@ class ObservedStore {
       }
       throw new ConclaveError("CLOSED", "closed");
     };
-    const client = { watch } as unknown as Client;
+    const client = { watchPrefix: watch } as unknown as Client;
     const onExit: ((isHostUp: boolean) => void)[] = [];
     const process = { isAlive: true, onExit: (act: (isHostUp: boolean) => void) => void onExit.push(act) };
     const exit = (): void => {
       process.isAlive = false;
       for (const act of onExit) act(true);
     };
-    const expect = this.checker.watch({ client, name: "client", process }, prefix, from);
+    const expect = this.checker.watch({ client, name: "client", process }, { prefix, isExact: false }, from);
     return { expect, fromRevisions, exit };
   }
 

@@ -112,7 +112,7 @@ const watch: ConsoleCommand = {
     const from = options.get("--from");
     const fromRevision = from === undefined ? {} : { fromRevision: parseInteger(from, "REVISION") };
     try {
-      for await (const change of client.watch(prefix, { signal: watchSignal, ...fromRevision })) {
+      for await (const change of client.watchPrefix(prefix, { signal: watchSignal, ...fromRevision })) {
         print(changeText(change));
         emit?.(toJson(change));
       }

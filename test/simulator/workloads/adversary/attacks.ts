@@ -255,6 +255,7 @@ function createQuery(prng: Prng): Uint8Array {
   const key = pickName(prng);
   const query = {
     ...{ op: prng.pick(STORE_QUERIES), key, prefix: key, after: vary(prng, "", OTHER_NAMES) },
+    isExact: prng.chance(0.5),
     ...pickRange(prng),
   } satisfies AllFields<KeyValueQuery>;
   return mutateCall(prng, encodeQuery(query, pickSpace(prng)));

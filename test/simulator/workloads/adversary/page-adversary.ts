@@ -35,6 +35,7 @@ const METHODS = ["say", "say", "read", "fail", "reset", "constructor"];
 /** On purpose, this does not use the code that checks tokens. */
 function isAllowed({ canCall }: PageRole, request: PageRequest): boolean {
   if (request.type === "get") return isOwn(request.key) || request.key === PUBLIC.key;
+  if (request.type === "watch" && request.isExact) return isOwn(request.prefix) || request.prefix === PUBLIC.key;
   if (request.type === "call") return canCall && (isOwn(request.name) || request.name === PUBLIC.calledActor);
   if (request.type !== "subscribe") return request.prefix.startsWith(`${ADVERSARY}/`);
   return isOwn(request.name) || request.name === (request.isActor ? PUBLIC.subscribedActor : PUBLIC.topic);
@@ -53,7 +54,7 @@ export const createVolatile = (name: string, value: unknown = "forged"): FromPag
 export const createRequests = (id: number, name: string): PageRequest[] => [
   { type: "get", id, key: name },
   { type: "list", id: id + 1, prefix: name, after: "", limit: 100 },
-  { type: "watch", id: id + 2, prefix: name },
+  { type: "watch", id: id + 2, prefix: name, isExact: id % 2 === 0 },
   { type: "subscribe", id: id + 3, name, isActor: false },
   { type: "subscribe", id: id + 4, name, isActor: true },
   createCall(id + 5, name),

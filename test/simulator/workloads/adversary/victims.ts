@@ -41,7 +41,7 @@ export const OPERATIONS: readonly ((victim: Victim) => Promise<unknown>)[] = [
     const { client, name, worker, waitMs } = victim;
     await worker.client.put(`${name}/${SECRET}`, SECRET);
     expectSecret(victim, "list")((await client.list(`${name}/`)).entries[0]?.value);
-    const changes = client.watch(`${name}/`, { signal: abortAfter(worker, waitMs) });
+    const changes = client.watchPrefix(`${name}/`, { signal: abortAfter(worker, waitMs) });
     for await (const { key } of changes) return expectSecret(victim, "watch")(key);
   },
   // In the features that are closed to tokens, even the adversary's own name is confidential.

@@ -238,7 +238,7 @@ class AdversaryWorkload implements FeatureWorkload {
     const victim = areFew ? this.#createVictim(worker, "user/3", LAST_WAIT_MS, url) : null;
     try {
       if (victim !== null) for (const operation of OPERATIONS) await operation(victim);
-      await Promise.all([client.watch(PUBLIC.key).next(), client.put(PUBLIC.key, "")]);
+      await Promise.all([client.watchPrefix(PUBLIC.key).next(), client.put(PUBLIC.key, "")]);
     } catch (error) {
       report("floods-contained", `a call of ${areFew ? "another user" : "the program"} fails: ${error}`);
     }

@@ -62,7 +62,7 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     const options = { ttlMs: TTL_MS, signal: abortAfter(worker, TIMEOUT_MS) };
     const held = await own.lock(id, options);
     const isWatch = worker.prng.chance(0.5);
-    const wait = isWatch ? own.watch(id).next() : own.lock(id, { ttlMs: TTL_MS });
+    const wait = isWatch ? own.watchPrefix(id).next() : own.lock(id, { ttlMs: TTL_MS });
     const waiting = wait.catch((error: unknown) => error);
     await own.publish(id, null);
     const startMs = nowMs();

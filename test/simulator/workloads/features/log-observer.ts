@@ -212,7 +212,13 @@ export class LogObserver {
 
   #reportKeys(machines: RawMachine): void {
     for (const space of this.#spaces) {
-      const query = { op: "changes", prefix: "", fromRevision: space.next, limit: MAX_CHANGES } as const;
+      const query = {
+        op: "changes",
+        prefix: "",
+        isExact: false,
+        fromRevision: space.next,
+        limit: MAX_CHANGES,
+      } as const;
       const page = decodeChanges(machines.query(encodeQuery(query, space.name)));
       if (page.type !== "changes") throw new RangeError(`the changes of ${space.name} are ${page.type}`);
       space.next = page.nextRevision;

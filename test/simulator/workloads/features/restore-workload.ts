@@ -205,7 +205,7 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
       await write();
       try {
         const signal = abortAfter(worker, TIMEOUT_MS);
-        await client.watch("", { fromRevision: revision + 1, signal }).next();
+        await client.watchPrefix("", { fromRevision: revision + 1, signal }).next();
         report("generations-apart", "a watch continues in a new generation without an error");
       } catch (error) {
         if (!hasCode(error, "COMPACTED")) throw error;

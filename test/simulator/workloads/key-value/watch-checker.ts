@@ -81,13 +81,14 @@ export class WatchChecker {
       readonly name: string;
       readonly process: Pick<Worker["process"], "isAlive" | "onExit">;
     },
-    prefix: string,
+    { prefix, isExact }: { readonly prefix: string; readonly isExact: boolean },
     fromRevision: number | null,
   ): (revision: number) => void {
     return this.#changes.subscribe(worker, {
-      description: `the watch of "${prefix}"`,
-      isWanted: ({ key }) => key.startsWith(prefix),
-      open: (from) => worker.client.watch(prefix, from === null ? {} : { fromRevision: from }),
+      description: `the watch of ${isExact ? "the key " : ""}"${prefix}"`,
+      isWanted: ({ key }) => (isExact ? key === prefix : key.startsWith(prefix)),
+      open: (from) =>
+        worker.client[isExact ? "watch" : "watchPrefix"](prefix, from === null ? {} : { fromRevision: from }),
       fromRevision,
     });
   }

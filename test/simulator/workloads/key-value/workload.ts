@@ -44,6 +44,8 @@ const READER_SHARE = 0.4;
 const READS_OF_READERS = 0.95;
 /** The share of workers that start with a watch. */
 const WATCH_SHARE = 0.4;
+/** The share of watches that are for one key. */
+const EXACT_WATCH_SHARE = 0.4;
 const WATCHED_PREFIXES = ["", ...KEYS, ...TRANSACTION_KEYS, "counter"];
 /** A small history of changes, so that slow watches miss some. */
 const CHANGE_LIMITS = { maxCount: 20, maxBytes: 64 * 1024 };
@@ -112,11 +114,17 @@ export function keyValueWorkload({
   /** Starts a watch, and makes a change that the watch must not miss. */
   const startWatch = async (worker: Worker, recorded: RecordedClient, timeoutMs: number): Promise<void> => {
     const { prng } = worker;
+    const run = <T>(call: () => Promise<T>): Promise<T> => timed(worker, timeoutMs, call);
     const prefix = prng.pick(WATCHED_PREFIXES);
     const isForNewChanges = prng.chance(0.6);
-    const expect = watches.watch(worker, prefix, isForNewChanges ? null : 1 + prng.below(watches.revision + 1));
+    const isExact = prefix !== "" && prng.chance(EXACT_WATCH_SHARE);
+    const fromRevision = isForNewChanges ? null : 1 + prng.below(watches.revision + 1);
+    const expect = watches.watch(worker, { prefix, isExact }, fromRevision);
     const key = prefix === "" ? prng.pick(KEYS) : prefix;
-    expect((await recorded.increment(`${key}/watched`, 1, { timeoutMs })).revision);
+    const longer = await run(() => recorded.increment(`${key}/watched`, 1, { timeoutMs }));
+    const value = key === TEXT_KEY ? `${++writes}` : ++writes;
+    // A watch of one key must not get the change of the longer key, so it needs a change of its own.
+    expect((isExact ? await run(() => recorded.put(key, value, { timeoutMs })) : longer).revision);
   };
 
   const transact = async (worker: Worker, recorded: RecordedClient, number: number, options: TimedOptions) => {
@@ -153,7 +161,7 @@ export function keyValueWorkload({
       const choice = isReadOnly() || prng.chance(readShare) ? 0 : prng.next();
       const run = <T>(call: () => Promise<T>): Promise<T> => timed(worker, options.timeoutMs, call);
       try {
-        if (isNewWorker && prng.chance(WATCH_SHARE)) await run(() => startWatch(worker, recorded, options.timeoutMs));
+        if (isNewWorker && prng.chance(WATCH_SHARE)) await startWatch(worker, recorded, options.timeoutMs);
         else if (choice === 0 && prng.chance(0.5)) {
           await run(() => client.get(probes.createKey(), { ...options, ...randomConsistency(worker) }));
         } else if (choice < 0.25) await run(() => recorded.get(key, { ...options, ...randomConsistency(worker) }));

@@ -67,7 +67,7 @@ export class PageKeys {
     this.#watches.add(watch);
     return tab
       .attempt(room, async () => {
-        for await (const change of tab.page.watch(`${room}/`, { signal })) {
+        for await (const change of tab.page.watchPrefix(`${room}/`, { signal })) {
           const { key } = change;
           if (change.type === "delete") {
             watch.view.delete(key);

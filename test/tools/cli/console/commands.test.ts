@@ -490,7 +490,7 @@ const watched = (end: ConclaveError): Stub => {
     yield* CHANGES;
     throw end;
   };
-  return Object.assign(stub, { watch });
+  return Object.assign(stub, { watchPrefix: watch });
 };
 
 for (const [line, prefix, options] of [

@@ -1,0 +1,22 @@
+/** Rejects the calls in which a program has probably confused a key with a prefix. Clients and pages share these checks. */
+
+import { invalidArgument } from "../../platform/errors.ts";
+import { quoteKey } from "./values.ts";
+
+/** A watch of a name such as "carts/" would never yield. As in an access token, such a name means a prefix. */
+export function checkWatchedKey(key: string): void {
+  if (typeof key !== "string" || (key !== "" && !key.endsWith("/"))) return;
+  throw invalidArgument(
+    `\`watch\` takes one key, but ${quoteKey(key)} looks like a prefix. Call \`watchPrefix\` instead.`,
+  );
+}
+
+/** Matches a letter, an accent or a digit of any script, at the end of a string. */
+const ENDS_IN_WORD = /[\p{L}\p{M}\p{N}]$/u;
+
+export function checkDeletedPrefix(prefix: string): void {
+  if (prefix === "") throw invalidArgument('An empty prefix would delete all keys. Pass a prefix such as "carts/".');
+  if (typeof prefix !== "string" || !ENDS_IN_WORD.test(prefix)) return;
+  const problem = `The prefix ${quoteKey(prefix)} ends in a letter or digit, so it also matches ${quoteKey(`${prefix}0`)}.`;
+  throw invalidArgument(`${problem} End it with a separator such as "/", or call \`delete\` for one key.`);
+}
