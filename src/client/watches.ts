@@ -3,11 +3,11 @@
  * on, and the node responds as soon as there are any (long polling). The nodes keep no state for a watch between polls,
  * so the client can switch to any node.
  *
- * Watches that wait for the same page share one request. A slow watch requests its pages alone until it has caught up,
+ * Watches that wait for the same page share one request. A watch that lags requests its pages alone until it has caught up,
  * so it does not delay the other watches.
  *
- * The cluster drops changes after an hour (`machine/change-feed.ts`). To keep a slow consumer from losing its watch
- * that way, the client prefetches its unread changes into a bounded buffer every few minutes.
+ * The cluster drops changes after an hour, or when writes to any key fill its history (`machine/change-feed.ts`). To keep
+ * a busy consumer from losing its watch that way, the client goes on polling, and reads ahead into a bounded buffer.
  */
 
 import { copyOfBytes } from "../platform/codec/bytes.ts";
@@ -51,8 +51,15 @@ const MAX_PAGE_SIZE = 1_000;
 /** The timeout of each attempt to find the first revision of a watch. A rejected secret is reported after this time. */
 const START_TIMEOUT_MS = 5_000;
 
-/** Far shorter than the age at which the cluster drops a change. */
+/**
+ * With this many open polls, a poll that only reads ahead no longer waits for changes. Otherwise the watches that a
+ * program has dropped without `return` could use up `maxWatches` of a node.
+ */
+const MAX_POLLS_TO_WAIT = 1_024;
+/** The interval at which reading ahead is resumed. Far shorter than the age at which the cluster drops a change. */
 const READ_AHEAD_INTERVAL_MS = 5 * 60_000;
+/** The memory of an unread page, besides its encoded size. */
+const PAGE_BYTES = 300;
 /**
  * The bounds of the pages that are read ahead: for one watch, for all watches of a client, and for one watch while all
  * watches have reached their bound.
@@ -84,8 +91,9 @@ interface Watch<Change> {
   readonly callerSignal: AbortSignal | undefined;
   /** The revision at which the next page starts. */
   from: number | Promise<number>;
-  /** The pages that the consumer has not started to read, with their encoded sizes. */
+  /** The pages that the consumer has not started to read, with their sizes. */
   readonly unread: { readonly changes: readonly WithRevision<Change>[]; readonly bytes: number }[];
+  unreadBytes: number;
   /** Settles when the page that is being fetched is in `unread`. */
   fetching: Promise<boolean> | null;
   /** True while the consumer waits for a page. */
@@ -104,7 +112,7 @@ interface PageRequest<Change> {
   readonly key: string;
   /** The revision from which the next poll asks. It rises while the watches have no changes, see `handleProgress`. */
   from: number;
-  /** False if the page is only read ahead, so that no node has to keep the poll open. */
+  /** False if no node has to keep the poll open, see `MAX_POLLS_TO_WAIT`. */
   readonly canWait: boolean;
   readonly readers: Map<Watch<Change>, Resolvers<Polled<Change>>>;
   request: Pick<Request, "cancel"> | null;
@@ -124,7 +132,7 @@ export class Watches {
   readonly #polls = new ShortLivedMap<number, Pick<PageRequest<unknown>, "from">>();
   /** The open watches, each with its iterator. The reference is weak, because a program might just drop an iterator. */
   readonly #open = new ShortLivedMap<Watch<unknown>, WeakRef<object>>();
-  /** The size of the `unread` pages of all open watches, as of the most recent read-ahead. */
+  /** The size of the `unread` pages of all open watches. */
   #unreadBytes = 0;
   /** Null unless a watch is open. */
   #readAheadTimer: Timer | null = null;
@@ -150,12 +158,25 @@ export class Watches {
         fromRevision === undefined ? this.#findStart(source, signal, callerSignal) : Promise.resolve(fromRevision);
       start.catch(() => {}); // The first `next` of the iterator reports the error.
       if (fromRevision === undefined) this.#options.commands.holdUntil(start);
-      const pages = { from: start, unread: [], fetching: null, isWaiting: false, maxPageSize: MAX_PAGE_SIZE };
-      watch = { source, node: node ?? null, signal, callerSignal, ...pages, last: null, pending: null };
+      watch = {
+        source,
+        node: node ?? null,
+        signal,
+        callerSignal,
+        from: start,
+        unread: [],
+        unreadBytes: 0,
+        fetching: null,
+        isWaiting: false,
+        last: null,
+        maxPageSize: MAX_PAGE_SIZE,
+        pending: null,
+      };
       onAbort(signal, () => this.#leave(watch));
       return this.#changes(watch, controller);
     });
     this.#open.set(watch, new WeakRef(iterator));
+    this.#readAheadSoon(watch);
     this.#planReadAhead();
     return iterator;
   }
@@ -177,8 +198,13 @@ export class Watches {
         signal.throwIfAborted();
         const page = unread.shift();
         watch.isWaiting = page === undefined;
-        if (page === undefined) await this.#fetchNext(watch);
-        for (const change of page?.changes ?? []) {
+        if (page === undefined) {
+          await this.#fetchNext(watch);
+          continue;
+        }
+        this.#addUnreadBytes(watch, -page.bytes);
+        this.#readAheadSoon(watch);
+        for (const change of page.changes) {
           signal.throwIfAborted();
           yield change;
         }
@@ -195,7 +221,11 @@ export class Watches {
       watch.signal.throwIfAborted();
       const { page, bytes } = await this.#page(watch, from);
       if (page.type === "compacted") throw compactedError(from, page.firstRevision);
-      if (page.changes.length > 0) watch.unread.push({ changes: page.changes, bytes: bytes?.byteLength ?? 0 });
+      if (page.changes.length > 0) {
+        const unread = { changes: page.changes, bytes: PAGE_BYTES + (bytes?.byteLength ?? 0) };
+        watch.unread.push(unread);
+        this.#addUnreadBytes(watch, unread.bytes);
+      }
       watch.from = page.nextRevision;
       return bytes !== null;
     };
@@ -210,26 +240,40 @@ export class Watches {
     if (this.#readAheadTimer !== null || this.#open.size === 0 || closed?.aborted) return;
     this.#readAheadTimer = (clock.test ?? clock).setTimer(READ_AHEAD_INTERVAL_MS, () => {
       this.#readAheadTimer = null;
-      this.#unreadBytes = 0;
-      for (const [watch, iterator] of [...this.#open.entries()]) {
-        if (iterator.deref() === undefined || watch.callerSignal?.aborted) this.#open.delete(watch);
-        else this.#unreadBytes += unreadBytesOf(watch);
-      }
-      // The consumer gets the same error when it fetches that page itself.
-      for (const [watch] of this.#open.entries()) this.#readAhead(watch).catch(() => {});
+      for (const [watch] of [...this.#open.entries()]) this.#readAheadSoon(watch);
       this.#planReadAhead();
     });
   }
 
-  /** Fetches pages until the watch is current, its consumer waits, or the buffer is full. */
+  /** Waits for the next turn, so that a consumer that immediately asks for more, or leaves its loop, causes no poll. */
+  #readAheadSoon(watch: Watch<unknown>): void {
+    // The consumer gets the same error when it fetches that page itself.
+    this.#options.environment.clock.defer(() => void this.#readAhead(watch).catch(() => {}));
+  }
+
+  /** Fetches pages until the consumer waits or the buffer is full. If its polls can't wait, it ends when it is current. */
   async #readAhead(watch: Watch<unknown>): Promise<void> {
-    for (let hasMore = watch.fetching === null; hasMore && !watch.isWaiting; ) {
-      const bytes = unreadBytesOf(watch);
+    for (let hasMore = true; hasMore || this.#canWait(watch); hasMore = await this.#fetchNext(watch)) {
+      if (this.#open.get(watch)?.deref() === undefined || watch.callerSignal?.aborted) return this.#forget(watch);
       const isFull = this.#unreadBytes >= MAX_UNREAD_BYTES.all;
-      if (bytes >= (isFull ? MAX_UNREAD_BYTES.whenFull : MAX_UNREAD_BYTES.watch)) return;
-      hasMore = await this.#fetchNext(watch);
-      this.#unreadBytes += unreadBytesOf(watch) - bytes;
+      if (watch.unreadBytes >= (isFull ? MAX_UNREAD_BYTES.whenFull : MAX_UNREAD_BYTES.watch)) return;
+      if (watch.isWaiting || watch.fetching !== null) return;
     }
+  }
+
+  #canWait(watch: Watch<unknown>): boolean {
+    return watch.isWaiting || this.#pending.size < MAX_POLLS_TO_WAIT;
+  }
+
+  #addUnreadBytes(watch: Watch<unknown>, bytes: number): void {
+    watch.unreadBytes += bytes;
+    if (this.#open.has(watch)) this.#unreadBytes += bytes;
+  }
+
+  #forget(watch: Watch<unknown>): void {
+    if (!this.#open.has(watch)) return;
+    this.#open.delete(watch);
+    this.#unreadBytes -= watch.unreadBytes;
   }
 
   /**
@@ -254,7 +298,7 @@ export class Watches {
 
   /** Waits for the next page of changes. Starts a request unless another watch already waits for the same page. */
   #page<Change>(watch: Watch<Change>, from: number): Promise<Polled<Change>> {
-    const key = `${from} ${watch.isWaiting} ${watch.source.id} ${watch.node ?? ""}`;
+    const key = `${from} ${this.#canWait(watch)} ${watch.source.id} ${watch.node ?? ""}`;
     // The cast is safe, because sources with the same id have the same type of changes.
     watch.pending = (this.#pending.get(key) as PageRequest<Change> | undefined) ?? this.#fetch(key, watch, from);
     const reader = withResolvers<Polled<Change>>();
@@ -265,7 +309,7 @@ export class Watches {
   /** Ends the wait of an aborted watch. The last reader also cancels the request. */
   #leave<Change>(watch: Watch<Change>): void {
     const { pending, signal } = watch;
-    this.#open.delete(watch);
+    this.#forget(watch);
     if (this.#open.size === 0) {
       this.#readAheadTimer?.cancel();
       this.#readAheadTimer = null;
@@ -281,7 +325,13 @@ export class Watches {
   /** Requests a page. Tries all nodes before it fails, because one node might run an old version. */
   #fetch<Change>(key: string, watch: Watch<Change>, from: number): PageRequest<Change> {
     const { requests, leaderTracker } = this.#options;
-    const pending: PageRequest<Change> = { key, from, canWait: watch.isWaiting, readers: new Map(), request: null };
+    const pending: PageRequest<Change> = {
+      key,
+      from,
+      canWait: this.#canWait(watch),
+      readers: new Map(),
+      request: null,
+    };
     this.#pending.set(key, pending);
     const to = watch.node === null ? "any" : { id: watch.node };
     const preferred = (): string | null => (watch.last?.leader === leaderTracker.leader ? watch.last.url : null);
@@ -343,8 +393,6 @@ export class Watches {
     return { page: { type: "changes", changes: [], nextRevision: pending.from }, bytes: null };
   }
 }
-
-const unreadBytesOf = ({ unread }: Watch<unknown>): number => unread.reduce((sum, { bytes }) => sum + bytes, 0);
 
 /** Checks that the changes continue where the previous page ended. @throws RangeError */
 function checkPage<Change>(page: WatchPage<Change>, from: number): WatchPage<Change> {

@@ -248,17 +248,27 @@ test("a watch continues from the revision of a progress message, although its op
     assert.equal(n1.polls.all.map(fromOf), [1, 3]);
   }));
 
-test("a watch requests the next page only after the last one was read", () =>
+test("a watch whose consumer is busy goes on polling, and requests each page once", () =>
   withFakes(async ({ client, n1 }) => {
     const writer = await client();
     await Promise.all(Array.from({ length: 1_500 }, (_, i) => writer.put(`k${i}`, "")));
     const watch = writer.watchPrefix("", { fromRevision: 1 });
     await take(watch, 1);
-    await putAll(writer, "more");
-    await take(watch, 999);
-    assert.is(n1.polls.all.length, 1);
-    await take(watch, 501);
-    assert.equal(n1.polls.all.map(fromOf), [1, 1_001]);
+    await n1.polls.first(3);
+    await take(watch, 1_499);
+    assert.equal(n1.polls.all.map(fromOf), [1, 1_001, 1_501]);
+  }));
+
+test("watches that are not read keep at most 1,024 polls open, and a watch that is read still gets one", () =>
+  withFakes(async ({ client, n1 }) => {
+    const writer = await client();
+    await putAll(writer, "a");
+    const unread = Array.from({ length: 1_030 }, (_, i) => writer.watch(`orders/${i}`, { fromRevision: 2 }));
+    await n1.polls.first(unread.length);
+    assert.is(n1.polls.all.filter(({ waitMs }) => waitMs > 0).length, 1_024);
+    const [changes] = await Promise.all([take(writer.watch("b"), 1), putAll(writer, "b")]);
+    assert.equal(changes, ["+b=b @2"]);
+    await Promise.all(unread.map((watch) => watch.return?.()));
   }));
 
 test("watches of the same prefix share their polls, and each gets its own copy of a value", () =>
@@ -283,7 +293,7 @@ test("watches of different prefixes or nodes do not share a poll", () =>
     assert.is(n2.polls.all.length, 1);
   }));
 
-test("a slow watch does not delay another watch, and shares its polls again after it has caught up", () =>
+test("a slow watch does not delay another watch, and shares its polls", () =>
   withFakes(async ({ client, n1 }) => {
     const writer = await client();
     const [fast, slow] = [writer.watchPrefix(""), writer.watchPrefix("")];
@@ -291,7 +301,7 @@ test("a slow watch does not delay another watch, and shares its polls again afte
     for (const key of ["b", "c"]) await Promise.all([take(fast, 1), putAll(writer, key)]);
     assert.equal(await take(slow, 2), ["+b=b @2", "+c=c @3"]);
     await Promise.all([take(fast, 1), take(slow, 1), putAll(writer, "d")]);
-    assert.equal(n1.polls.all.map(fromOf), [1, 2, 3, 2, 4]);
+    assert.equal(n1.polls.all.map(fromOf).slice(0, 4), [1, 2, 3, 4]);
   }));
 
 test("a shared poll continues when the watch that has started it ends, and is cancelled with its last watch", () =>

@@ -3,6 +3,7 @@
 import * as assert from "uvu/assert";
 import { type Change, type Client, hasCode } from "../../src/client.ts";
 import { encodeQuery } from "../../src/features/key-value/commands.ts";
+import { testCluster } from "../../src/tools/testing/index.ts";
 import { codeOf } from "../support/network.ts";
 import { type Nodes, withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
@@ -178,5 +179,20 @@ test("polls that are cancelled or have lost their connection no longer count tow
     while (hasCode(response, "BUSY")) response = await again(); // The node may not have noticed the lost link yet.
     assert.equal(response, { type: "polled", result: null });
   }));
+
+test("writes to other keys do not end a watch whose consumer is busy, or has not started", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const { client } = cluster;
+  const [busy, unstarted] = [client.watchPrefix("settings/"), client.watch("settings/size")];
+  await client.put("settings/size", 1);
+  await busy.next();
+  for (let i = 0; i < 20; i++) await client.put(`settings-import/${i}`, "x".repeat(1_000_000));
+  await client.put("settings/size", 2);
+  const steps = [await busy.next(), await unstarted.next(), await unstarted.next()];
+  assert.equal(
+    steps.map(({ value }) => value.value),
+    [2, 1, 2],
+  );
+});
 
 test.run();
