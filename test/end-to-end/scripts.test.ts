@@ -117,7 +117,7 @@ test.slow("start-cluster keeps running after the end of its input, and says how 
   await launcher.text(/ok, revision 1/);
   launcher.child.stdin?.end("incr n\n".repeat(1_200));
   await launcher.text(/^1200\n.*node scripts\/client\.ts --config .*cluster\.config\.json/ms);
-  assert.is((await (await cluster.client()).get("a"))?.value, "1");
+  assert.is((await (await cluster.client()).get("a"))?.value, 1);
   await launcher.kill("SIGTERM");
   assert.equal([await launcher.exited, launcher.errors], [{ code: 0, signal: null }, ""]);
 });
@@ -136,7 +136,7 @@ test.slow("a closed output ends a piped `watch`, and the remaining commands run"
     client.closeOutput();
     client.child.stdin?.end("put a 1\nwatch --from 1\nleader --watch\nput a 2\n");
     assert.equal(await once(client.child, "exit"), [0, null]);
-    assert.is((await (await cluster.client()).get("a"))?.value, "2");
+    assert.is((await (await cluster.client()).get("a"))?.value, 2);
   });
 });
 
@@ -425,7 +425,7 @@ for (const [signal, exitCode] of [
       await client.kill(signal);
       assert.equal(await client.exited, { code: exitCode, signal: null });
       assert.is(client.errors, "");
-      assert.is((await (await cluster.client()).get("a"))?.value, "1", "no further command ran");
+      assert.is((await (await cluster.client()).get("a"))?.value, 1, "no further command ran");
     });
   });
 

@@ -116,7 +116,7 @@ test(
     await near.put("settings/pageSize", "many");
     await sleep(1_000);
     assert.equal(errors, ['Ignoring the settings, because pageSize is "many".']);
-    await near.put("settings/pageSize", "50");
+    await near.put("settings/pageSize", 50);
     assert.equal(await next, { pageSize: 50 });
     await near.delete("settings/pageSize");
     assert.equal(await nextOf(settings), { pageSize: 20 });
@@ -133,7 +133,7 @@ test(
     await nextOf(settings);
     const next = nextOf(settings);
     cut();
-    await near.put("settings/pageSize", "50");
+    await near.put("settings/pageSize", 50);
     for (let i = 0; i < 10; i++) await near.put("large", new Uint8Array(1_000_000));
     await sleep(OUTAGE_MS);
     cluster.heal();

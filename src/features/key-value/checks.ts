@@ -127,7 +127,7 @@ export class Checks {
     checkSize("transaction", bytes.byteLength, this.maxTransactionBytes);
   }
 
-  expected(expected: Expected<unknown>): Expected {
+  expected(expected: Expected<unknown>): Expected<Value> {
     checkOptions<ExpectedFields>("the expected state of cas", expected, EXPECTED_FIELDS);
     if (Object.keys(expected).length !== 1) {
       throw invalidArgument("The expected state must be either { value } or { revision }.");

@@ -8,7 +8,7 @@ import { isEncoded, lengthOf, type Value } from "./values.ts";
  * The condition of a compare-and-swap: the current value of the key, or its revision. A key that does not exist has
  * revision 0.
  */
-export type Expected<T = Value> = { readonly value: T } | { readonly revision: number };
+export type Expected<T> = { readonly value: T } | { readonly revision: number };
 
 /** When a key is deleted: after this many milliseconds, or at the end of the lease with which the command is sent. */
 export type Expiry = number | "lease";
@@ -28,7 +28,7 @@ export type KeyValueCommand =
   | OperationOf<"put" | "delete" | "increment">
   /** The limit is part of the command, so that nodes with different settings get the same result. */
   | (OperationOf<"append"> & { readonly maxValueBytes: number })
-  | (Omit<OperationOf<"put">, "op"> & { readonly op: "cas"; readonly expected: Expected })
+  | (Omit<OperationOf<"put">, "op"> & { readonly op: "cas"; readonly expected: Expected<Value> })
   /** If there are more than `MAX_DELETED_KEYS` keys, `deletePrefix` fails, and `deleteFirst` deletes that many. */
   | { readonly op: "deletePrefix" | "deleteFirst"; readonly prefix: string };
 
@@ -44,7 +44,7 @@ const RELATIONS = ["equal", "not", "less", "greater"] as const;
 type Relation = (typeof RELATIONS)[number];
 
 /** Compares the value or the revision of a key, as the left side, with the given one. */
-export type Condition = { readonly key: string; readonly relation: Relation } & Expected;
+export type Condition = { readonly key: string; readonly relation: Relation } & Expected<Value>;
 
 /**
  * A transaction as it is sent. `compare`, `success` and `failure` are etcd's names for `if`, `then` and `else`. The
@@ -267,12 +267,12 @@ function readExpiry(reader: ByteReader, tag: number): Expiry {
   return ttlMs;
 }
 
-function writeExpected(writer: ByteWriter, expected: Expected): void {
+function writeExpected(writer: ByteWriter, expected: Expected<Value>): void {
   if ("value" in expected) writeValue(writer, expected.value);
   else writer.u8(Tag.revision).u53(expected.revision);
 }
 
-function readExpected(reader: ByteReader): Expected {
+function readExpected(reader: ByteReader): Expected<Value> {
   const tag = reader.u8();
   return tag === Tag.revision ? { revision: reader.u53() } : { value: readValue(reader, tag) };
 }

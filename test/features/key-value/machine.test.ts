@@ -49,7 +49,7 @@ class Store {
   deletePrefix(prefix: string): unknown {
     return this.do({ op: "deletePrefix", prefix });
   }
-  cas(key: string, expected: Expected, value: Value): unknown {
+  cas(key: string, expected: Expected<Value>, value: Value): unknown {
     return this.do({ op: "cas", key, expected, value });
   }
   increment(key: string, by: number): unknown {
