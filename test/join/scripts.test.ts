@@ -134,7 +134,7 @@ for (const [shape, hasDatabase] of [
       assert.match(await runCommand("backup", "--to", "backups"), /^0 /);
       assert.is(fs.readdirSync(path.join(folder, "scripts", "backups")).length, 1);
       await second.run("asProgram().then(lead)");
-      assert.is(await second.run('client.get("a", LONG).then(({ value }) => value)'), "1");
+      assert.is(await second.run('client.get("a", LONG).then(({ value }) => value)'), 1);
     },
   );
 }
