@@ -83,7 +83,7 @@ test.slow("flags: a running process shows changed flags, also after a leader cha
   withCluster((cluster) =>
     withExamples(async (run) => {
       const client = await cluster.connect();
-      await client.put("flags/old", "on");
+      await client.put("flags/old", true);
       const env = { NODES: urlsOf(cluster).join(",") };
       const shown = run("flags.mjs", [], env);
       await shown.text(/old is on/);
