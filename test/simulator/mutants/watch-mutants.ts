@@ -18,6 +18,16 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "watch-of-key-gets-longer-keys",
+    rule: "A watch of one key receives no change of a longer key.",
+    profile: "calm",
+    features: ["key-value"],
+    caughtBy: ["watch-exact"],
+    edits: [
+      { file: "machine/change-feed.ts", find: "(isExact ? change.key", replace: '(match === "exact" ? change.key' },
+    ],
+  },
+  {
     name: "compaction-not-reported",
     rule: "A watch receives an error if changes that it has not received were discarded.",
     profile: "partitioned",

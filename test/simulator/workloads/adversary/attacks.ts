@@ -264,6 +264,8 @@ function createQuery(prng: Prng): Uint8Array {
 const pickRange = (prng: Prng) => ({ fromRevision: vary(prng, 1, COUNTS), limit: vary(prng, PAGE.limit, PAGE_LIMITS) });
 const pickSpace = (prng: Prng): string => (prng.chance(0.5) ? "" : prng.pick(SPACES));
 
+const EXTREME_VALUES = ["", Number.MAX_SAFE_INTEGER, Number.NaN, new Uint8Array(), { encoded: Uint8Array.of(10, 200) }];
+
 function createStoreCommand(prng: Prng): Uint8Array {
   const op = prng.pick(STORE_COMMANDS);
   const space = op === "update" ? vary(prng, RATE_LIMITS, SPACES) : pickSpace(prng);
@@ -271,7 +273,7 @@ function createStoreCommand(prng: Prng): Uint8Array {
   if (op === "deletePrefix" || op === "deleteFirst") return encodeCommand({ op, prefix: key }, space);
   const write = {
     key,
-    value: vary<unknown>(prng, VALUE, ["", `${Number.MAX_SAFE_INTEGER}`, new Uint8Array()]),
+    value: vary<unknown>(prng, VALUE, EXTREME_VALUES),
     by: vary(prng, 1, COUNTS) * prng.pick([1, -1]),
     expiry: vary<unknown>(prng, undefined, ["lease", 1, MAX_KEY_TTL_MS, prng.pick(COUNTS)]),
   };
