@@ -3,11 +3,11 @@
  * on, and the node responds as soon as there are any (long polling). The nodes keep no state for a watch between polls,
  * so the client can switch to any node.
  *
- * Watches that wait for the same page share one request. A watch that lags requests its pages alone until it has caught up,
+ * Watches that wait for the same page share one request. A slow watch requests its pages alone until it has caught up,
  * so it does not delay the other watches.
  *
- * The cluster drops changes after an hour, or when writes to any key fill its history (`machine/change-feed.ts`). To keep
- * a busy consumer from losing its watch that way, the client goes on polling, and reads ahead into a bounded buffer.
+ * The cluster drops changes after an hour, or when writes to any key fill its history (`machine/change-feed.ts`). To
+ * keep a busy consumer from losing its watch that way, the client goes on polling into a bounded buffer.
  */
 
 import { copyOfBytes } from "../platform/codec/bytes.ts";
@@ -251,7 +251,7 @@ export class Watches {
     this.#options.environment.clock.defer(() => void this.#readAhead(watch).catch(() => {}));
   }
 
-  /** Fetches pages until the consumer waits or the buffer is full. If its polls can't wait, it ends when it is current. */
+  /** Fetches pages until the consumer waits, the buffer is full, or the watch is current and its poll can't wait. */
   async #readAhead(watch: Watch<unknown>): Promise<void> {
     for (let hasMore = true; hasMore || this.#canWait(watch); hasMore = await this.#fetchNext(watch)) {
       if (this.#open.get(watch)?.deref() === undefined || watch.callerSignal?.aborted) return this.#forget(watch);

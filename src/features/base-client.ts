@@ -180,8 +180,8 @@ export abstract class BaseClient {
    * console.log(deleted); // 2
    * ```
    *
-   * @throws ConclaveError `INVALID_ARGUMENT` if the prefix is empty or ends in a letter or digit, because "carts/7" would
-   * also match "carts/70"; `TOO_LARGE` if more than 10,000 keys have the prefix. Then none is deleted.
+   * @throws ConclaveError `INVALID_ARGUMENT` if the prefix is empty or ends in a letter or digit, because "carts/7"
+   * would also match "carts/70"; `TOO_LARGE` if more than 10,000 keys have the prefix. Then none is deleted.
    */
   async deletePrefix(prefix: string, options: CallOptions = {}): Promise<KeyValueResults["deletePrefix"]> {
     checkOptions("deletePrefix", options, CALL_OPTIONS);

@@ -184,7 +184,8 @@ export function findMismatch(condition: Condition, entry: StoredEntry | undefine
   const { key, value } = entry;
   if (isOrdering(condition)) return typeof value === "number" ? null : notANumber(key);
   if (!isNumberAndItsText(value, condition.value) && !isNumberAndItsText(condition.value, value)) return null;
-  const problem = `${quoteKey(key)} has the value ${JSON.stringify(value)}, but is compared with ${JSON.stringify(condition.value)}.`;
+  const [stored, given] = [JSON.stringify(value), JSON.stringify(condition.value)];
+  const problem = `${quoteKey(key)} has the value ${stored}, but is compared with ${given}.`;
   return { code: "WRONG_TYPE", message: `${problem} Use a number on both sides, or a string on both sides.` };
 }
 

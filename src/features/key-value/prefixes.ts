@@ -1,4 +1,4 @@
-/** Rejects the calls in which a program has probably confused a key with a prefix. Clients and pages share these checks. */
+/** Rejects the calls in which a program has probably confused a key with a prefix. Browsers use this file too. */
 
 import { invalidArgument } from "../../platform/errors.ts";
 import { quoteKey } from "./values.ts";
@@ -17,6 +17,7 @@ const ENDS_IN_WORD = /[\p{L}\p{M}\p{N}]$/u;
 export function checkDeletedPrefix(prefix: string): void {
   if (prefix === "") throw invalidArgument('An empty prefix would delete all keys. Pass a prefix such as "carts/".');
   if (typeof prefix !== "string" || !ENDS_IN_WORD.test(prefix)) return;
-  const problem = `The prefix ${quoteKey(prefix)} ends in a letter or digit, so it also matches ${quoteKey(`${prefix}0`)}.`;
+  const longer = quoteKey(`${prefix}0`);
+  const problem = `The prefix ${quoteKey(prefix)} ends in a letter or digit, so it also matches ${longer}.`;
   throw invalidArgument(`${problem} End it with a separator such as "/", or call \`delete\` for one key.`);
 }

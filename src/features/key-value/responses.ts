@@ -17,7 +17,7 @@ import { lengthOf, type Value } from "./values.ts";
 /** A key with its value, and the revision of its most recent change. */
 export interface KeyValueEntry<T = unknown> {
   readonly key: string;
-  /** Reading this throws `BAD_MESSAGE` if another program has stored bytes that are no valid encoding. */
+  /** Reading this throws `BAD_MESSAGE` if another program has stored bytes with an invalid encoding. */
   readonly value: T;
   readonly revision: number;
   /** The milliseconds until the key expires. Missing if it has no time to live. */

@@ -26,7 +26,7 @@ export function lengthOf(value: Value): number {
 /** Quotes a key for an error message, and truncates it if it is long. */
 export const quoteKey = (key: string): string => `"${key.length > 64 ? `${key.slice(0, 64)}…` : key}"`;
 
-/** Returns the value that a program has stored. @throws ConclaveError `BAD_MESSAGE` if the writer has forged its bytes */
+/** Returns the value that a program stored. @throws ConclaveError `BAD_MESSAGE` if its bytes are forged */
 export function decodeKeyValue(key: string, value: Value): unknown {
   if (!isEncoded(value)) return value;
   try {
@@ -55,7 +55,7 @@ export function decodeItem<Decoded>(item: StoredItem | null): Decoded {
   }
 }
 
-/** Applies `decodeItem` to the changes of a watch. It is no generator, whose `return` would wait for a pending `next`. */
+/** Applies `decodeItem` to the changes of a watch. The `return` of a generator would wait for a pending `next`. */
 export function decodeItems<Decoded>(items: AsyncIterableIterator<StoredItem>): AsyncIterableIterator<Decoded> {
   const decode = (step: IteratorResult<StoredItem>): IteratorResult<Decoded> =>
     step.done === true ? step : { done: false, value: decodeItem(step.value) };

@@ -3,7 +3,8 @@
  * leader's work does not grow with their number, and each message is encoded once.
  *
  * The feed of a watch has its prefix up to the last "/". Otherwise a page could get a large value sent to this process
- * once for each character of its key. A key without a "/" has its own feed, because the shared one would be the whole store.
+ * once for each character of its key. A key without a "/" has its own feed, because the shared feed would get
+ * every change of the store.
  *
  * A feed counts toward the user who has started it, until its last page leaves. If it counted only while that user follows
  * it, two accounts could start feeds for each other without end.
@@ -53,7 +54,7 @@ interface Feed {
   /** The user who has started the feed. */
   readonly subject: string | null;
   readonly followers: Set<Follower>;
-  /** The followers of a watch by their prefix or key, so that a change costs nothing for those that it does not concern. */
+  /** The watches by their prefix or key, so that a change costs nothing for the others. Null for a subscription. */
   readonly watches: PrefixIndex<Follower> | null;
   readonly ending: AbortController;
   isActive: boolean;

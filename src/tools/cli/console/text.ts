@@ -60,7 +60,7 @@ export const describeMissingPayloads = (count: number): string =>
 const ON_ONE_LINE = { depth: 8, breakLength: Number.POSITIVE_INFINITY, compact: true };
 const utf8 = new TextDecoder("utf-8", { fatal: true });
 
-/** Formats the value of a key. Quotes a string such as "10", to tell it from the number. Bytes are shown as text if they can be. */
+/** Formats the value of a key. Quotes a string such as "10", to tell it from the number. */
 export function valueText(value: unknown): string {
   if (typeof value === "string") return escapeControls(parseJson(value) === undefined ? value : JSON.stringify(value));
   if (!(value instanceof Uint8Array)) return escapeControls(inspect(value, ON_ONE_LINE));
@@ -71,7 +71,7 @@ export function valueText(value: unknown): string {
   }
 }
 
-/** Parses the value of a key as JSON, or else as a string. A number that would lose digits, such as 1.10, is a string. */
+/** Parses the value of a key: JSON, or else a string. A number that would lose digits, such as 1.10, is a string. */
 export function parseValue(word: string): unknown {
   const value = parseJson(word);
   if (value === undefined && /^(\{.*\}|\[.*\])$/s.test(word)) {
