@@ -79,7 +79,9 @@ function writeReference(): void {
   for (const file of globSync("src/**/*.ts", { cwd: copy })) {
     writeFileSync(path.join(copy, file), read(file).replaceAll("@internal", "@ignore"));
   }
-  appendFileSync(path.join(copy, "src", "client.ts"), 'export type { BaseClient } from "./features/base-client.ts";');
+  const entry = path.join(copy, "src", "client.ts");
+  appendFileSync(entry, 'export type { BaseClient } from "./features/base-client.ts";');
+  appendFileSync(entry, 'export type { KeyValueMethods } from "./features/key-value/methods.ts";');
   const deno = path.join(PROJECT, "node_modules", "deno", "deno");
   run(copy, deno, "doc", "--quiet", "--html", `--name=${PACKAGE}`, `--output=${api}`, ...Object.values(EXPORTS));
   // `deno doc` omits the name of the package, so `from "client"` has to become `from "conclave/client"`.

@@ -48,7 +48,7 @@ export const PUT_OPTIONS: OptionTypes<PutOptions> = { ...CALL_OPTIONS, ttlMs: "n
 
 /**
  * A key-value store. It takes the values of the program, and returns them as they are stored.
- * `BaseClient` decodes them, and documents the methods. Another backend, such as etcd, can implement them.
+ * `KeyValueMethods` decodes them, and documents the methods. Another backend, such as etcd, can implement them.
  */
 export interface KeyValueStore {
   get(key: string, options?: ReadOptions): Promise<KeyValueEntry<Value> | null>;
