@@ -26,11 +26,11 @@ import { standardClock, standardRandom } from "./platform/runtime/clock.ts";
 import { listenToPage, pageNetwork, toSocketUrl } from "./platform/runtime/network/page-network.ts";
 import { ownFields } from "./platform/security/own-fields.ts";
 
-export type { CallOptions, ListOptions, SignalOptions } from "./client/options.ts";
+export type { CallOptions, SignalOptions } from "./client/options.ts";
 export type { Change, KeyValueEntry, KeyValuePage } from "./features/key-value/responses.ts";
 export type { Subscription } from "./features/topics/client.ts";
 export { Rejection } from "./machine/typed/definition.ts";
-export type { PageActor, PageClient } from "./pages/client/client.ts";
+export type { PageActor, PageClient, PageListOptions } from "./pages/client/client.ts";
 export type { PageState } from "./pages/client/connection.ts";
 export type { PageSubscribeOptions, Sender, VolatileOptions } from "./pages/client/subscription.ts";
 export { ConclaveError, type ErrorCode, hasCode } from "./platform/errors.ts";

@@ -29,8 +29,8 @@ export interface BootstrapReplicasOptions extends Pick<ReplicaOptions, "discover
   readonly forceNewCluster?: string | undefined;
 }
 
-/** The options of `bootstrap`: for fixed hosts, or for replicas. */
-export type BootstrapOptions = Omit<FixedHostsOptions, "joinUrls" | "forceNewCluster"> | BootstrapReplicasOptions;
+/** The options of `bootstrap` for a node on a fixed host, which must not be running. */
+export interface BootstrapOptions extends Omit<FixedHostsOptions, "joinUrls" | "forceNewCluster"> {}
 
 const BOOTSTRAP_REPLICAS_OPTIONS: OptionTypes<BootstrapReplicasOptions> = {
   discover: REPLICA_OPTIONS.discover,
@@ -63,7 +63,7 @@ const BOOTSTRAP_REPLICAS_OPTIONS: OptionTypes<BootstrapReplicasOptions> = {
  * `DATA_FOREIGN`, `DATA_CORRUPT`, `DISK_FULL`, `DISK_FAILED`, `MACHINE_MISSING` if the backup needs the option
  * `machine`; with `discover` also `UNREACHABLE` and `UNKNOWN_OUTCOME`
  */
-export async function bootstrap(options: BootstrapOptions): Promise<void> {
+export async function bootstrap(options: BootstrapOptions | BootstrapReplicasOptions): Promise<void> {
   if (isReplica<BootstrapReplicasOptions>(options)) return void (await nameCaller(bootstrapReplicas(options)));
   checkOptions<FixedHostsOptions>("bootstrap", options, FIXED_HOSTS_OPTIONS);
   if ("joinUrls" in options && options.joinUrls !== undefined) {

@@ -3,7 +3,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { callListener } from "../../client/call-listener.ts";
-import type { CallOptions, ListOptions } from "../../client/options.ts";
+import type { CallOptions, ListOptions, SignalOptions } from "../../client/options.ts";
 import { createActorProxy } from "../../features/actors/by-name.ts";
 import type { AnyActor, CalledMethods, MessageOf, Subscribe } from "../../features/actors/definition.ts";
 import { checkWatchedKey } from "../../features/key-value/prefixes.ts";
@@ -64,6 +64,9 @@ interface NoLoad {
   readonly load?: undefined;
   readonly onLoad?: undefined;
 }
+
+/** Options of `list` in a page. */
+export interface PageListOptions extends Omit<ListOptions, "consistency" | "node"> {}
 
 const READ_TIMEOUT_MS = 10_000;
 const CALL_TIMEOUT_MS = 30_000;
@@ -135,10 +138,7 @@ export class PageClient {
   }
 
   /** Lists the keys with a prefix, in order, as `Client.list` does. The default timeout is 10 seconds. */
-  async list<T = unknown>(
-    prefix: string,
-    options: Omit<ListOptions, "consistency" | "node"> = {},
-  ): Promise<KeyValuePage<NoInfer<T>>> {
+  async list<T = unknown>(prefix: string, options: PageListOptions = {}): Promise<KeyValuePage<NoInfer<T>>> {
     const { after = "", limit = MAX_WHOLE_LIST } = options ?? {};
     checkArguments("list", [prefix, after], options, [...CALL_OPTIONS, "limit", "after"]);
     const toMessage = (id: number) => ({ type: "list", id, prefix, after, limit }) as const;
@@ -155,10 +155,7 @@ export class PageClient {
    * @throws ConclaveError `TOO_LARGE` if the prefix has more than 10,000 keys or 2 MiB; `FORBIDDEN`, `BUSY`, `ABORTED`,
    * `CLOSED`
    */
-  watchPrefix<T = unknown>(
-    prefix: string,
-    options: Pick<CallOptions, "signal"> = {},
-  ): AsyncIterableIterator<Change<NoInfer<T>>> {
+  watchPrefix<T = unknown>(prefix: string, options: SignalOptions = {}): AsyncIterableIterator<Change<NoInfer<T>>> {
     const check = (): void => checkArguments("watchPrefix", [prefix], options, ["signal"]);
     return watch<T>(this.#requests, { prefix, isExact: false }, options?.signal, check);
   }
@@ -168,10 +165,7 @@ export class PageClient {
    *
    * @throws ConclaveError `INVALID_ARGUMENT` if the key is empty or ends in "/"; otherwise like `watchPrefix`
    */
-  watch<T = unknown>(
-    key: string,
-    options: Pick<CallOptions, "signal"> = {},
-  ): AsyncIterableIterator<Change<NoInfer<T>>> {
+  watch<T = unknown>(key: string, options: SignalOptions = {}): AsyncIterableIterator<Change<NoInfer<T>>> {
     return watch<T>(this.#requests, { prefix: key, isExact: true }, options?.signal, () => {
       checkArguments("watch", [key], options, ["signal"]);
       checkWatchedKey(key);
