@@ -63,7 +63,7 @@ export function describeWarning(warning: MachineWarning): string {
   const limiter = name === "" ? "Further rate limiters are" : `The rate limiter "${name}" is`;
   return (
     `${limiter} no longer exact, because memory was short for ${count === 1 ? "1 key" : `${count} keys`}. ` +
-    `It can reject calls too early. ${QUOTA_REMEDY}`
+    `Until its window has passed, it can allow too many calls, or too few. ${QUOTA_REMEDY}`
   );
 }
 
