@@ -142,7 +142,13 @@ function checkTable(owner: string, prefix: string, options: unknown, types: Tabl
     const advice = ADVICE.get(name) ?? suggestName(name, getPublicNames(types));
     throw invalidArgument(`Unknown option "${prefix}${redact(name)}" of ${owner}. ${advice}`);
   }
-  for (const name in types) checkValue(owner, prefix + name, values[name], types[name] ?? "");
+  for (const name in types) {
+    const value = values[name];
+    const type = types[name] ?? "";
+    checkValue(owner, prefix + name, value, type);
+    if (typeof value === "number" && type !== "unknown" && type !== "unknown?")
+      checkNumber(owner, prefix + name, value, types);
+  }
 }
 
 const isInternal = (type: Type | undefined): type is string => typeof type === "string" && type.startsWith("internal");
@@ -158,7 +164,6 @@ function checkValue(owner: string, name: string, value: unknown, type: Type): vo
     if (typeof type === "string" && !type.endsWith("?"))
       throw invalidArgument(`The option "${name}" of ${owner} is missing.`);
   } else if (typeof type === "string") {
-    if (typeof value === "number" && type.includes("number")) checkNumber(owner, name, value);
     if (hasType(value, type)) return;
     const actual = Array.isArray(value) ? `[${[...new Set(value.map(typeOf))].join(", ")}]` : typeOf(value);
     throw invalidArgument(
@@ -177,9 +182,9 @@ function checkValue(owner: string, name: string, value: unknown, type: Type): vo
 }
 
 /** Rejects NaN, and a timestamp in an option that is a duration. The names of such options end in "Ms". */
-function checkNumber(owner: string, name: string, value: number): void {
+function checkNumber(owner: string, name: string, value: number, types: Table): void {
   if (!Number.isNaN(value) && !(isTimeLike(value) && name.endsWith("Ms"))) return;
-  const remedy = name === "delayMs" ? 'Pass a time as `at`, or `Infinity` for "never".' : undefined;
+  const remedy = name === "delayMs" && "at" in types ? 'Pass a time as `at`, or `Infinity` for "never".' : undefined;
   checkDuration(`\`${name}\` of ${owner}`, value, remedy);
 }
 
@@ -226,6 +231,8 @@ const OUR_NAMES = new Map([
   ["timeoutMs", "maxRunMs"],
   ["max", "limit"],
   ["duration", "windowMs"],
+  ["durationMs", "windowMs"],
+  ["maxItems", "maxJobs"],
   ["jobId", "id"],
 ]);
 

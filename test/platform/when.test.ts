@@ -154,6 +154,8 @@ test.virtual("other options reject a time in place of a duration, and a duration
     timeoutMs: () => client.lock("a", { timeoutMs: now }),
   };
   for (const [name, call] of Object.entries(calls)) await assertRejected(name, call, /looks like the time/);
+  const backoff = { type: "fixed", delayMs: now } as const;
+  await assertRejected("backoff", () => queue.push(0, { backoff }), /Subtract the current time/);
   await assertRejected("NaN", () => queue.push(0, { attempts: Number.NaN }), /`attempts` .* NaN/);
   await queue.push(0, { delayMs: 100 * 365 * 24 * HOUR }); // A way to say "never".
   await assertRejected("children", () => queue.push(0, { at: now, children: [{ data: 0 }] }), /can't have `at`/);
