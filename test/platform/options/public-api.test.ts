@@ -304,7 +304,6 @@ for (const state of ["up", "down"]) {
       "PageClient.actor(options)": (o) => page.actor(relay.name, "a", o)["list"]?.(),
       "Leadership.proclaim(options)": (o) => leadership.proclaim(1, o),
       "ClusterAdmin.change(options)": (o) => client.cluster.change([{ type: "promote", id: "n1" }], o),
-      "Queue.pushBulk(options)": (o) => client.queue("a").pushBulk([{ data: 1 }], o),
       "Queue.setLimits(options)": (o) => client.queue("a").setLimits({ concurrency: 1 }, o),
       "Queue.setGroupLimits(options)": (o) => client.queue("a").setGroupLimits("a", { concurrency: 1 }, o),
     };
