@@ -35,7 +35,7 @@ const SLOW_COMMITS =
   "gets no new lock, singleton or actor while that lasts. Raise `ttlMs` above the time of the slowest write, write " +
   "less data at once, or give the nodes faster links and disks.";
 const UNNOTICED_LOSS =
-  "The program has never checked its `signal`, so it might continue while another process takes over. Stop the work, " +
+  "The program has not checked its `signal`, so it might continue while another process takes over. Stop the work, " +
   "or acquire it again, when `signal` is aborted.";
 
 /** Shortens a time to live by the allowed clock drift. The client relies only on this shorter time. */

@@ -93,7 +93,7 @@ async function loseAll(use: (held: Lease | LeaderContext) => void): Promise<stri
     cluster.heal();
     ended.resolve();
   });
-  return warnings.map((text) => text.slice(0, text.indexOf(" has expired. The program has never checked")));
+  return warnings.map((text) => text.slice(0, text.indexOf(" has expired. The program has not checked")));
 }
 
 test("a loss causes a warning if the program has looked at neither the signal nor isHeld", async () => {
