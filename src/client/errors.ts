@@ -49,7 +49,7 @@ export const invalidResponse = (): ConclaveError =>
 export const compactedError = (from: number, firstRevision: number): ConclaveError =>
   new ConclaveError(
     "COMPACTED",
-    `The changes from revision ${from} on are no longer kept. The oldest kept revision is ${firstRevision}. Read the current state again, and watch from the next revision.`,
+    `The changes from revision ${from} on are no longer kept. The oldest kept revision is ${firstRevision}. Read the current state with \`list\`, and watch from the revision of its result plus 1.`,
     { details: { firstRevision } },
   );
 

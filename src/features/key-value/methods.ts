@@ -20,6 +20,7 @@ import { checkDeletedPrefix, checkWatchedKey } from "./prefixes.ts";
 import type { Change, KeyValueEntry, KeyValuePage, KeyValueResults, OperationOutcome } from "./responses.ts";
 import type { Comparable, Transaction, TransactionOperation, TransactionResult } from "./transactions.ts";
 import { decodeItem, decodeItems } from "./values.ts";
+import { watchKey } from "./watch-key.ts";
 
 export abstract class KeyValueMethods {
   /** @internal The keys, with their values as they are stored. */
@@ -207,7 +208,8 @@ export abstract class KeyValueMethods {
   }
 
   /**
-   * Yields every change of one key, as `watchPrefix` does for many keys.
+   * Yields every change of one key, as `watchPrefix` does for many keys. To continue after `get`, pass the key's
+   * `revision` plus 1 as `fromRevision`, however old it is. If the key does not exist, take the `revision` of a `list`.
    *
    * @example
    * ```ts
@@ -221,7 +223,7 @@ export abstract class KeyValueMethods {
   watch<T = unknown>(key: string, options: WatchOptions = {}): AsyncIterableIterator<Change<NoInfer<T>>> {
     checkOptions("watch", options, WATCH_OPTIONS);
     checkWatchedKey(key);
-    return decodeItems(this.store.watch(key, options));
+    return decodeItems(watchKey(this.store, key, options));
   }
 
   /**
