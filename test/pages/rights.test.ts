@@ -117,9 +117,10 @@ test(
     for (const key of ["ann/1", "eve/1", "zoe/1"]) await server.put(key, "1");
     const eve = await open(tokenFor("eve", { keys: ["eve/"] }));
     const ids = ["", "a", "eve/1", "z"].map((after) => eve.start({ type: "list", prefix: "eve/", after, limit: 10 }));
-    await eventually("the responses", () => ids.every((id) => eve.outcomeOf(id) === "done"));
+    const outcomes = ["done", "INVALID_ARGUMENT", "done", "INVALID_ARGUMENT"];
+    await eventually("the responses", () => ids.every((id, i) => eve.outcomeOf(id) === outcomes[i]));
     const lists = eve.received.flatMap((one) => (one.type === "result" ? [decodeValue(one.value)] : []));
-    assert.equal(JSON.stringify(lists).match(/\w+\/1/g), ["eve/1", "eve/1"]);
+    assert.equal(JSON.stringify(lists).match(/\w+\/1/g), ["eve/1"]);
   }),
 );
 

@@ -77,6 +77,9 @@ export class Checks {
     }
     this.key(prefix);
     this.key(after);
+    if (after !== "" && !after.startsWith(prefix)) {
+      throw invalidArgument("`after` must start with the prefix. Pass the whole last key of the previous page.");
+    }
     return { limit, after };
   }
 

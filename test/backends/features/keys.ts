@@ -68,7 +68,8 @@ export const keys: Feature = {
       const second = await b.list("k/", { after: "k/3", consistency: "stale" });
       assert.equal([second.entries.map(({ value }) => value), second.more], [values.slice(4), false]);
       assert.is((await b.list("")).entries.length, values.length + 2);
-      assert.is((await b.list("k/", { after: "l" })).entries.length, 0);
+      assert.is((await b.list("k/", { after: "k/9" })).entries.length, 0);
+      assert.is(await codeOf(b.list("k/", { after: "3" })), "INVALID_ARGUMENT");
       assert.is((await b.delete("k/0")).existed, true);
       assert.is((await b.delete("k/0")).existed, false);
       assert.is((await b.deletePrefix("k/")).deleted, values.length - 1);
