@@ -83,7 +83,8 @@ function describeJobWarning(warning: JobWarning): string {
         ? "Start more workers, resume the queue if it is paused, or end the schedule with `unschedule`."
         : "Limit its jobs with `maxRunMs` and `attempts`, choose a longer interval, or pass `mayOverlap: true`.";
     const problem = `can't add its next job, because its previous job is still ${warning.state}`;
-    return `The schedule "${warning.schedule}" of ${queue} ${problem}.${more} ${remedy}`;
+    const missed = 'Only with `missed: "all"` does each missed time get a job.';
+    return `The schedule "${warning.schedule}" of ${queue} ${problem}.${more} ${remedy} ${missed}`;
   }
   const job = `"${warning.job}"`;
   if (warning.type === "steps-not-undone") {
