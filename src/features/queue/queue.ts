@@ -242,7 +242,8 @@ export interface Queue<T> {
   remove(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
    * Calls `remove` for each job in the given `states`. Returns the number of removed jobs, including descendants. Active
-   * jobs, unfinished jobs with steps and their children, schedules and their next jobs, and jobs that are added during the call stay.
+   * jobs, unfinished jobs with steps and their children, schedules and their next jobs, and jobs that are added
+   * during the call stay.
    *
    * A large queue is drained by several commands, and no job starts between them. The cluster finishes a drain that
    * has begun, even if this call fails or its process ends.

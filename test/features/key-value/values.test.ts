@@ -23,7 +23,7 @@ function forge(client: Client, key: string, encoded: Uint8Array): Promise<unknow
 }
 
 const FORGED = {
-  "bytes that are no value": Uint8Array.of(10, 200),
+  "bytes with an invalid encoding": Uint8Array.of(10, 200),
   "a Set with too many numbers": encodeValue(new Set(Array.from({ length: 20_000 }, (_, i) => i))),
 };
 
