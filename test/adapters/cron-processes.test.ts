@@ -28,7 +28,7 @@ for (const packageName of ["croner", "node-cron", "@nestjs/schedule"]) {
       const waitForRuns = async (runs: AsyncIterator<Change>, count: number): Promise<void> => {
         for (let i = 0; i < count; i++) {
           const { key, value } = (await runs.next()).value;
-          assert.is(value, "1", key);
+          assert.is(value, 1, key);
           times.push(Number(key.slice("runs/".length)));
         }
       };

@@ -34,7 +34,7 @@ test.slow("a cluster elects a leader and executes all commands of the key-value 
       entries.map(({ key, value }) => [key, value]),
       [
         ["greeting", "bye!"],
-        ["visits", "42"],
+        ["visits", 42],
       ],
     );
     await client.delete("visits");

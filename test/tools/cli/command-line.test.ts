@@ -178,7 +178,7 @@ test.slow("client runs a command in the cluster of a configuration or of a URL",
     assert.is((await client("--config", config, "put", "a", "1")).output, "ok, revision 1\n");
     assert.is((await client("--url", url, "get", "a")).output, "1\n");
     const json = await client("-u", url, "--json", "get", "a", "--node", "n3");
-    assert.equal(JSON.parse(json.output), { key: "a", value: "1", revision: 1 });
+    assert.equal(JSON.parse(json.output), { key: "a", value: 1, revision: 1 });
     assert.match(
       (await client("--config", config, "list", "a", "--stale")).output,
       /^key +revision +value\na +1 +1\n$/,
