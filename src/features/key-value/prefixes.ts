@@ -11,12 +11,12 @@ export function checkWatchedKey(key: string): void {
   );
 }
 
-/** Matches a letter, an accent or a digit of any script, at the end of a string. */
-const ENDS_IN_WORD = /[\p{L}\p{M}\p{N}]$/u;
+/** Detects a letter, an accent or a digit of any script. With `$`, not every runtime matches a surrogate pair. */
+const endsInWord = (text: string): boolean => /[\p{L}\p{M}\p{N}]/u.test([...text.slice(-2)].at(-1) ?? "");
 
 export function checkDeletedPrefix(prefix: string): void {
   if (prefix === "") throw invalidArgument('An empty prefix would delete all keys. Pass a prefix such as "carts/".');
-  if (typeof prefix !== "string" || !ENDS_IN_WORD.test(prefix)) return;
+  if (typeof prefix !== "string" || !endsInWord(prefix)) return;
   const longer = quoteKey(`${prefix}0`);
   const problem = `The prefix ${quoteKey(prefix)} ends in a letter or digit, so it also matches ${longer}.`;
   throw invalidArgument(`${problem} End it with a separator such as "/", or call \`delete\` for one key.`);
