@@ -32,6 +32,7 @@ export interface Sender {
   readonly tab: string;
 }
 
+/** The options that only the subscription to an actor has. */
 export interface VolatileOptions {
   /** Gets the messages that other pages pass to `sendVolatile`. Another user has chosen the content, so check it. */
   readonly onVolatile?: (message: unknown, sender: Sender) => void;
