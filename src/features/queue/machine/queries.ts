@@ -288,7 +288,17 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
   const createdAt = createdAtOf(job);
   const taken = open?.taken;
   return {
-    ...{ id, serial, data, name, group, priority, progress, result, resultError, reason, stack },
+    id,
+    serial,
+    data,
+    name,
+    group,
+    priority,
+    progress,
+    result,
+    resultError,
+    reason,
+    stack,
     state: stateOfAny(job),
     waitingFor: open === undefined ? null : waitingFor(state.queues.get(queue) as QueueState, open, quota),
     process: taken?.process,
@@ -298,7 +308,10 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
     maxAttempts: options.attempts ?? taken?.defaultAttempts ?? undefined,
     attemptsMade: taken === undefined ? attempts : attempts - 1,
     dueAt: open?.dueMs === undefined ? undefined : dueAtOf(open),
-    ...{ createdAt, processedAt, finishedAt, parent },
+    createdAt,
+    processedAt,
+    finishedAt,
+    parent,
     children: children && { key: children.key, count: children.count, pending: children.pending },
   };
 }
@@ -308,7 +321,9 @@ const ifBrief = <T extends Stored<JobData>>(part: T | undefined): T | undefined 
 
 const withoutLargeData = (job: JobView): JobView => ({
   ...job,
-  ...{ data: ifBrief(job.data), progress: ifBrief(job.progress), result: ifBrief(job.result) },
+  data: ifBrief(job.data),
+  progress: ifBrief(job.progress),
+  result: ifBrief(job.result),
 });
 
 const sizeOfView = ({ id, name, group, parent, process, ...job }: JobView): number =>
