@@ -5,7 +5,6 @@
 
 import type { Step } from "../../journal.ts";
 import { describeCall } from "./errors.ts";
-import type { Ending } from "./outcomes.ts";
 
 /** A call, with the number of outcomes that the function had received when it made the call. */
 export interface MadeCall {
@@ -18,16 +17,12 @@ const isWait = ({ step }: MadeCall): boolean => step.type !== "step" && step.typ
 export class Reactions {
   /** The number of outcomes that the function has received before its end. */
   round = 0;
-  /** The `Step.after` of the most recent call. */
-  #after = 0;
   /**
    * The kind of calls that have ended beside other calls. Their promises might have won races. A wait nearly always has,
    * whereas steps are mostly part of a `Promise.all`.
    */
   #overlap: "none" | "steps" | "waits" = "none";
   #latest: MadeCall | null = null;
-  /** The failed steps to which the function has not reacted with a call, by their errors. */
-  readonly #failures = new Map<unknown, Step>();
   /** The outcomes to which the function has not reacted at all. */
   readonly #unnoticed = new Set<MadeCall>();
 
@@ -36,31 +31,16 @@ export class Reactions {
     return this.#overlap === "waits";
   }
 
-  addCall({ after }: Step): void {
-    this.addReaction();
-    this.#after = after;
-    if (this.#latest?.step.hasFailed)
-      for (const [error, { order }] of this.#failures) if (order === after) this.#failures.delete(error);
-  }
-
   /** Records that the function has made any call of its job, or has ended. */
   addReaction(): void {
     if (this.#latest !== null) this.#unnoticed.delete(this.#latest);
   }
 
-  addOutcome(call: MadeCall, ending: Ending, hasOpenCalls: boolean): void {
+  addOutcome(call: MadeCall, hasOpenCalls: boolean): void {
     this.round++;
     this.#latest = call;
     this.#unnoticed.add(call);
-    if ("error" in ending) this.#failures.set(ending.error, call.step);
     if (hasOpenCalls && !this.hasRacedWaits) this.#overlap = isWait(call) ? "waits" : "steps";
-  }
-
-  /** Returns the step of an error, if the function has made later calls, but none in reaction to it. Returns it once. */
-  takeFatalStep(error: unknown): Step | undefined {
-    const step = this.#failures.get(error);
-    this.#failures.delete(error);
-    return step !== undefined && (step.order as number) <= this.#after ? step : undefined;
   }
 
   /** Returns true if the function must be awaiting an open call, because no outcome can have won a race against it. */
