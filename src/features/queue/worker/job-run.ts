@@ -8,7 +8,7 @@
 
 import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
-import type { StepsHost } from "./steps/steps.ts";
+import type { StepsHost } from "./steps/host.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
 
@@ -27,7 +27,7 @@ export interface Watcher {
   onAbandon(): void;
   /** For a function in a thread, whose result can arrive late if this thread is busy. */
   hasReturnedInTime?(): boolean;
-  /** For a function in this thread. Its steps can end the run before the function has ended. See `ReplayHost`. */
+  /** For a function in this thread. Its steps can end the run before the function has ended. */
   readonly ends?: Pick<StepsHost, "onEnd" | "onLateEnd">;
 }
 

@@ -179,7 +179,7 @@ export class Runner<T> {
 }
 
 const toOutcome = (ending: Ending): Outcome =>
-  "error" in ending ? { ...ending, ...toThrown(ending.error) } : encodeResult(ending.value);
+  "error" in ending ? { ...toThrown(ending.error), ...ending } : encodeResult(ending.value);
 
 function callFunction<T>(job: TakenJob<T>, run: (job: Job<T>) => unknown, report: OnLateEnd): Promise<Outcome> {
   return new Promise((resolve) => {

@@ -4,22 +4,17 @@ import { encodeText } from "../../../../platform/codec/bytes.ts";
 import { sha256 } from "../../../../platform/codec/sha256.ts";
 import { ConclaveError } from "../../../../platform/errors.ts";
 import { linkAbort, onAbort } from "../../../../platform/runtime/async/abort.ts";
-import type { Clock } from "../../../../platform/runtime/environment.ts";
 import { keyOfStep, type Step, type StepName } from "../../journal.ts";
-import type { Job } from "../job.ts";
 import { isUnrecoverable } from "../unrecoverable.ts";
 import type { Request, RunRequest } from "./calls.ts";
 import { describeCall } from "./errors.ts";
+import type { StepsHost } from "./host.ts";
 import { encodeStepError, toStepReason } from "./outcomes.ts";
-
-export type StepOwner = Pick<Job<unknown>, "id" | "createdAt" | "attempt" | "maxAttempts" | "signal"> & {
-  readonly queue: string;
-};
 
 type Failed = { readonly error: unknown; readonly hasTimedOut?: true };
 type Attempted = { readonly value: unknown } | Failed;
 
-export const toIdempotencyKey = ({ queue, id, createdAt }: StepOwner, step: StepName): string =>
+export const toIdempotencyKey = ({ queue, id, createdAt }: StepsHost["job"], step: StepName): string =>
   sha256(encodeText(JSON.stringify([queue, id, createdAt, keyOfStep(step)]))).slice(0, 32);
 
 /** Identifies the source text of a step's function. */
@@ -28,7 +23,7 @@ export const hashOf = (request: Request): string =>
 
 /** Resolves when the function has ended, or at its timeout. Never rejects. @param around calls the function */
 export function runAttempt(
-  { job, clock }: { readonly job: StepOwner; readonly clock: Pick<Clock, "setTimer"> },
+  { job, clock }: StepsHost,
   step: Step,
   { run, inContext, maxRunMs = Number.POSITIVE_INFINITY }: RunRequest,
   around: (run: () => unknown) => unknown,
@@ -60,7 +55,7 @@ export function runAttempt(
 
 /** Returns a step after an attempt has failed. It has `hasFailed` if that was its final attempt. */
 export function toFailedStep(
-  job: StepOwner,
+  { job }: StepsHost,
   step: Step,
   { attempts }: RunRequest,
   { error, hasTimedOut }: Failed,

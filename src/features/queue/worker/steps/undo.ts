@@ -2,38 +2,32 @@
 
 import { isObject, isPlainObject } from "../../../../platform/codec/plain-value.ts";
 import { describeThrown } from "../../../../platform/stack.ts";
-import type { Step, StepName } from "../../journal.ts";
+import type { Step } from "../../journal.ts";
 import type { StepContext, StepOutcome, UndoContext } from "../job.ts";
 import { markUnrecoverable, UnrecoverableError } from "../unrecoverable.ts";
-import { type StepOwner, toIdempotencyKey } from "./attempt.ts";
-import type { RunRequest } from "./calls.ts";
+import { toIdempotencyKey } from "./attempt.ts";
 import { describeCall, hasLostUndo, readsResultFromContext } from "./errors.ts";
+import type { StepsHost } from "./host.ts";
+import type { OpenCalls } from "./open-calls.ts";
 import { decodeOutcome, type FailedEnding } from "./outcomes.ts";
 
 /**
  * Runs the undo of each step, the newest first. An undo that fails does not stop the others. Returns null if all have
- * succeeded.
- *
- * @param steps the steps with an undo in the order in which they started, each with the arguments of its replayed call
- * @param runStep runs a function as a step
+ * succeeded. The function's own calls are dropped.
  */
-export async function undoSteps(
-  job: StepOwner,
-  steps: readonly (readonly [Step, RunRequest])[],
-  runStep: (name: StepName, request: RunRequest) => Promise<unknown>,
-): Promise<FailedEnding | null> {
+export async function undoSteps({ job }: StepsHost, calls: OpenCalls): Promise<FailedEnding | null> {
   let failure: FailedEnding | null = null;
-  for (const [step, { undo, inContext, maxRunMs }] of steps.toReversed()) {
+  for (const [step, { undo, inContext, maxRunMs }] of calls.takeUndoable().reverse()) {
     if (undo === undefined) return { error: hasLostUndo(step), isBlocking: true };
     const run = async (context: StepContext): Promise<void> => {
       await undo(guardResult({ ...toStepOutcome(step), ...context, stepIdempotencyKey: toIdempotencyKey(job, step) }));
     };
-    await runStep({ type: "undo", name: step.name, occurrence: step.occurrence }, { run, inContext, maxRunMs }).catch(
-      (cause) => {
+    await calls
+      .add({ type: "undo", name: step.name, occurrence: step.occurrence }, { run, inContext, maxRunMs })
+      .catch((cause) => {
         const text = `The undo of ${describeCall(step)} has failed: ${describeThrown(cause)}`;
         failure ??= { error: new UnrecoverableError(text, { cause }) };
-      },
-    );
+      });
   }
   return failure;
 }

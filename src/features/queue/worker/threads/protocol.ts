@@ -50,7 +50,6 @@ export interface SentThrown extends FailedEnding {
   readonly reason: string;
   /** See `formatStack`. */
   readonly stack: string;
-  readonly isUnrecoverable: boolean;
 }
 
 /**

@@ -1,0 +1,105 @@
+/**
+ * The ways in which a run ends, and what each of them means for the job:
+ *
+ * - The function returns: the job completes.
+ * - The function throws an *intended* error: the job fails, and undoes its steps.
+ * - The function throws another error, misuses its job, or leaves the path of the journal: the job is blocked.
+ * - A step needs another attempt: the job's attempt fails.
+ * - The function waits, the worker closes, or the steps are undone: the job is given back.
+ *
+ * A wrapper might await other work, such as a flush of traces, after the function has ended. A run with an open call
+ * does not wait for that, so the function can end *late*. The worker then takes the job again.
+ */
+
+import type { StepName } from "../../journal.ts";
+import { isUnrecoverable, markUnrecoverable } from "../unrecoverable.ts";
+import type { RunRequest } from "./calls.ts";
+import * as errors from "./errors.ts";
+import type { StepsHost } from "./host.ts";
+import type { OpenCalls } from "./open-calls.ts";
+import { type Ending, type FailedEnding, toBug } from "./outcomes.ts";
+
+const MAX_CAUSES = 5;
+
+export interface Suspension {
+  readonly isGivenBack: Promise<boolean>;
+  /** One of the job's waits. Without it, the job waits for the next attempt of a step. */
+  readonly wait?: StepName;
+}
+
+/** Returns true for an `UnrecoverableError` and the error of a step or a child, also if other errors wrap them. */
+function isIntended(error: unknown, causesLeft = MAX_CAUSES): boolean {
+  try {
+    if (isUnrecoverable(error)) return true;
+    const causes: unknown[] = error instanceof AggregateError ? error.errors : [(error as Error).cause];
+    return causesLeft > 0 && causes.length > 0 && causes.every((cause) => isIntended(cause, causesLeft - 1));
+  } catch {
+    return false; // There is no further cause, or a getter has thrown.
+  }
+}
+
+/** Decides whether an error of the function fails the job, or blocks it. */
+export function judge({ error, isBlocking }: FailedEnding): FailedEnding {
+  if (isBlocking) return toBug(error);
+  if (isIntended(error)) return { error, isUnrecoverable: true };
+  return toBug(error);
+}
+
+/** Returns the end of a replay that has not repeated a stored call. @param ending is set if the function has ended */
+export function toDivergence(calls: OpenCalls, missing: StepName, ending: Ending | null): FailedEnding {
+  const thrown = ending !== null && "error" in ending ? judge(ending) : null;
+  return thrown?.isBlocking ? thrown : toBug(errors.replayDiffers(missing, calls.select("new").at(-1)?.step, ending));
+}
+
+/** Returns the misuse of a function that has returned, if a child is open that can't have lost a race. */
+export function findForgottenChild({ pending, mayHaveRaced }: OpenCalls): FailedEnding | undefined {
+  const child = mayHaveRaced ? undefined : [...pending].find(({ step }) => step.type === "child");
+  return child && toBug(markUnrecoverable(errors.notAwaited(child.step)));
+}
+
+/** Warns of the calls that a job leaves behind when it completes. */
+export function warnOfLeftovers({ job, warn }: StepsHost, calls: OpenCalls): void {
+  for (const { step } of [...calls.sideFailures, ...calls.pending]) {
+    const text = `Job "${job.id}" completes, although ${errors.describeCall(step)}`;
+    if (step.hasFailed || step.failures)
+      warn("job-step-failed", `${text} has failed. ${errors.IF_CAUGHT} Its error: ${step.reason}`);
+    else if (step.type === "child")
+      warn("job-child-cancelled", `${text} has not ended, and so is cancelled. ${errors.IF_RACED}`);
+    else if (step.type === "step" || (step.type === "sleep" && !calls.mayHaveRaced))
+      warn("job-call-unused", `${text} has not ended. Put \`await\` before it. ${errors.IF_RACED}`);
+  }
+}
+
+/** Ends a run whose open calls can't continue in it. Returns null if no late end may follow. */
+export function suspend(host: StepsHost, calls: OpenCalls, messageCount: number): Suspension | null {
+  const failed = calls.select("failed");
+  // The attempt counts for the job, unless all failed steps count their own.
+  const call = failed.find(({ request }) => !(request as RunRequest).attempts) ?? failed[0];
+  if (call !== undefined) {
+    host.onEnd({ error: call.error, stepAttempt: (call.request as RunRequest).attempts && call.step.failures });
+    return null;
+  }
+  // A job with steps that have not started does not wait.
+  const waits = calls.select("new").length > 0 ? [] : calls.select("waiting").map(({ step }) => step);
+  const isGivenBack = giveBack(host, host.journal.suspend(waits, messageCount));
+  return waits[0] === undefined ? null : { isGivenBack, wait: waits[0] };
+}
+
+/** Ends the run when a request has given the job back. Resolves with false if the request has failed. */
+export async function giveBack({ onEnd }: StepsHost, request: Promise<void>): Promise<boolean> {
+  const failure = await request.catch((error: unknown) => ({ error }));
+  onEnd(failure ?? { value: undefined });
+  return failure === undefined;
+}
+
+/** A timer must not end a job that was still waiting, so a late end counts only if the open calls might have lost a race. */
+export function endLate(host: StepsHost, calls: OpenCalls, suspension: Suspension, ending: Ending): void {
+  const [judged, { wait }] = ["error" in ending ? judge(ending) : ending, suspension];
+  if (wait === undefined && (!calls.mayHaveRaced || "isBlocking" in judged)) return; // The back-off continues.
+  if (calls.mayHaveRaced && "value" in judged) warnOfLeftovers(host, calls);
+  void reportLate(host, suspension, wait && !calls.mayHaveRaced ? toBug(errors.endsDuringWait(wait)) : judged);
+}
+
+export async function reportLate({ onLateEnd }: StepsHost, { isGivenBack }: Suspension, ending: Ending): Promise<void> {
+  if (await isGivenBack) onLateEnd(ending);
+}

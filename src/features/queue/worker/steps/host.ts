@@ -1,0 +1,25 @@
+import type { Moment } from "../../../../platform/runtime/async/moment.ts";
+import type { Clock } from "../../../../platform/runtime/environment.ts";
+import type { JournalStart } from "../../protocol.ts";
+import type { Job } from "../job.ts";
+import type { JournalAccess } from "./journal-client.ts";
+import type { Ending } from "./outcomes.ts";
+
+/** The surroundings of one run. `taken-job.ts` provides them, or `threads/conclave-job.ts` in a thread. */
+export interface StepsHost extends JournalStart {
+  readonly job: Pick<Job<unknown>, "id" | "createdAt" | "attempt" | "maxAttempts" | "signal"> & { queue: string };
+  readonly journal: JournalAccess;
+  readonly clock: Pick<Clock, "defer" | "setTimer">;
+  /** Aborted when the worker begins to close. */
+  readonly closing: AbortSignal | undefined;
+  /** The moment in which the function has started. */
+  readonly start: Moment;
+  beginMoment(): Moment;
+  /** Returns true if a call such as `ack` has ended the attempt. */
+  hasEnded(): boolean;
+  /** Ends the run as if the function had ended in this way. It is called once. */
+  onEnd(ending: Ending): void;
+  /** Is called after `onEnd`, if the function has ended or has misused the job after the job was given back. */
+  onLateEnd(ending: Ending): void;
+  warn(kind: string, text: string): void;
+}

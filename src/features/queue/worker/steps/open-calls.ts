@@ -1,0 +1,266 @@
+/** The calls of one run whose promises have not settled. It runs and stores them when `replay.ts` says so. */
+
+import { newContextVariable } from "../../../../platform/runtime/async/async-context.ts";
+import { type Resolvers, withResolvers } from "../../../../platform/runtime/async/resolvers.ts";
+import { emptyTree } from "../../../../platform/runtime/collections/tree.ts";
+import { describeThrown } from "../../../../platform/stack.ts";
+import { MAX_JOURNAL_BYTES, MAX_STEPS } from "../../bounds.ts";
+import { keyOfStep, type Step, type StepName } from "../../journal.ts";
+import { hashOf, runAttempt, toFailedStep } from "./attempt.ts";
+import type { Request, RunRequest } from "./calls.ts";
+import * as errors from "./errors.ts";
+import type { StepsHost } from "./host.ts";
+import type { StepWrite } from "./journal-client.ts";
+import type { JournalCopy } from "./journal-copy.ts";
+import { encodeStepResult, type FailedEnding, toBug, toStepReason } from "./outcomes.ts";
+
+const NEVER = Number.POSITIVE_INFINITY;
+
+/** A call of the function, or an undo. */
+export interface Call {
+  step: Step;
+  /**
+   * - `busy`: its function runs, or it is being stored.
+   * - `ending`: its function has made a call that ends the attempt.
+   * - `failed`: it needs another attempt.
+   */
+  state: "new" | "busy" | "ending" | "waiting" | "failed" | "finished";
+  readonly request: Request;
+  /** The `dueMs` of a waiting call. */
+  dueMs: number;
+  /** The error of a call that has failed, and the misuse that the function of a busy call has committed. */
+  error?: unknown;
+  readonly outcome: Resolvers<unknown>;
+}
+
+/** The parts of `Replay` that its calls need. */
+interface CallsOwner {
+  readonly isOver: boolean;
+  stop(ending: FailedEnding): void;
+  requestAdvance(): void;
+}
+
+/** The call whose function is running. */
+const currentCall = newContextVariable<readonly [OpenCalls, Call]>();
+
+export class OpenCalls {
+  count = 0;
+  /** False until the function gets an outcome while another call is open. Until then, no call can have lost a race. */
+  mayHaveRaced = false;
+  /** The failed calls that the function might not have awaited. */
+  readonly sideFailures: Call[] = [];
+  hasStoredSteps: boolean;
+  /** True if a write has shown that the job is cancelled. The run then only waits for its interruption. */
+  isCancelled = false;
+  /** The calls that are new, waiting or failed. */
+  readonly pending = new Set<Call>();
+  /** The calls that `lookUp` has not seen yet. */
+  readonly #added: Call[] = [];
+  readonly #running = new Set<Call>();
+  /** The finished calls, by `order`. */
+  readonly #finished = emptyTree<number, Call>();
+  /** The arguments of the replayed steps that have an undo, by `keyOfStep`. */
+  readonly #undoable = new Map<string, RunRequest>();
+  #writeCount = 0;
+  #isPolling = false;
+  /** Resolves when no step runs or is being stored. */
+  #idle: Resolvers<void> | null = null;
+  readonly #host: StepsHost;
+  readonly #copy: JournalCopy;
+  readonly #owner: CallsOwner;
+
+  constructor(host: StepsHost, copy: JournalCopy, owner: CallsOwner) {
+    [this.#host, this.#copy, this.#owner, this.hasStoredSteps] = [host, copy, owner, host.hasSteps];
+  }
+
+  get isRunning(): boolean {
+    return this.#running.size > 0;
+  }
+
+  get isWorking(): boolean {
+    return this.isRunning || this.#writeCount > 0;
+  }
+
+  /** The call whose function has caused the current code to run. */
+  get outer(): Call | undefined {
+    const [calls, call] = currentCall.getStore() ?? [];
+    return calls === this ? call : undefined;
+  }
+
+  select(state: Call["state"]): Call[] {
+    return [...this.pending].filter((call) => call.state === state);
+  }
+
+  add(name: StepName, request: Request): Promise<unknown> {
+    const [step, outcome] = [{ ...name, after: this.#copy.receivedOrder }, withResolvers<unknown>()];
+    outcome.promise.catch(() => {}); // The function might await it only later.
+    this.count++;
+    this.#added.push({ step, state: "new", request, dueMs: NEVER, outcome });
+    this.#owner.requestAdvance();
+    return outcome.promise;
+  }
+
+  /** Continues the added calls from where earlier runs have left them. */
+  lookUp(): void {
+    for (const call of this.#added.splice(0)) {
+      const stored = this.#copy.replay(call.step);
+      if (stored === undefined) {
+        if (++this.#copy.stepCount > MAX_STEPS && !this.#host.isUndoing)
+          this.#block(errors.journalIsFull(call.step, `${MAX_STEPS} steps`));
+        this.#setState(call, "new");
+        continue;
+      }
+      if (this.#copy.isMisplaced(call.step, stored)) this.#block(errors.isMisplaced(stored));
+      const { order, attempts, failures, reason, hasUndo, isInDoubt, functionHash, messageOccurrence, dueMs } = stored;
+      const isHeld = functionHash === undefined || functionHash === hashOf(call.request) ? stored.isHeld : undefined;
+      if (hasUndo) this.#undoable.set(keyOfStep(stored), call.request as RunRequest);
+      const step = { ...call.step, attempts, failures, reason, hasUndo, isInDoubt, isHeld, messageOccurrence };
+      if (order !== undefined) this.#setState(call, "finished", stored);
+      else this.#setState(call, dueMs === undefined || isHeld ? "new" : "waiting", step, dueMs);
+    }
+  }
+
+  /** Removes the call whose outcome is next. @param hasEnded is true if the function has already ended */
+  takeFinished(hasEnded: boolean): Call | undefined {
+    const call = this.#finished.get(this.#finished.minKey() as number);
+    if (call === undefined) return undefined;
+    this.#finished.delete(call.step.order as number);
+    this.#copy.markReceived(call.step);
+    const hasOthers = --this.count > 0;
+    this.mayHaveRaced ||= hasOthers && !hasEnded;
+    if (call.step.hasFailed && (hasOthers || hasEnded)) this.sideFailures.push(call);
+    return call;
+  }
+
+  /** Drops all calls. Returns the steps with an undo, the oldest first, each with the arguments of its call. */
+  takeUndoable(): (readonly [Step, RunRequest])[] {
+    for (const calls of [this.pending, this.#finished]) calls.clear();
+    this.count = 0;
+    return this.#copy.selectUndoable().map((step) => [step, this.#undoable.get(keyOfStep(step)) as RunRequest]);
+  }
+
+  start(call: Call): void {
+    const { step, request } = call;
+    if (step.isHeld) return this.#block(errors.isHeld(step, step.reason));
+    if (step.type === "step" && this.#copy.resultBytes >= MAX_JOURNAL_BYTES)
+      return this.#block(errors.journalIsFull(step, `${MAX_JOURNAL_BYTES} bytes of results`));
+    for (const patch of step.type === "undo" ? [] : this.#copy.takeNewPatches())
+      this.#host.journal.write({ step: patch }).catch((error) => this.#block(error));
+    if ("run" in request) return void this.#run(call, request);
+    const { messageOccurrence, ...wait } = request;
+    void this.#write(call, "waiting", { ...wait, step: { ...step, messageOccurrence } });
+  }
+
+  /** Ends the waits that are over. Returns false if there is none. */
+  endWaits(waits: readonly Call[]): boolean {
+    const ends = this.#copy.findEnds(waits);
+    // A step that is being stored might still win a race against these waits.
+    for (const { wait, message } of this.#writeCount === 0 ? ends : []) {
+      const { childEvent, reason } = this.#copy.messages[message ?? -1] ?? {};
+      const failure = childEvent === "failed" && { hasFailed: true as const, reason: toStepReason(reason) };
+      if (childEvent === "completed" && reason !== undefined) void this.#hold(wait, wait.step, reason);
+      else void this.#write(wait, "finished", { step: { ...wait.step, message, ...failure } });
+    }
+    return ends.length > 0;
+  }
+
+  async poll(waits: readonly Call[]): Promise<void> {
+    if (this.#isPolling) return;
+    this.#isPolling = true;
+    const dueMs = Math.min(...waits.map((call) => call.dueMs));
+    const needsMessages = waits.some(({ step }) => step.type !== "sleep");
+    await this.#host.journal.poll(dueMs, needsMessages).then(
+      (status) => this.#copy.updateStatus(status),
+      (error) => this.#owner.stop({ error }),
+    );
+    this.#isPolling = false;
+    this.#owner.requestAdvance();
+  }
+
+  /** Calls `send` once the running steps are stored. A step that makes this call is not stored. */
+  afterRunningSteps(send: () => Promise<void>): Promise<void> {
+    const { outer } = this;
+    if (outer !== undefined && this.#running.has(outer)) outer.state = "ending";
+    if (!this.#isIdle) this.#idle ??= withResolvers();
+    return this.#idle?.promise.then(send) ?? send();
+  }
+
+  notifyIfIdle(): void {
+    if (this.#idle === null || !this.#isIdle) return;
+    this.#idle.resolve();
+    this.#idle = null;
+  }
+
+  get #isIdle(): boolean {
+    return this.#writeCount === 0 && [...this.#running].every(({ state }) => state === "ending");
+  }
+
+  async #run(call: Call, request: RunRequest): Promise<void> {
+    const hasUndo = request.undo === undefined ? call.step.hasUndo : true;
+    const step = { ...call.step, attempts: (call.step.attempts ?? 0) + 1, hasUndo };
+    this.#setState(call, "busy");
+    this.#running.add(call);
+    const traced = this.#host.journal.begin(step) ?? ((inner) => inner());
+    // The cluster has to know of an undo before its step has any effect.
+    const mayRun =
+      !hasUndo || (await this.#write(call, "busy", { step: { ...step, isInDoubt: true }, isRunning: true }));
+    const around = (run: () => unknown) => currentCall.run([this, call], () => traced(run));
+    const attempted = mayRun && !this.#owner.isOver ? await runAttempt(this.#host, step, request, around) : null;
+    this.#running.delete(call);
+    if (attempted === null || this.#owner.isOver) return this.#owner.requestAdvance();
+    if (call.error !== undefined) return this.#hold(call, { ...step, functionHash: hashOf(request) }, call.error);
+    if ("value" in attempted) return this.#storeResult(call, step, attempted.value);
+    const failed = toFailedStep(this.#host, step, request, attempted);
+    call.error = attempted.error;
+    await this.#write(call, failed.hasFailed ? "finished" : "failed", { step: failed });
+  }
+
+  async #storeResult(call: Call, step: Step, result: unknown): Promise<void> {
+    try {
+      const finished = { ...step, value: encodeStepResult(step, result), failures: undefined };
+      await this.#write(call, "finished", { step: finished });
+    } catch (error) {
+      await this.#hold(call, step, error);
+    }
+  }
+
+  /** Blocks the job because of a call that has done its work, and so must not run again by itself. */
+  async #hold(call: Call, step: Step, cause: unknown): Promise<void> {
+    const held = { ...step, isHeld: true, isInDoubt: step.hasUndo, reason: toStepReason(cause) } as const;
+    this.#block(errors.isHeld(step, describeThrown(cause)));
+    await this.#write(call, "new", { step: held });
+  }
+
+  /** Stores the next version of a call, which then enters a state. Returns false if that has failed. Never rejects. */
+  async #write(call: Call, state: Call["state"], write: StepWrite): Promise<boolean> {
+    const step = state === "finished" ? this.#copy.finish(write.step) : write.step;
+    this.#setState(call, "busy");
+    this.#writeCount++;
+    try {
+      const written = await this.#host.journal.write({ ...write, step });
+      this.#copy.updateStatus(written);
+      this.hasStoredSteps = true;
+      this.isCancelled ||= written.isCancelled;
+      this.#setState(call, state, step, written.dueMs);
+      return true;
+    } catch (error) {
+      if (step.value === undefined || this.#owner.isOver) this.#block(error);
+      else await this.#hold(call, { ...write.step, value: undefined, hasFailed: undefined }, error);
+      return false;
+    } finally {
+      this.#writeCount--;
+      this.#owner.requestAdvance();
+    }
+  }
+
+  #setState(call: Call, state: Call["state"], step = call.step, dueMs = NEVER): void {
+    [call.state, call.step, call.dueMs] = [state, step, dueMs];
+    if (state === "busy" || state === "finished") this.pending.delete(call);
+    else this.pending.add(call);
+    if (state === "finished") this.#finished.set(step.order as number, call);
+  }
+
+  #block(error: unknown): void {
+    this.#owner.stop(toBug(error));
+  }
+}

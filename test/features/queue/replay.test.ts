@@ -1,0 +1,169 @@
+/** A replay repeats the stored calls exactly: beside logging, after a deployment, and with `job.patched`. */
+
+import * as assert from "uvu/assert";
+import { type Job, UnrecoverableError } from "../../../src/index.ts";
+import { eventually } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { DAY, decline, withWorkflow } from "./workflows.ts";
+
+const test = virtualSuite("queue: replay");
+
+type Run = (job: Job<unknown>) => unknown;
+
+test("a change that reorders calls with the same name blocks the job", () =>
+  withWorkflow(async ({ queue, step, start, deploy, blocked, waitsIn }) => {
+    const toRun =
+      (looksUp: boolean): Run =>
+      async (job) => {
+        const bill = (name: string) => job.step("bill", () => name);
+        await Promise.all([looksUp ? step(job, "look up").then(() => bill("ann")) : bill("ann"), bill("bob")]);
+        await job.receive("go");
+      };
+    await start(toRun(true));
+    await waitsIn("go");
+    await deploy(toRun(false));
+    await queue.send("a", "go", true);
+    assert.match(await blocked(), 'job.step("bill") at another place');
+  }));
+
+/** Each name is a step, except that "go" and "start" are receives, and "a+b" runs steps at the same time. */
+const DEPLOYMENTS: readonly (readonly [before: string, after: string, blockedAt: string | null])[] = [
+  ["a b go", "a b go new", null],
+  ["a b go", "b go", "a"],
+  ["a b go", "b go new", "a"],
+  ["a b go", "a b new go", "go"],
+  ["a b go", "new a b go", "a"],
+  ["a b go", "a new go", "b"],
+  ["a b go", "a go", "b"],
+  ["a b go", "a b b go", "go"],
+  ["a b go", "a b start", "go"],
+  ["a b go", "", "a"],
+  ["a+b go", "new+b go", "a"],
+  ["a a b go", "a b go", "a"],
+];
+
+for (const [before, after, blockedAt] of DEPLOYMENTS) {
+  test(`after "${before}", the code "${after}" ${blockedAt ? "starts nothing until a rollback" : "continues"}`, () =>
+    withWorkflow(async ({ queue, ran, step, start, deploy, blocked, waitsIn }) => {
+      const toRun = (code: string) => async (job: Job<unknown>) => {
+        for (const names of code.split(" ").filter(Boolean)) {
+          if (["go", "start"].includes(names)) await job.receive(names);
+          else await Promise.all(names.split("+").map((name) => step(job, name)));
+        }
+      };
+      await start(toRun(before));
+      await waitsIn("go");
+      const earlier = [...ran];
+      await deploy(toRun(after));
+      await queue.send("a", "go", true);
+      if (blockedAt !== null) {
+        assert.match(await blocked(), /where an earlier run has called job.* job.patched/);
+        await deploy(toRun(before));
+      }
+      await queue.result("a");
+      assert.equal(ran, blockedAt === null && after.includes("new") ? [...earlier, "new"] : earlier);
+    }));
+}
+
+test("a function that throws or acknowledges before it has replayed its steps is blocked", () =>
+  withWorkflow(async ({ queue, step, start, deploy, blocked, waitsIn }) => {
+    await start((job) => step(job, "charge").then(() => job.receive("go")));
+    await waitsIn("go");
+    await deploy(() => Promise.reject(new UnrecoverableError("no key")));
+    await queue.send("a", "go", true);
+    assert.match(await blocked(), 'The function throws "no key" where');
+    await deploy((job) => job.ack());
+    await eventually("the second block", async () => (await blocked()).includes("calls job.ack"));
+  }));
+
+test("`patched` with the round in its name is false in the rounds that a loop has passed, and its guard can be deleted", () =>
+  withWorkflow(async ({ cluster, queue, ran, step, start, deploy, waitsIn }) => {
+    const toRun = (charge: (job: Job<unknown>, round: number) => unknown) => async (job: Job<unknown>) => {
+      const stop = job.receive("stop");
+      for (let round = 0; !(await Promise.race([stop, charge(job, round)])); round++)
+        await job.sleep("month", 30 * DAY);
+    };
+    await start(toRun((job) => step(job, "charge").then(() => false)));
+    await waitsIn("month");
+    await cluster.advanceTime(45 * DAY);
+    await deploy(
+      toRun(async (job, round) => void (await step(job, (await job.patched(`card ${round}`)) ? "card" : "charge"))),
+    );
+    await cluster.advanceTime(60 * DAY);
+    assert.equal(ran, ["charge", "charge", "card", "card"]);
+    await deploy(toRun((job, round) => step(job, round < 2 ? "charge" : "card").then(() => false)));
+    await cluster.advanceTime(30 * DAY);
+    assert.equal([ran.length, (await queue.getJob("a"))?.failedReason], [5, null]);
+  }));
+
+test("`patched` is false before the wait in which a job is, and true for a new job", () =>
+  withWorkflow(async ({ queue, start, deploy, waitsIn }) => {
+    await start((job) => job.receive("old"));
+    await waitsIn("old");
+    await deploy(async (job) => job.receive((await job.patched("rename")) ? "new" : "old"));
+    await queue.push(null, { id: "b" });
+    await Promise.all([queue.send("a", "old", 1), queue.send("b", "new", 2)]);
+    assert.equal([await queue.result("a"), await queue.result("b")], [1, 2]);
+  }));
+
+test("an old worker blocks a job that has stored a call of a new branch, and a new worker continues it", () =>
+  withWorkflow(async ({ queue, ran, step, start, deploy, blocked, waitsIn }) => {
+    const toRun = (isNew: boolean) => async (job: Job<unknown>) => {
+      if (isNew && (await job.patched("check"))) await step(job, "check");
+      await step(job, "charge");
+      await job.receive("go");
+      await step(job, isNew ? "ship" : "ship unchecked");
+    };
+    await start(toRun(true));
+    await waitsIn("go");
+    await deploy(toRun(false));
+    await queue.send("a", "go", true);
+    assert.match(await blocked(), 'job.step("check")');
+    await deploy(toRun(true));
+    await queue.result("a");
+    assert.equal(ran, ["check", "charge", "ship"]);
+  }));
+
+test("a closing worker stores no answer of `patched`, so that old and new workers can take turns after it", () =>
+  withWorkflow(async ({ queue, ran, step, start, deploy, waitsIn }) => {
+    const toRun = (isNew: boolean) => async (job: Job<unknown>) => {
+      await step(job, "pack", 1_000);
+      await step(job, isNew && (await job.patched("card")) ? "card" : "charge");
+      await job.receive("go");
+    };
+    await start(toRun(true));
+    await eventually("the first step", () => ran.length > 0);
+    await deploy(toRun(false));
+    await waitsIn("go");
+    await deploy(toRun(true));
+    await queue.send("a", "go", true);
+    await queue.result("a");
+    assert.equal(ran, ["pack", "charge"]);
+  }));
+
+for (const method of ["log", "progress"] as const) {
+  test(`job.${method} in parallel branches does not change the order of outcomes`, () =>
+    withWorkflow(async ({ queue, start }) => {
+      const orders: string[][] = [];
+      await start(async (job) => {
+        const [customers, order]: [number[], string[]] = [[...Array(60).keys()], []];
+        async function bill(): Promise<void> {
+          for (let customer = customers.pop(); customer !== undefined; customer = customers.pop()) {
+            order.push(await job.step("invoice", () => sleep(customer % 7).then(() => `invoice ${customer}`)));
+            await job[method](`invoiced ${customer}`);
+            order.push(
+              await job.step("charge", () => sleep(customer % 5).then(() => `charge ${customer}`), { undo() {} }),
+            );
+          }
+        }
+        await Promise.all([bill(), bill(), bill(), bill()]);
+        orders.push(order);
+        await job.sleep("pause", 100);
+      });
+      await queue.result("a", { timeoutMs: 60_000 });
+      assert.equal(orders, [orders[0], orders[0]]);
+    }));
+}
+
+test.run();
