@@ -17,7 +17,7 @@ import type { RunRequest } from "./calls.ts";
 import * as errors from "./errors.ts";
 import type { StepsHost } from "./host.ts";
 import type { OpenCalls } from "./open-calls.ts";
-import { type Ending, type FailedEnding, toBug } from "./outcomes.ts";
+import { type Ending, type FailedEnding, toBug, toStepReason } from "./outcomes.ts";
 
 const MAX_CAUSES = 5;
 
@@ -42,7 +42,7 @@ function isIntended(error: unknown, causesLeft = MAX_CAUSES): boolean {
 export function judge({ error, isBlocking }: FailedEnding): FailedEnding {
   if (isBlocking) return toBug(error);
   if (isIntended(error)) return { error, isUnrecoverable: true };
-  return toBug(error);
+  return { error, isBlocking: true, reason: `${toStepReason(error)} ${errors.IF_UNINTENDED}` };
 }
 
 /** Returns the end of a replay that has not repeated a stored call. @param ending is set if the function has ended */
