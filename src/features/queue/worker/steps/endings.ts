@@ -77,7 +77,7 @@ export function suspend(host: StepsHost, calls: OpenCalls, messageCount: number)
   const call = failed.find(({ request }) => !(request as RunRequest).attempts) ?? failed[0];
   if (call !== undefined) {
     host.onEnd({ error: call.error, stepAttempt: (call.request as RunRequest).attempts && call.step.failures });
-    return null;
+    return host.isUndoing ? null : { isGivenBack: Promise.resolve(true) };
   }
   // A job with steps that have not started does not wait.
   const waits = calls.select("new").length > 0 ? [] : calls.select("waiting").map(({ step }) => step);
