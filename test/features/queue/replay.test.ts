@@ -166,4 +166,25 @@ for (const method of ["log", "progress"] as const) {
     }));
 }
 
+test("a replay stores no line of the log again, and a step stores its lines in each attempt", () =>
+  withWorkflow(async ({ queue, start }) => {
+    await start(async (job) => {
+      for (const round of [1, 2]) await job.log(`round ${round}`).then(() => job.sleep("nap", 1_000));
+      await Promise.all([1, 2, 3].map((i) => job.sleep("branch", i * 1_000).then(() => job.log(`branch ${i}`))));
+      await job.step("flaky", ({ attempt }) => job.log("try").then(() => attempt > 1 || decline()));
+      await job.log("done");
+    });
+    await queue.result("a");
+    assert.is((await queue.getJobLogs("a"))?.join(), "round 1,round 2,branch 1,branch 2,branch 3,try,try,done");
+  }));
+
+test("corrected code stores the lines that it logs after the last stored call", () =>
+  withWorkflow(async ({ queue, step, start, deploy, blocked }) => {
+    await start((job) => step(job, "charge").then(() => JSON.parse("{")));
+    await blocked();
+    await deploy((job) => step(job, "charge").then(() => job.log("charged")));
+    await queue.result("a");
+    assert.equal(await queue.getJobLogs("a"), ["charged"]);
+  }));
+
 test.run();
