@@ -187,4 +187,18 @@ test("corrected code stores the lines that it logs after the last stored call", 
     assert.equal(await queue.getJobLogs("a"), ["charged"]);
   }));
 
+test("`patched` has one answer for a name in a job, so that it can guard a step that moves", () =>
+  withWorkflow(async ({ queue, ran, step, start, deploy, waitsIn }) => {
+    await start((job) => step(job, "charge early").then(() => job.receive("shipped")));
+    await waitsIn("shipped");
+    await deploy(async (job) => {
+      if (!(await job.patched("charge on shipping"))) await step(job, "charge early");
+      await job.receive("shipped");
+      if (await job.patched("charge on shipping")) await step(job, "charge late");
+    });
+    await queue.push(null, { id: "b" });
+    for (const id of ["a", "b"]) await queue.send(id, "shipped", true).then(() => queue.result(id));
+    assert.equal(ran, ["charge early", "charge late"]);
+  }));
+
 test.run();
