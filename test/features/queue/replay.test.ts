@@ -201,4 +201,16 @@ test("`patched` has one answer for a name in a job, so that it can guard a step 
     assert.equal(ran, ["charge early", "charge late"]);
   }));
 
+test("a replay that hangs behind a shared limiter blocks the job, until the limiter is inside the step", () =>
+  withWorkflow(async ({ queue, start, deploy, blocked }) => {
+    let last: Promise<unknown> = Promise.resolve();
+    await start((job) => {
+      last = last.then(() => job.step("call", decline));
+      return last;
+    });
+    assert.match(await blocked(), /waits where an earlier run has called job.step\("call"\).* limiter/);
+    await deploy((job) => job.step("call", () => "called"));
+    assert.is(await queue.result("a"), "called");
+  }));
+
 test.run();
