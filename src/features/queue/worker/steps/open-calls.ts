@@ -141,14 +141,15 @@ export class OpenCalls {
 
   start(call: Call): void {
     const { step, request } = call;
-    if (step.isHeld) return this.#block(errors.isHeld(step, step.reason));
-    if (step.type === "step" && this.#copy.resultBytes >= MAX_JOURNAL_BYTES)
-      return this.#block(errors.journalIsFull(step, `${MAX_JOURNAL_BYTES} bytes of results`));
     for (const patch of step.type === "undo" ? [] : this.#copy.takeNewPatches())
       this.#host.journal.write({ step: patch }).catch((error) => this.#block(error));
-    if ("run" in request) return void this.#run(call, request);
-    const { messageOccurrence, ...wait } = request;
-    void this.#write(call, "waiting", { ...wait, step: { ...step, messageOccurrence } });
+    if (step.isHeld) this.#block(errors.isHeld(step, step.reason));
+    else if ("until" in request) {
+      const { messageOccurrence, ...wait } = request;
+      void this.#write(call, "waiting", { ...wait, step: { ...step, messageOccurrence } });
+    } else if (step.type === "step" && this.#copy.resultBytes >= MAX_JOURNAL_BYTES)
+      this.#block(errors.journalIsFull(step, `${MAX_JOURNAL_BYTES} bytes of results`));
+    else void this.#run(call, request);
   }
 
   /** Ends the waits that are over. Returns false if there is none. */
