@@ -204,10 +204,11 @@ test("`patched` has one answer for a name in a job, so that it can guard a step 
 test("a replay that hangs behind a shared limiter blocks the job, until the limiter is inside the step", () =>
   withWorkflow(async ({ queue, start, deploy, blocked }) => {
     let last: Promise<unknown> = Promise.resolve();
-    await start((job) => {
+    const run: Run = (job) => {
       last = last.then(() => job.step("call", decline));
       return last;
-    });
+    };
+    await start(run, { maxRunMs: 1_000 });
     assert.match(await blocked(), /waits where an earlier run has called job.step\("call"\).* limiter/);
     await deploy((job) => job.step("call", () => "called"));
     assert.is(await queue.result("a"), "called");
