@@ -172,4 +172,14 @@ test("a wrapper's timer that rejects during the back-off of a step changes nothi
     assert.equal([await queue.result("a"), errors], [["other", true], ["declined"]]);
   }));
 
+test("a branch that has lost a race can't end the attempt after the function has returned", () =>
+  withWorkflow(async ({ queue, warnings, step, start }) => {
+    await start((job) => {
+      const check = step(job, "check", 5_000).then(() => job.nack({ unrecoverable: true }));
+      return Promise.race([check, job.sleep("limit", 1_000).then(() => "shipped")]);
+    });
+    assert.is(await queue.result("a"), "shipped");
+    assert.match(warnings.join(), "job.nack was called after the function had returned");
+  }));
+
 test.run();

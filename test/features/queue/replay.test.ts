@@ -5,7 +5,7 @@ import { type Job, UnrecoverableError } from "../../../src/index.ts";
 import { eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { DAY, decline, withWorkflow } from "./workflows.ts";
+import { DAY, decline, failureOf, withWorkflow } from "./workflows.ts";
 
 const test = virtualSuite("queue: replay");
 
@@ -212,6 +212,19 @@ test("a replay that hangs behind a shared limiter blocks the job, until the limi
     assert.match(await blocked(), /waits where an earlier run has called job.step\("call"\).* limiter/);
     await deploy((job) => job.step("call", () => "called"));
     assert.is(await queue.result("a"), "called");
+  }));
+
+test("branches whose steps finish after the function has thrown log their lines once, and start nothing", () =>
+  withWorkflow(async ({ queue, ran, warnings, step, start }) => {
+    let isSoldOut = true;
+    await start((job) => {
+      const bill = (name: string) => step(job, name, 100).then(() => job.log(name).then(() => step(job, "next")));
+      return Promise.all([job.step("ship", () => isSoldOut && decline(), { attempts: 1 }), bill("ann"), bill("bob")]);
+    });
+    assert.equal([await failureOf(queue), ran], ['Job "a" has failed: declined', ["ann", "bob"]]);
+    isSoldOut = false;
+    await queue.retry("a").then(() => queue.result("a"));
+    assert.equal([await queue.getJobLogs("a"), warnings], [["ann", "bob"], []]);
   }));
 
 test.run();
