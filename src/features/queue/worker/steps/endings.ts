@@ -31,8 +31,9 @@ export interface Suspension {
 function isIntended(error: unknown, causesLeft = MAX_CAUSES): boolean {
   try {
     if (isUnrecoverable(error)) return true;
-    const causes: unknown[] = error instanceof AggregateError ? error.errors : [(error as Error).cause];
-    return causesLeft > 0 && causes.length > 0 && causes.every((cause) => isIntended(cause, causesLeft - 1));
+    const { name, cause, errors: all } = error as AggregateError;
+    const causes: unknown[] = name === "AggregateError" ? all : [cause];
+    return causesLeft > 0 && causes.length > 0 && causes.every((inner) => isIntended(inner, causesLeft - 1));
   } catch {
     return false; // There is no further cause, or a getter has thrown.
   }
