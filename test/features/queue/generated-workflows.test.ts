@@ -1,0 +1,201 @@
+/** Runs random workflows with random interruptions. `SEEDS` sets the number of workflows. */
+
+// @deno-in-full @bun-in-full: each workflow runs in virtual time.
+
+import fc from "fast-check";
+import * as assert from "uvu/assert";
+import type { Job, Queue } from "../../../src/index.ts";
+import { hasCode } from "../../../src/platform/errors.ts";
+import { withResolvers } from "../../../src/platform/runtime/async/resolvers.ts";
+import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
+import { runs, suite } from "../../support/suite.ts";
+import { inVirtualTime, sleep } from "../../support/virtual-time.ts";
+import { collectWarningsStartingWith } from "../../support/warnings.ts";
+import {
+  DEADLINE_MS,
+  interpret,
+  type Program,
+  plainJob,
+  programs,
+  runTask,
+  type Task,
+  toOutcome,
+} from "./generated-workflows.ts";
+
+const test = suite("queue: generated workflows");
+
+const COUNT = Number(process.env["SEEDS"] ?? runs(200));
+const LIMIT_MS = 2 * DEADLINE_MS;
+const WORK_OPTIONS = { backoff: 1, visibilityTimeoutMs: 1_000 };
+
+/** An interruption comes some turns of the event loop after a number of events. An event is a step or an outcome. */
+const interruptions = fc.record(
+  {
+    type: fc.constantFrom("close the worker", "release the job", "cut the link", "kill the client", "restart the node"),
+    events: fc.integer({ min: 1, max: 12 }),
+    turns: fc.nat(12),
+  },
+  { noNullPrototype: true },
+);
+
+const scenarios = fc.record(
+  {
+    program: programs,
+    interruptions: fc.array(interruptions, { maxLength: 3 }),
+    /** A wrapper awaits a flush after the program, as a tracing library does. The runs take these durations in turn. */
+    flushesMs: fc.array(fc.constantFrom(0, 1, 20), { maxLength: 2 }),
+  },
+  { noNullPrototype: true },
+);
+
+type Scenario = typeof scenarios extends fc.Arbitrary<infer S> ? S : never;
+
+/** Returns the outcomes in plain JavaScript, by path. Leaves out each part of the program where timing can matter. */
+async function runPlainly(program: Program): Promise<Map<string, string>> {
+  const outcomes = new Map<string, string>();
+  const races: string[] = [];
+  void interpret(program, plainJob, {
+    onOutcome: (path, outcome) => outcomes.set(path, outcome),
+    onRace: (path) => races.push(path),
+  });
+  await sleep(LIMIT_MS); // The losers of races finish too.
+  return new Map([...outcomes].filter(([path]) => !races.some((race) => race.startsWith(path))));
+}
+
+/** Runs a program as a job, and collects what its runs do. */
+class Workflow {
+  /** Rejects at the first violation. */
+  readonly violation = withResolvers<never>();
+  /** The outcomes and keys on which all runs have to agree. They start as the outcomes of plain JavaScript. */
+  readonly facts: Map<string, string>;
+  readonly undoable = new Set<string>();
+  readonly undone = new Set<string>();
+  readonly lines = new Set<string>();
+  readonly #scenario: Scenario;
+  readonly #queue: Queue<unknown>;
+  readonly #messages = new Set<string>();
+  #runCount = 0;
+  #onEvent = (): void => {};
+
+  constructor(scenario: Scenario, queue: Queue<unknown>, expected: Map<string, string>) {
+    this.#scenario = scenario;
+    this.#queue = queue;
+    this.facts = expected;
+  }
+
+  #agree(subject: string, value: string): void {
+    const known = this.facts.get(subject) ?? value;
+    this.facts.set(subject, known);
+    if (value !== known) this.violation.reject(new Error(`${subject}: expected "${known}", but got "${value}"`));
+  }
+
+  afterEvents(count: number): Promise<void> {
+    let left = count;
+    return new Promise((resolve) => {
+      this.#onEvent = () => void (--left === 0 && resolve());
+    });
+  }
+
+  readonly onError = (error: unknown): void => {
+    if (hasCode(error, "JOB_BLOCKED")) this.violation.reject(error);
+  };
+
+  readonly run = async (job: Job<unknown>): Promise<unknown> => {
+    const { program, flushesMs } = this.#scenario;
+    const flushMs = flushesMs[this.#runCount++ % flushesMs.length];
+    // After the end of the program, the losers of its races get only some of their outcomes.
+    let hasEnded = false;
+    try {
+      return await interpret(program, job, {
+        onOutcome: (path, outcome) => {
+          if (!hasEnded) this.#agree(path, outcome);
+          if (path === "/") hasEnded = true;
+          this.#onEvent();
+        },
+        onStep: (path, { idempotencyKey }, hasUndo) => {
+          this.#agree(`the key of ${path}`, idempotencyKey);
+          this.#agree(`the step with the key ${idempotencyKey}`, path);
+          if (hasUndo) this.undoable.add(path);
+          this.#onEvent();
+        },
+        onUndo: (path) => {
+          this.undone.add(path);
+          this.#onEvent();
+        },
+        onLog: (line) => void (hasEnded || this.lines.add(line)),
+        sendLater: (name, delayMs) => void this.#sendOnce(name, delayMs),
+      });
+    } finally {
+      if (flushMs !== undefined) await sleep(flushMs);
+    }
+  };
+
+  async #sendOnce(name: string, delayMs: number): Promise<void> {
+    if (this.#messages.has(name)) return;
+    this.#messages.add(name);
+    await sleep(delayMs);
+    await this.#queue.send("a", name, name, { timeoutMs: LIMIT_MS }).catch(() => {}); // The job might have ended.
+  }
+}
+
+/** Runs a worker, and replaces it as the interruptions require. */
+async function work(cluster: TestCluster, workflow: Workflow, { interruptions }: Scenario): Promise<void> {
+  let client = await cluster.connect();
+  const startWorker = () => client.queue("work").work(workflow.run, { ...WORK_OPTIONS, onError: workflow.onError });
+  let worker = startWorker();
+  for (const { type, events, turns } of interruptions) {
+    await workflow.afterEvents(events);
+    for (let turn = 0; turn < turns; turn++) await sleep(0);
+    if (type === "restart the node") await cluster.restart("n1");
+    else if (type === "close the worker" || type === "release the job") {
+      await worker.close(type === "release the job" ? { timeoutMs: 0 } : {});
+      worker = startWorker();
+    } else {
+      cluster.partition(["n1"], ["client"]);
+      if (type === "cut the link") await sleep(2 * WORK_OPTIONS.visibilityTimeoutMs);
+      else await Promise.all([worker.close({ timeoutMs: 0 }), client.close()]);
+      cluster.heal();
+      if (type === "cut the link") continue;
+      client = await cluster.connect();
+      worker = startWorker();
+    }
+  }
+}
+
+async function check(scenario: Scenario): Promise<void> {
+  const expected = await runPlainly(scenario.program);
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue("work");
+  const workflow = new Workflow(scenario, queue, expected);
+  const childOptions = { ...WORK_OPTIONS, concurrency: 4, onError() {} };
+  cluster.client.queue<Task>("children").work(({ data, attempt }) => runTask(data, attempt), childOptions);
+  await queue.push(null, { id: "a", attempts: 100 });
+  work(cluster, workflow, scenario).catch(workflow.violation.reject);
+  const unlessViolated = <R>(promise: Promise<R>) => Promise.race([workflow.violation.promise, promise]);
+
+  // If a flush outlasts both a suspension and its client, the job sleeps until its wait ends (reference/workflows.md).
+  const maySleepOn =
+    scenario.flushesMs.length > 0 && scenario.interruptions.some(({ type }) => type === "kill the client");
+  const timeoutMs = maySleepOn ? LIMIT_MS : DEADLINE_MS;
+  const outcome = await unlessViolated(toOutcome(queue.result("a", { timeoutMs })));
+  assert.is(outcome, workflow.facts.get("/"), `the job ends as its function does, but it ${outcome}`);
+  const lines = (await unlessViolated(queue.getJobLogs("a"))) ?? [];
+  if (outcome.startsWith("returns")) assert.is(workflow.undone.size, 0, "a completed job undoes nothing");
+  else for (const path of workflow.undoable) assert.ok(workflow.undone.has(path), `the step ${path} is undone`);
+  if (scenario.interruptions.length > 0) return;
+  for (const line of new Set([...workflow.lines, ...lines]))
+    assert.is(lines.filter((stored) => stored === line).length, 1, `the line "${line}" is stored once`);
+}
+
+test(
+  "an interrupted workflow is never blocked, keeps its keys, and has the result of plain JavaScript",
+  () => {
+    collectWarningsStartingWith("Queue ");
+    // Each scenario has its own virtual time, so that a counterexample also fails alone, as one of `examples`.
+    const property = fc.asyncProperty(scenarios, (scenario) => inVirtualTime(() => check(scenario), 3 * LIMIT_MS));
+    return fc.assert(property, { numRuns: COUNT, unbiased: true, includeErrorInReport: true });
+  },
+  { timeoutMs: COUNT * 1_000 },
+);
+
+test.run();
