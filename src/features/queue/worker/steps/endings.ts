@@ -22,7 +22,8 @@ import { type Ending, type FailedEnding, toBug, toStepReason } from "./outcomes.
 const MAX_CAUSES = 5;
 
 export interface Suspension {
-  readonly isGivenBack: Promise<boolean>;
+  /** Resolves when the request that gives the job back has succeeded or failed. */
+  readonly settled: Promise<unknown>;
   /** One of the job's waits. Without it, the job waits for the next attempt of a step. */
   readonly wait?: StepName;
 }
@@ -78,12 +79,12 @@ export function suspend(host: StepsHost, calls: OpenCalls, messageCount: number)
   const call = failed.find(({ request }) => !(request as RunRequest).attempts) ?? failed[0];
   if (call !== undefined) {
     host.onEnd({ error: call.error, stepAttempt: (call.request as RunRequest).attempts && call.step.failures });
-    return host.isUndoing ? null : { isGivenBack: Promise.resolve(true) };
+    return host.isUndoing ? null : { settled: Promise.resolve() };
   }
   // A job with steps that have not started does not wait.
   const waits = calls.select("new").length > 0 ? [] : calls.select("waiting").map(({ step }) => step);
-  const isGivenBack = giveBack(host, host.journal.suspend(waits, messageCount));
-  return waits[0] === undefined ? null : { isGivenBack, wait: waits[0] };
+  const settled = giveBack(host, host.journal.suspend(waits, messageCount));
+  return waits[0] === undefined ? null : { settled, wait: waits[0] };
 }
 
 /** Ends the run when a request has given the job back. Resolves with false if the request has failed. */
@@ -101,6 +102,8 @@ export function endLate(host: StepsHost, calls: OpenCalls, suspension: Suspensio
   void reportLate(host, suspension, wait && !calls.mayHaveRaced ? toBug(errors.endsDuringWait(wait)) : judged);
 }
 
-export async function reportLate({ onLateEnd }: StepsHost, { isGivenBack }: Suspension, ending: Ending): Promise<void> {
-  if (await isGivenBack) onLateEnd(ending);
+/** Reports the end even if the suspension has failed, because a request that timed out can still take effect. */
+export async function reportLate({ onLateEnd }: StepsHost, { settled }: Suspension, ending: Ending): Promise<void> {
+  await settled;
+  onLateEnd(ending);
 }
