@@ -39,6 +39,10 @@ export const NO_COVERAGE = {
   undosRun: 0,
   childrenCalled: 0,
   runsBlocked: 0,
+  /** Runs that were blocked because another release had stored the job's calls. */
+  releasesBlocked: 0,
+  /** Calls of `job.log` during a replay. */
+  linesReplayed: 0,
   /** Functions that have ended after their job was suspended. */
   lateEnds: 0,
   /** Times that the subscriber of a queue was told that it has missed events. */

@@ -123,17 +123,18 @@ export const INVARIANTS = {
   "order-kept":
     "The jobs of a group start in their order, also after they were given back, and through work that takes several commands.",
   "steps-once":
-    "A workflow gets the outcome of a step only once it is stored, and then the step never runs again. Each step has its own idempotency key.",
-  "replays-equal": "Each run of a workflow makes the same calls, and gets the same outcomes in the same order.",
+    "A workflow gets the outcome of a step only once it is stored, and then the step never runs again. Each step has one idempotency key of its own. No step is tried again after the function has returned.",
+  "replays-equal":
+    "Each run of a workflow makes the same calls, and gets the same outcomes in the same order. A replay stores no log line again.",
   "messages-exact":
     "A receive returns the message with its name and index, unless the timeout came first. A job gets one message for each id.",
   "past-unchanged":
-    "A run starts nothing until it has replayed the journal, even if the code has changed. `patched` is false only at places that the job has passed.",
+    "A run starts nothing until it has replayed the journal, even if the code has changed. `patched` has one answer for each name, which is false only if the job has passed its first place.",
   "undos-exact":
     "A job that fails undoes each begun step, the newest first and with its true outcome, after its steps and children have ended. No other job undoes a step.",
   "children-once": "A call of `job.child` adds one child, and gets the outcome of that child.",
   "bugs-block":
-    "A bug blocks a job that has steps, and repeats none of them. A correct function is never blocked or refused.",
+    "A bug blocks a job that has steps, and repeats none of them. Only an intended error fails such a job. A correct function is never blocked or refused, unless another release has stored its calls.",
   "waits-on-time": "A suspended workflow wakes when its message has come or its wait is due. No wait ends early.",
   "waiting-bounded": "The calls of `result` of one client for one queue share one watch.",
   "actors-exact":

@@ -1,6 +1,6 @@
 /**
  * Clients that add random workflows, send them messages, and cancel, retry and remove them. Workers come and go, and some
- * of them have code with a bug.
+ * of them have old code, or code with a bug.
  */
 
 import type { Job, Queue, QueueWorker } from "../../../../../src/client.ts";
@@ -16,8 +16,8 @@ import type { MachineReader, ObservedMachineEvent } from "../log-observer.ts";
 import type { ArgsOf } from "../queue-commands/random-commands.ts";
 import type { LoggedTransition } from "../queue-model/transition-log.ts";
 import { MAX_ATTEMPTS, type SentMessage, WorkflowChecker } from "./checker.ts";
-import { BUGS, type Code, pad, Run } from "./run.ts";
-import { createProgram, MESSAGE_NAMES } from "./workflow.ts";
+import { BUGS, CHANGES, type Code, pad, Run } from "./run.ts";
+import { createProgram } from "./workflow.ts";
 
 const QUEUE = "workflows";
 /** Few jobs are open or kept, so that snapshots stay small. */
@@ -31,8 +31,8 @@ const MAX_WORK_MS = 1_500;
 /** Some steps take longer than this. */
 const MAX_RUN_MS = 400;
 const MAX_SENDS = 3;
-/** The chance that the patches of a function are deployed before a run. They are never rolled back. */
-const PATCH_CHANCE = 0.3;
+/** The chance that the patches of a function are deployed before a run, or are rolled back. */
+const RELEASE_CHANCE = 0.4;
 /** After the recovery, one of the open jobs has to make progress within this time. */
 const MAX_STANDSTILL_MS = 10_000;
 const CHECK_INTERVAL_MS = 200;
@@ -48,6 +48,7 @@ export class WorkflowWorkload implements FeatureWorkload {
   readonly #consumers = new Map<string, WorkflowChecker>();
   #messageCount = 0;
   #excusedMs = 0;
+  #hasRecovered = false;
 
   constructor(context: FeatureContext) {
     this.#context = context;
@@ -66,7 +67,7 @@ export class WorkflowWorkload implements FeatureWorkload {
     if (choice < 0.15) return this.#workForAWhile(worker);
     if (open.length === 0 || (choice < 0.45 && open.length < MAX_OPEN_JOBS)) return this.#push(worker);
     const job = prng.pick(prng.chance(0.85) ? open : recent);
-    if (choice < 0.76) return this.#send(worker, job, prng.pick(MESSAGE_NAMES));
+    if (choice < 0.76) return this.#send(worker, job, prng.pick(job.program.messageNames));
     if (choice < 0.81) await getQueue(worker).cancel(job.id);
     else if (choice < 0.82) await getQueue(worker).drain({ states: UNSTARTED });
     else if (choice < 0.83) {
@@ -82,6 +83,7 @@ export class WorkflowWorkload implements FeatureWorkload {
 
   /** Runs all jobs to their ends. A job gets help only if it can't continue by itself. */
   async findUnreleased(worker: Worker): Promise<null> {
+    this.#hasRecovered = true;
     await using _running = this.#startWorker(worker, MAX_OPEN_JOBS);
     const getProgress = (): number => [...this.#jobs.values()].reduce((sum, { progress }) => sum + progress, 0);
     for (let standstillMs = 0; this.#open.length > 0; ) {
@@ -121,11 +123,7 @@ export class WorkflowWorkload implements FeatureWorkload {
   ): QueueWorker {
     const run = (job: Job<null>): Promise<string> => {
       const checker = this.#jobs.get(job.id) as WorkflowChecker;
-      const hasPatches = checker.hasPatches || worker.prng.chance(PATCH_CHANCE);
-      // A new name at a new place would be a correct change, and its rollback would not.
-      const past = checker.journal.filter(({ type, isHeld }) => type !== "patched" && type !== "undo" && !isHeld);
-      const renamed = bug === "renames" && past.length > 0 ? worker.prng.pick(past) : undefined;
-      const one = new Run(worker, job, { hasPatches, bug, renamed }, checker);
+      const one = new Run(worker, job, this.#pickCode(worker, checker, bug), checker);
       checker.addRun(one);
       return one.start(checker.program);
     };
@@ -141,10 +139,20 @@ export class WorkflowWorkload implements FeatureWorkload {
     });
   }
 
+  #pickCode({ prng }: Worker, job: WorkflowChecker, bug: Code["bug"]): Code {
+    const { journal, program } = job;
+    // A new name at a new place would be a correct change, and its rollback would not.
+    const canChange = CHANGES.some((change) => change === bug) && journal.replayable.length > 0;
+    const changed = canChange ? prng.pick(journal.replayable) : undefined;
+    const isRelease = prng.chance(RELEASE_CHANCE) && (program.hasUniqueNames || !job.hasPatches);
+    const code = { hasPatches: job.hasPatches !== isRelease, bug, changed };
+    return this.#hasRecovered && !journal.fits(code) ? { ...code, hasPatches: !code.hasPatches } : code;
+  }
+
   async #workForAWhile(worker: Worker): Promise<void> {
     const { prng, sleep } = worker;
     const limit = prng.chance(0.2) ? { maxRunMs: MAX_RUN_MS } : {};
-    const running = this.#startWorker(worker, undefined, limit, prng.chance(0.3) ? prng.pick(BUGS) : null);
+    const running = this.#startWorker(worker, undefined, limit, prng.chance(0.4) ? prng.pick(BUGS) : null);
     await sleep(prng.between(0, MAX_WORK_MS));
     await running.close(prng.chance(0.3) ? { timeoutMs: prng.between(0, MAX_RUN_MS) } : {});
   }
@@ -227,6 +235,9 @@ export class WorkflowWorkload implements FeatureWorkload {
     } else if (command === "recordSteps" && response !== null) {
       const { id, token, steps } = args as ArgsOf<"recordSteps">;
       this.#jobs.get(id)?.record(token, steps);
+    } else if (command === "log") {
+      const { id, line } = args as ArgsOf<"log">;
+      this.#jobs.get(id)?.log(line);
     } else if (command === "giveBack" && response === true) {
       const { consumer, suspension } = args as ArgsOf<"giveBack">;
       if (suspension !== undefined) this.#consumers.get(consumer)?.suspend();
