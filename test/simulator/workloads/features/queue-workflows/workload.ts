@@ -90,6 +90,11 @@ export class WorkflowWorkload implements FeatureWorkload {
       const [progress, startMs] = [getProgress(), this.#context.nowMs()];
       for (const job of this.#open) await this.#help(worker, job);
       await worker.sleep(CHECK_INTERVAL_MS);
+      // Most jobs end only now, so the other calls of `retry` reach few failures.
+      for (const job of [...this.#jobs.values()].filter(({ state, wasRetried }) => state === "failed" && !wasRetried)) {
+        job.wasRetried = true;
+        await getQueue(worker).retry(job.id);
+      }
       this.#excusedMs += this.#context.nowMs() - startMs;
       standstillMs = getProgress() > progress ? 0 : standstillMs + CHECK_INTERVAL_MS;
       const [stuck] = standstillMs > MAX_STANDSTILL_MS ? this.#open : [];
