@@ -8,6 +8,9 @@ const TABLES = "features/queue/machine/journal-tables.ts";
 const LIFECYCLE = "features/queue/machine/lifecycle.ts";
 const PLACEMENT = "features/queue/machine/placement.ts";
 const REPLAY = "features/queue/worker/steps/replay.ts";
+const STEPS = "features/queue/worker/steps/steps.ts";
+const CALLS = "features/queue/worker/steps/open-calls.ts";
+const ENDINGS = "features/queue/worker/steps/endings.ts";
 const ATTEMPT = "features/queue/worker/steps/attempt.ts";
 const UNDO = "features/queue/worker/steps/undo.ts";
 const COPY = "features/queue/worker/steps/journal-copy.ts";
@@ -19,19 +22,20 @@ const define = (name: string, rule: string, invariant: Invariant, edit: Edit, fe
 
 export const WORKFLOW_MUTANTS: readonly Mutant[] = [
   define("outcome-before-storing", "A function gets the outcome of a step only once it is stored.", "steps-once", {
-    file: REPLAY,
+    file: CALLS,
     find: "this.#writeCount++;",
-    replace: 'this.#writeCount++; if (state === "finished") this.#handOver(Object.assign(call, { step }));',
+    replace:
+      'this.#writeCount++; if (state === "finished") { this.#setState(call, state, step); this.#owner.requestAdvance(); state = "busy"; }',
   }),
   define("retry-reopens-handled-failure", "`retry` keeps a failure that the function has compensated.", "steps-once", {
     file: TABLES,
     find: "order > handled && ",
     replace: "",
   }),
-  define("replay-in-order-of-calls", "Each run gets the outcomes in the order of the journal.", "replays-equal", {
-    file: REPLAY,
+  define("replay-newest-first", "Each run gets the outcomes in the order of the journal.", "replays-equal", {
+    file: CALLS,
     find: "this.#finished.get(this.#finished.minKey() as number)",
-    replace: '[...this.#open].find(({ state }) => state === "finished")',
+    replace: "this.#finished.valuesArray().at(-1)",
   }),
   define("journal-loses-order", "The journal has the order in which the steps have finished.", "replays-equal", {
     file: MACHINE,
@@ -64,14 +68,14 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     replace: "Math.max(...waits",
   }),
   define("suspension-omits-wait", "A worker suspends a job in all of its waits.", "waits-on-time", {
-    file: REPLAY,
-    find: "this.#suspend(waits);",
-    replace: "this.#suspend(waits.slice(-1));",
+    file: ENDINGS,
+    find: "suspend(waits, ",
+    replace: "suspend(waits.slice(-1), ",
   }),
   define("sleep-ends-with-any-wake-up", "A wait ends only when it is due.", "waits-on-time", {
-    file: REPLAY,
-    find: '["waiting", dueMs]',
-    replace: '["waiting", 0]',
+    file: CALLS,
+    find: '"waiting", step, dueMs)',
+    replace: '"waiting", step, 0)',
   }),
   define("step-gives-no-attempts", "Attempts count from the most recent finished step.", "jobs-exact", {
     file: MACHINE,
@@ -85,13 +89,13 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
   }),
   define("undo-skipped", "A job that fails undoes each begun step.", "undos-exact", {
     file: COPY,
-    find: "if (step.hasUndo) this",
-    replace: "if (step.hasUndo && step.order) this",
+    find: "({ hasUndo }) => hasUndo",
+    replace: "({ hasUndo, order }) => hasUndo && order",
   }),
   define("undo-oldest-first", "The newest step is undone first.", "undos-exact", {
     file: UNDO,
-    find: "steps.toReversed()",
-    replace: "steps",
+    find: ".reverse()",
+    replace: "",
   }),
   define("completed-job-undoes", "A job that completes undoes nothing.", "undos-exact", {
     file: LIFECYCLE,
@@ -114,28 +118,78 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     replace: "sent.child !== undefined",
   }),
   define("child-failure-ignored", "`job.child` throws the failure of its child.", "children-once", {
-    file: REPLAY,
+    file: CALLS,
     find: 'childEvent === "failed" &&',
     replace: "false &&",
   }),
   define("new-step-starts-in-past", "Nothing starts before the replay has ended.", "past-unchanged", {
     file: REPLAY,
-    find: "if (missing === undefined) return true;",
-    replace: "if (missing === undefined || added.length > 0) return true;",
+    find: "if (missing !== undefined) this",
+    replace: 'if (missing !== undefined && this.calls.select("new").length === 0) this',
   }),
-  define("patched-true-in-past", "`patched` is false where the job has passed.", "bugs-block", {
-    file: REPLAY,
-    find: "&& this.#copy.isInPast)",
-    replace: "&& false)",
+  define("replay-omits-older-call", "A replay repeats every stored call.", "past-unchanged", {
+    file: COPY,
+    find: "|| !onlyWithUndo)",
+    replace: "|| (!onlyWithUndo && (step.order ?? this.#lastOrder) === this.#lastOrder))",
+  }),
+  define("patched-true-in-past", "`patched` is false where the job has passed.", "past-unchanged", {
+    file: COPY,
+    find: "this.#unreplayed.size === 0",
+    replace: "true",
   }),
   define("patched-false-at-new-place", "`patched` is true at a new place.", "past-unchanged", {
+    file: COPY,
+    find: "this.#unreplayed.size === 0",
+    replace: "this.#stored.size === 0",
+  }),
+  define("patched-answers-twice", "`patched` has one answer for each name.", "past-unchanged", {
+    file: COPY,
+    find: "this.#patches.set(name, answer);",
+    replace: "if (answer) this.#patches.set(name, answer);",
+  }),
+  define("outcome-overtakes-log", "`log` and `progress` never change the order of outcomes.", "replays-equal", {
     file: REPLAY,
-    find: "&& this.#copy.isInPast)",
-    replace: "&& this.#host.hasSteps)",
+    find: "if (this.#otherCalls.count > 0) return;",
+    replace: "if (this.#otherCalls.count > 0) return void this.#handOverNext();",
+  }),
+  define("replay-logs-again", "A replay does not store its log lines again.", "replays-equal", {
+    file: STEPS,
+    find: "&& this.#replay.isRepeating",
+    replace: "&& false",
+  }),
+  define("timeout-counts-as-read", "A receive that timed out has read nothing.", "bugs-block", {
+    file: STEPS,
+    find: "message === null &&",
+    replace: "false &&",
+  }),
+  define("plain-error-fails-job", "Only an intended error fails a job that has steps.", "bugs-block", {
+    file: ENDINGS,
+    find: "if (isIntended(error))",
+    replace: "if (!(error instanceof TypeError))",
+  }),
+  define("late-error-fails-job", "A timer's error does not fail a suspended job.", "bugs-block", {
+    file: ENDINGS,
+    find: "judge(ending) : ending,",
+    replace: "ending : ending,",
+  }),
+  define("wrapped-error-blocks", "An intended error also counts as a cause.", "bugs-block", {
+    file: ENDINGS,
+    find: "causesLeft > 0 &&",
+    replace: "false &&",
+  }),
+  define("lost-race-is-misuse", "A function may end while the loser of a race is open.", "bugs-block", {
+    file: CALLS,
+    find: "||= hasOthers &&",
+    replace: "||= false &&",
+  }),
+  define("step-retried-after-return", "No step is tried again after the function has returned.", "steps-once", {
+    file: REPLAY,
+    find: " && step.attempts === undefined",
+    replace: "",
   }),
   define("other-await-unnoticed", "Between steps, a function awaits only its job.", "bugs-block", {
-    file: "features/queue/worker/steps/steps.ts",
-    find: "if (this.#moment.isOver) throw",
+    file: STEPS,
+    find: "if (replay.moment.isOver) throw",
     replace: "if (false) throw",
   }),
   define("blocked-job-undoes", "A bug blocks a job, and does not fail it.", "bugs-block", {
@@ -144,7 +198,7 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     replace: "failAttempt",
   }),
   define("held-step-repeats", "Only `retry` repeats a step whose result is not stored.", "bugs-block", {
-    file: REPLAY,
+    file: CALLS,
     find: "if (step.isHeld) this",
     replace: "if (false) this",
   }),
