@@ -201,6 +201,22 @@ test("`patched` has one answer for a name in a job, so that it can guard a step 
     assert.equal(ran, ["charge early", "charge late"]);
   }));
 
+test("`patched` gives no answer to a run that is interrupted before it has read the journal", () =>
+  withWorkflow(async ({ cluster, queue, start, waitsIn }) => {
+    const old = await start((job) => job.receive("go"));
+    await waitsIn("go");
+    await old.close();
+    await queue.send("a", "go", true);
+    const events: string[] = [];
+    const interrupted = queue.work(async (job) => {
+      void interrupted.close({ timeoutMs: 0 }).then(() => events.push("closed"));
+      events.push(`answered ${await job.patched("check")}`);
+    });
+    await eventually("the close", () => events.includes("closed"));
+    await cluster.advanceTime(DAY);
+    assert.equal([events, (await queue.getJob("a"))?.state], [["closed"], "waiting"]);
+  }));
+
 test("a replay that hangs behind a shared limiter blocks the job, until the limiter is inside the step", () =>
   withWorkflow(async ({ queue, start, deploy, blocked }) => {
     let last: Promise<unknown> = Promise.resolve();
