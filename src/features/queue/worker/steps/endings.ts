@@ -23,7 +23,7 @@ const MAX_CAUSES = 5;
 
 export interface Suspension {
   /** Resolves when the request that gives the job back has succeeded or failed. */
-  readonly settled: Promise<unknown>;
+  readonly settled: Promise<void>;
   /** One of the job's waits. Without it, the job waits for the next attempt of a step. */
   readonly wait?: StepName;
 }
@@ -87,23 +87,23 @@ export function suspend(host: StepsHost, calls: OpenCalls, messageCount: number)
   return waits[0] === undefined ? null : { settled, wait: waits[0] };
 }
 
-/** Ends the run when a request has given the job back. Resolves with false if the request has failed. */
-export async function giveBack({ onEnd }: StepsHost, request: Promise<void>): Promise<boolean> {
-  const failure = await request.catch((error: unknown) => ({ error }));
-  onEnd(failure ?? { value: undefined });
-  return failure === undefined;
-}
+/** Ends the run when a request has given the job back, or has failed. */
+export const giveBack = ({ onEnd }: StepsHost, request: Promise<void>): Promise<void> =>
+  request.then(
+    () => onEnd({ value: undefined }),
+    (error) => onEnd({ error }),
+  );
 
 /** A timer must not end a job that was still waiting, so a late end counts only if the open calls might have lost a race. */
 export function endLate(host: StepsHost, calls: OpenCalls, suspension: Suspension, ending: Ending): void {
   const [judged, { wait }] = ["error" in ending ? judge(ending) : ending, suspension];
   if (wait === undefined && (!calls.mayHaveRaced || "isBlocking" in judged)) return; // The back-off continues.
   if (calls.mayHaveRaced && "value" in judged) warnOfLeftovers(host, calls);
-  void reportLate(host, suspension, wait && !calls.mayHaveRaced ? toBug(errors.endsDuringWait(wait)) : judged);
+  void reportLate(host, suspension.settled, wait && !calls.mayHaveRaced ? toBug(errors.endsDuringWait(wait)) : judged);
 }
 
 /** Reports the end even if the suspension has failed, because a request that timed out can still take effect. */
-export async function reportLate({ onLateEnd }: StepsHost, { settled }: Suspension, ending: Ending): Promise<void> {
+export async function reportLate({ onLateEnd }: StepsHost, settled: Promise<void>, ending: Ending): Promise<void> {
   await settled;
   onLateEnd(ending);
 }
