@@ -118,7 +118,8 @@ export class FanOutWorkload implements FeatureWorkload {
       job.name === "own queue"
         ? this.#addToOwnQueue(worker, job)
         : this.#fanOut(worker, job).catch((error: unknown) => {
-            const isStopped = job.signal.aborted || this.#running.get(worker.client) !== running;
+            const isClosing = this.#running.get(worker.client) !== running || worker.client.work.closing.aborted;
+            const isStopped = job.signal.aborted || isClosing;
             if (!isStopped && (isFull(error) || !isExpected(error))) this.#report(`job ${job.id} fails: ${error}`);
             throw error;
           });
