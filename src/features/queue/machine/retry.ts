@@ -138,7 +138,12 @@ function toFreshJob(queue: QueueState, job: FinishedJob, context: Context): Open
   queue.state.batch.visits += journal?.steps.count ?? 0;
   const failure = journal?.failure && toOriginalFailure(job);
   return {
-    ...{ id, createdMs, deduplicationId, traceparent, parent, log },
+    id,
+    createdMs,
+    deduplicationId,
+    traceparent,
+    parent,
+    log,
     data: job.data as OpenJob["data"],
     options: queue.optionsOf(job.options, createdAtOf(job)),
     serial: context.fencingToken(),
@@ -152,7 +157,10 @@ function toResumedJob({ state, name }: QueueState, fresh: OpenJob, job: Finished
   const { id, progress, stack, stalls, processedBy, deduplicationId: key } = job;
   return {
     ...fresh,
-    ...{ progress, stack, stalls, processedBy },
+    progress,
+    stack,
+    stalls,
+    processedBy,
     deduplicationId: key !== undefined && state.deduplications.get(name, key)?.job === id ? key : undefined,
     reason: job.state === "completed" ? job.reason : undefined,
     position: resume.isFirst ? -fresh.serial : undefined,
