@@ -159,7 +159,7 @@ export class OpenCalls {
     for (const { wait, message } of this.#writeCount === 0 ? ends : []) {
       const { childEvent, reason } = this.#copy.messages[message ?? -1] ?? {};
       const failure = childEvent === "failed" && { hasFailed: true as const, reason: toStepReason(reason) };
-      if (childEvent === "completed" && reason !== undefined) void this.#hold(wait, wait.step, reason);
+      if (childEvent === "completed" && reason !== undefined) void this.#blockAt(wait, wait.step, reason);
       else void this.#write(wait, "finished", { step: { ...wait.step, message, ...failure } });
     }
     return ends.length > 0;
@@ -209,7 +209,7 @@ export class OpenCalls {
     const attempted = mayRun && !this.#owner.isOver ? await runAttempt(this.#host, step, request, around) : null;
     this.#running.delete(call);
     if (attempted === null || this.#owner.isOver) return this.#owner.requestAdvance();
-    if (call.error !== undefined) return this.#hold(call, { ...step, functionHash: hashOf(request) }, call.error);
+    if (call.error !== undefined) return this.#blockAt(call, { ...step, functionHash: hashOf(request) }, call.error);
     if ("value" in attempted) return this.#storeResult(call, step, attempted.value);
     const failed = toFailedStep(this.#host, step, request, attempted);
     call.error = attempted.error;
@@ -221,12 +221,12 @@ export class OpenCalls {
       const finished = { ...step, value: encodeStepResult(step, result), failures: undefined };
       await this.#write(call, "finished", { step: finished });
     } catch (error) {
-      await this.#hold(call, step, error);
+      await this.#blockAt(call, step, error);
     }
   }
 
   /** Blocks the job because of a call that has done its work, and so must not run again by itself. */
-  async #hold(call: Call, step: Step, cause: unknown): Promise<void> {
+  async #blockAt(call: Call, step: Step, cause: unknown): Promise<void> {
     const held = { ...step, isHeld: true, isInDoubt: step.hasUndo, reason: toStepReason(cause) } as const;
     this.#block(errors.isHeld(step, describeThrown(cause)));
     await this.#write(call, "new", { step: held });
@@ -246,7 +246,7 @@ export class OpenCalls {
       return true;
     } catch (error) {
       if (step.value === undefined || this.#owner.isOver) this.#block(error);
-      else await this.#hold(call, { ...write.step, value: undefined, hasFailed: undefined }, error);
+      else await this.#blockAt(call, { ...write.step, value: undefined, hasFailed: undefined }, error);
       return false;
     } finally {
       this.#writeCount--;
