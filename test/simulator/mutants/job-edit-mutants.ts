@@ -40,8 +40,8 @@ export const JOB_EDIT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/retry.ts",
-        find: "traceparent, parent, log },",
-        replace: "traceparent, parent },",
+        find: "    parent,\n    log,\n",
+        replace: "    parent,\n",
       },
     ],
   },
