@@ -491,6 +491,15 @@ function reorderJobs(log: ScriptedLog): void {
     take(3);
     log.tick(1);
   }
+
+  // An ordered job that waits for its next attempt stays the first of its group.
+  const retried = openQueue(log, "retried in order");
+  retried.push(...times(3, (i) => ({ id: `${i}`, group: "o", ordered: true })));
+  for (const job of retried.take()) call("nack", { ...job, delayMs: 100 });
+  call("cancel", { queue: retried.queue, id: "1" });
+  retried.take();
+  log.tick(200);
+  retried.take();
 }
 
 function moveFromOutbox(log: ScriptedLog): void {
