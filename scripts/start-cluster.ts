@@ -1,5 +1,5 @@
 // Starts the cluster of cluster.config.json on this computer: four nodes and a directory, each in a process of its own.
-// Then it opens a prompt, or runs the commands of a pipe. The code is here:
+// Then it opens a REPL, or runs the commands of a pipe. The code is here:
 //
 //   this command    src/tools/cli/start.ts, which starts the processes
 //   Raft            src/raft, whose index.ts maps the files to the sections of the paper
@@ -7,7 +7,7 @@
 //   the directory   src/server/directory/directory.ts, which tells clients which node leads
 //   the client      src/client, where leader-search.ts finds the leader
 //   the mailboxes   src/transport/mailbox, through which all of them send messages
-//   the prompt      src/tools/cli/console, with `kill`, `pause` and `isolate` in src/tools/cli/demo/commands.ts
+//   the REPL        src/tools/cli/repl, with `kill`, `pause` and `isolate` in src/tools/cli/demo/commands.ts
 //
 // Plain JavaScript, so that every Node can read it. run.ts finds a Node that runs TypeScript.
 require("./run.ts");

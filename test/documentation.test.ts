@@ -12,8 +12,8 @@ import { Command, type CommanderError } from "commander";
 import * as assert from "uvu/assert";
 import { freePorts } from "../scripts/bench/ports.ts";
 import { COMMAND_NAMES } from "../src/tools/cli/command-line.ts";
-import { findCommand, parseArguments, splitLine } from "../src/tools/cli/console/command.ts";
-import { CLIENT_COMMANDS } from "../src/tools/cli/console/commands.ts";
+import { findCommand, parseArguments, splitLine } from "../src/tools/cli/repl/command.ts";
+import { CLIENT_COMMANDS } from "../src/tools/cli/repl/commands.ts";
 import { PROJECT, Running, scriptCommand, withCluster } from "./end-to-end/cluster.ts";
 import { closeTerminals, hasTerminal, onTerminal } from "./end-to-end/terminal.ts";
 import { DETECTED_MUTANTS } from "./simulator/mutants/mutants.ts";
@@ -134,10 +134,9 @@ test.slow(
   { timeoutMs: 100_000 }, // Starts many processes one after the other.
 );
 
-if (!hasTerminal)
-  test.skip("the front page shows what the prompt prints", "this host lacks the `script` of util-linux");
+if (!hasTerminal) test.skip("the front page shows what the REPL prints", "this host lacks the `script` of util-linux");
 else {
-  test.slow("the front page shows what the prompt prints", () =>
+  test.slow("the front page shows what the REPL prints", () =>
     onTerminal(4, async (terminal) => {
       const shown = blocksOf("README.md", "text").join("").trimEnd().split("\n");
       await terminal.see(/The cluster is running/);

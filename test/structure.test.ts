@@ -186,8 +186,8 @@ test("a feature reaches the node only as a soft state", () => {
   }
 });
 
-test("the console imports only types of nodes, directories, actors and clients", () => {
-  for (const file of files.filter((name) => name.startsWith("tools/cli/console/"))) {
+test("the REPL imports only types of nodes, directories, actors and clients", () => {
+  for (const file of files.filter((name) => isIn(name, ["tools/cli/repl/", "tools/cli/output/"]))) {
     for (const { target, isTypeOnly } of importsOf(file)) {
       const isServer = isIn(target, ["server/", "transport/mailbox/", "client/"]);
       assert.ok(!isServer || isTypeOnly, `${file} imports more than types from ${target}`);

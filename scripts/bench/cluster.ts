@@ -3,7 +3,7 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import * as path from "node:path";
-import type { LogEntry } from "../../src/tools/cli/console/log.ts";
+import type { LogEntry } from "../../src/tools/cli/output/log.ts";
 import { Supervisor } from "../../src/tools/cli/processes/supervisor.ts";
 import { failed, interrupted } from "./failure.ts";
 import { freePorts } from "./ports.ts";

@@ -3,7 +3,7 @@
 import { writeFile } from "node:fs/promises";
 import * as os from "node:os";
 import { toDiskError } from "../../src/storage/index.ts";
-import { errorText } from "../../src/tools/cli/console/text.ts";
+import { errorText } from "../../src/tools/cli/output/text.ts";
 import { createCommand, exitCodeOf, fail, onStop } from "../../src/tools/cli/processes/command.ts";
 import { BenchRun } from "./bench-run.ts";
 import { checkCeiling } from "./ceiling.ts";

@@ -1,6 +1,6 @@
 /** The results of a benchmark as tables. */
 
-import { colours, table } from "../../src/tools/cli/console/text.ts";
+import { colours, table } from "../../src/tools/cli/output/text.ts";
 import type { Results, Skipped, ThroughputResult } from "./results.ts";
 
 const grouped = (value: number): string => value.toLocaleString("en-US");

@@ -1,9 +1,9 @@
 /**
- * The responses of `conclave ui` and `conclave start` to the live page, as JSON. Nodes do not serve them. The prompt
+ * The responses of `conclave ui` and `conclave start` to the live page, as JSON. Nodes do not serve them. The REPL
  * prints the same tables of queues, jobs, locks and actors.
  */
 
-/** A command of the prompt, such as `["jobs", "mails", "failed"]`. */
+/** A command of the REPL, such as `["jobs", "mails", "failed"]`. */
 export type CommandWords = readonly string[];
 
 /** The response of `GET /ui/listing?command=JSON`. Its strings are for display, and can contain any character. */

@@ -42,7 +42,7 @@ async function prepare(nodes: number, settings: object = {}) {
 
 test.slow("`start` runs every node as a process until SIGTERM", async () => {
   const { cluster, run } = await prepare(3);
-  const start = run("start", "--no-prompt", "--data-dir", cluster.dataDir);
+  const start = run("start", "--no-repl", "--data-dir", cluster.dataDir);
   await start.line(elected);
   assert.equal(childrenOf(start).sort(), ["directory", "n1", "n2", "n3"]);
   await (await cluster.client()).put("a", "1");
@@ -72,7 +72,7 @@ async function prepareWithTwoDirectories() {
 
 test.slow("a node runs the directory that the configuration assigns to it", async () => {
   const { cluster, first, second, run } = await prepareWithTwoDirectories();
-  const start = run("start", "--no-prompt", "--data-dir", cluster.dataDir);
+  const start = run("start", "--no-repl", "--data-dir", cluster.dataDir);
   await start.line(elected);
   assert.equal(childrenOf(start).sort(), ["directory2", "n1", "n2"]);
   const addresses = start.lines.filter(listening).map(({ process, url }) => [process, url]);
@@ -96,7 +96,7 @@ test.slow(
     const blocker = createServer((socket) => socket.destroy());
     await new Promise<void>((resolve) => blocker.listen(port, "127.0.0.1", resolve));
     blocker.unref();
-    const start = run("start", "--no-prompt", "--data-dir", cluster.dataDir);
+    const start = run("start", "--no-repl", "--data-dir", cluster.dataDir);
     assert.equal(await start.exited, { code: 1, signal: null });
     assert.match(start.errors, new RegExp(`^ADDRESS_IN_USE n1 did not start: .*Port ${port} .*\\n$`));
     await new Promise((resolve) => blocker.close(resolve));

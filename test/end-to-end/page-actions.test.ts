@@ -251,7 +251,7 @@ inBrowser("the headline leads an operator to a blocked job, which the operator r
 
 inBrowser("the page of conclave start isolates a leader, and connects it again", async (browser) => {
   const cluster = await Cluster.prepare(3, LONG_TIMEOUTS);
-  const args = ["start", "--no-prompt", "--config", cluster.configFile, "--data-dir", cluster.dataDir];
+  const args = ["start", "--no-repl", "--config", cluster.configFile, "--data-dir", cluster.dataDir];
   try {
     await withPage(args, {}, async (url, start) => {
       const page = await browser.newPage();

@@ -70,7 +70,7 @@ export class Terminal {
     }
   }
 
-  /** Ends the prompt with Ctrl-D. */
+  /** Ends the REPL with Ctrl-D. */
   async exit(): Promise<void> {
     if (!this.#over) this.type("\u0004");
     await this.ended;

@@ -90,7 +90,7 @@ async function seeLogs(terminal: Terminal, shown: readonly string[], indexes: Ma
   }
 }
 
-/** On a busy host, the prompt repeats its `put` to the isolated leader. Only the first of these entries is kept. */
+/** On a busy host, the REPL repeats its `put` to the isolated leader. Only the first of these entries is kept. */
 function withoutRepetitions(table: string): string {
   let count = 0;
   return table.replace(/t\d+ put \w+ \w+ \(\?\)/g, (cell) => (count++ === 0 ? cell : "-"));

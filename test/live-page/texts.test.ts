@@ -86,7 +86,7 @@ test("the verdict gives the command to type", () => {
   assert.is(advice?.command, "npx --no-install conclave node --id n1 --data-dir <its folder>");
 });
 
-test("in the demo, the advice is the command of the prompt that brings the node back", () => {
+test("in the demo, the advice is the command of the REPL that brings the node back", () => {
   const moment = momentAt(clusterWithElection(), START_MS + 3_000);
   const commandIf = (changes: object): string | undefined =>
     verdictOf(moment, { n1: { isRunning: true, isPaused: false, isIsolated: false, ...changes } }).advice?.command;

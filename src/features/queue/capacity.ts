@@ -39,7 +39,7 @@ export const isLackOfCapacity = (error: unknown): error is ConclaveError =>
   hasCode(error, "QUOTA_EXCEEDED", "DISK_FULL") ||
   (hasCode(error, "BUSY") && ("items" in error.details || "isOutboxBlocked" in error.details));
 
-/** Returns why a queue is held back, with the remedy. Workers, the prompt and the live page all show this text. */
+/** Returns why a queue is held back, with the remedy. Workers, the REPL and the live page all show this text. */
 export const describeHold = ({ queue, quota }: Hold): string =>
   `New jobs are held back, because the work that the queue "${queue}" has begun needs the rest of the ${quota} quota. ` +
   "They start when enough of that work has finished. If it can't finish, cancel some of it, or restart the nodes with " +

@@ -1,4 +1,4 @@
-/** Draws the listings of queues, locks and actors. The server describes their tables, as it does for the prompt. */
+/** Draws the listings of queues, locks and actors. The server describes their tables, as it does for the REPL. */
 
 import type { Button, Cell, CommandWords, Listing, Table } from "../protocol.ts";
 import { addressOf, parseAddress } from "./controls.ts";

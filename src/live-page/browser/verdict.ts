@@ -85,7 +85,7 @@ function demoAdvice(nodes: readonly NodeView[], processes: NonNullable<Access["p
     const { isRunning = true, isPaused, isIsolated } = processes[id] ?? {};
     const name = !isRunning ? "restart" : isPaused ? "resume" : isIsolated ? "reconnect" : null;
     if (name === null) continue;
-    return { text: "Use the Members tab, or type at the prompt", command: `${name} ${shellWord(id)}` };
+    return { text: "Use the Members tab, or type in the REPL", command: `${name} ${shellWord(id)}` };
   }
   return null;
 }

@@ -1,22 +1,22 @@
 /**
- * `conclave client`: a prompt on a terminal, a single command from the arguments, or one command per line from a pipe.
+ * `conclave client`: a REPL on a terminal, a single command from the arguments, or one command per line from a pipe.
  */
 
 import type { Command } from "commander";
 import type { Client } from "../../client.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { CLIENT_COMMANDS, helpText } from "./console/commands.ts";
-import { readLines } from "./console/input.ts";
-import { Pipe } from "./console/pipe.ts";
-import { startRepl } from "./console/repl.ts";
-import { leaderText } from "./console/text.ts";
+import { leaderText } from "./output/text.ts";
 import { exitCodeOf, onStop } from "./processes/command.ts";
 import { connectByOptions, withClusterOptions } from "./processes/connect.ts";
+import { CLIENT_COMMANDS, helpText } from "./repl/commands.ts";
+import { readLines } from "./repl/input.ts";
+import { Pipe } from "./repl/pipe.ts";
+import { startRepl } from "./repl/repl.ts";
 
 export const define = (command: Command) =>
   withClusterOptions(command)
-    .description("Without a command: a prompt on a terminal, or one command per line from a pipe.")
+    .description("Without a command: a REPL on a terminal, or one command per line from a pipe.")
     .argument("[command...]", "one of the commands below, with its arguments and options")
     .option("--json", "print results as JSON", false)
     .passThroughOptions()
@@ -36,7 +36,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   const nodes = config?.nodes.map(({ id }) => id) ?? [];
   const context = { client, clock: standardClock, disk: realEnvironment.disk, nodes };
   if (words.length === 0 && process.stdin.isTTY === true) {
-    await runPrompt(client, context, stopping.signal);
+    await runRepl(client, context, stopping.signal);
   } else {
     const pipe = new Pipe(CLIENT_COMMANDS, { ...context, signal: stopping.signal }, values.json);
     await (words.length > 0 ? pipe.runWords(words) : pipe.runLines(readLines(stopping.signal)));
@@ -48,7 +48,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
 
 type ReplContext = Parameters<typeof startRepl>[0]["context"];
 
-async function runPrompt(client: Client, context: ReplContext, stopping: AbortSignal): Promise<void> {
+async function runRepl(client: Client, context: ReplContext, stopping: AbortSignal): Promise<void> {
   const repl = startRepl({ context, processes: context.nodes });
   const stopListening = client.on("leader", (leader) => repl.print(leaderText(leader)));
   stopping.addEventListener("abort", () => repl.close());

@@ -13,17 +13,17 @@ interface CommandModule {
 
 interface ListedCommand {
   readonly summary: string;
-  /** Each command is a module of its own, so that a node does not load the prompt. */
+  /** Each command is a module of its own, so that a node does not load the REPL. */
   readonly load: () => Promise<CommandModule>;
 }
 
 const COMMANDS: Readonly<Record<string, ListedCommand>> = {
-  start: { summary: "start a whole cluster on this computer, with a prompt", load: () => import("./start.ts") },
+  start: { summary: "start a whole cluster on this computer, with a REPL", load: () => import("./start.ts") },
   node: { summary: "start one node", load: () => import("./node.ts") },
   bootstrap: { summary: "let a new cluster start without all of its nodes", load: () => import("./bootstrap.ts") },
   directory: { summary: "start one directory", load: () => import("./directory.ts") },
   client: {
-    summary: "use a running cluster: a prompt, a single command, or commands from a pipe",
+    summary: "use a running cluster: a REPL, a single command, or commands from a pipe",
     load: () => import("./client.ts"),
   },
   ui: { summary: "show a cluster and its data in the browser, and change its members", load: () => import("./ui.ts") },

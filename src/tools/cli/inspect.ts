@@ -19,7 +19,7 @@ import {
   verifyBackup,
 } from "../../storage/index.ts";
 import { CLUSTER_VERSIONS } from "../../transport/link/hello.ts";
-import { colours, describeMissingPayloads, errorText, table } from "./console/text.ts";
+import { colours, describeMissingPayloads, errorText, table } from "./output/text.ts";
 
 export const define = (command: Command) =>
   command

@@ -1,12 +1,11 @@
-/** `conclave start`: starts a whole cluster on this computer, each node as a process of its own, and a prompt. */
+/** `conclave start`: starts a whole cluster on this computer, each node as a process of its own, and a REPL. */
 
 import * as path from "node:path";
 import type { Command } from "commander";
 import { type Config, readConfig } from "../../platform/config/index.ts";
-import { readLines, waitForLines } from "./console/input.ts";
-import { type LogEntry, logEntry } from "./console/log.ts";
 import { DemoLog } from "./demo/events.ts";
 import type { Session } from "./demo/session.ts";
+import { type LogEntry, logEntry } from "./output/log.ts";
 import { DEMO_CONFIG, precompileNode, prepareDataDirs, writeDemoConfig } from "./prepare.ts";
 import { TYPED_CLIENT } from "./processes/child.ts";
 import { CONFIG_FILE, CONFIG_OPTION, DATA_DIR_OPTION, directoryName } from "./processes/cluster.ts";
@@ -14,19 +13,20 @@ import { fail, onStop } from "./processes/command.ts";
 import { useCompileCache } from "./processes/compile-cache.ts";
 import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION } from "./processes/server.ts";
 import { Supervisor } from "./processes/supervisor.ts";
+import { readLines, waitForLines } from "./repl/input.ts";
 
 const loadSession = () => import("./demo/session.ts");
 
 export const define = (command: Command) =>
   command
     .description(
-      "Starts a whole cluster on this computer, with a prompt on a terminal, or with one command per line from a " +
+      "Starts a whole cluster on this computer, with a REPL on a terminal, or with one command per line from a " +
         `pipe. Creates ${CONFIG_FILE} if it is missing.`,
     )
     .addOption(CONFIG_OPTION)
     .addOption(DATA_DIR_OPTION)
     .option("--fresh", "delete the data of all nodes first", false)
-    .option("--no-prompt", "only show logs, and read no commands")
+    .option("--no-repl", "only show logs, and read no commands")
     .addOption(LOG_FORMAT_OPTION)
     .addOption(LOG_LEVEL_OPTION);
 
@@ -82,8 +82,8 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   }
   if (signal.aborted) return;
 
-  const input = values.prompt ? findInput() : "none";
-  const isJson = values.logFormat === "json" && input !== "prompt";
+  const input = values.repl ? findInput() : "none";
+  const isJson = values.logFormat === "json" && input !== "repl";
   // A log in JSON has no link to the live page, so only a command needs the client.
   const lines = input !== "pipe" ? null : isJson ? await waitForLines(signal) : readLines(signal);
   if (isJson && lines === null) return;
@@ -94,19 +94,19 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   if (input !== "none") await session.waitForLeader(input);
   if (signal.aborted) return;
   if (pageUrl !== null) show(`\nWatch the cluster in the browser: ${pageUrl}`);
-  if (input === "prompt") {
+  if (input === "repl") {
     show('The cluster is running. Type "help" for a list of commands, or try: put greeting hello\n');
-    await session.runPrompt();
+    await session.runRepl();
     return stop();
   }
   if (lines !== null && (await session.runPipe(lines, isJson))) return stop();
   if (!isJson && !signal.aborted) show(describeClient(values.config));
 }
 
-/** Returns where commands come from. A terminal whose output is redirected gives none, because it shows no prompt. */
-function findInput(): "prompt" | "pipe" | "none" {
+/** Returns where commands come from. A terminal whose output is redirected gives none, because it shows no REPL. */
+function findInput(): "repl" | "pipe" | "none" {
   if (process.stdin.isTTY !== true) return "pipe";
-  return process.stdout.isTTY === true ? "prompt" : "none";
+  return process.stdout.isTTY === true ? "repl" : "none";
 }
 
 function describeClient(configFile: string | undefined): string {

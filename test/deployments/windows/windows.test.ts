@@ -117,7 +117,7 @@ test("processes share one node with join(), and one takes over when the other is
   await leader.kill("SIGKILL");
 });
 
-/** Types at the prompt of the demo, which needs a terminal. */
+/** Types in the REPL of the demo, which needs a terminal. */
 const TYPIST = `
 Object.assign(process.stdout, { isTTY: true });
 Object.assign(process.stdin, { isTTY: true }).push(

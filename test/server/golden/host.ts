@@ -8,7 +8,7 @@ import type { Environment, ListenOptions } from "../../../src/platform/runtime/e
 import type { MemoryNetwork } from "../../../src/platform/runtime/network/memory-network.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import type { Raft } from "../../../src/raft/index.ts";
-import type { ProcessEvent } from "../../../src/tools/cli/console/events.ts";
+import type { ProcessEvent } from "../../../src/tools/cli/output/events.ts";
 import type { Fields } from "../../raft/golden/words.ts";
 import { hooksOf } from "../../support/machines.ts";
 import { defineCounter } from "../../support/numbers.ts";

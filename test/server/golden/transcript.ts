@@ -1,7 +1,7 @@
 /** Collects the output of a command, without the details that depend on timing or random numbers. */
 
 import { stripVTControlCharacters } from "node:util";
-import { describeEvent, type ProcessEvent } from "../../../src/tools/cli/console/events.ts";
+import { describeEvent, type ProcessEvent } from "../../../src/tools/cli/output/events.ts";
 import type { Host } from "./host.ts";
 
 /** Warnings and errors are shown, and other events are not. These are the exceptions. */

@@ -1,9 +1,9 @@
 /** The output of `simulate`: traces, violations, progress and summary. */
 
 import { escapeControls, onOneLine } from "../../../src/platform/codec/escape.ts";
-import { describeEvent } from "../../../src/tools/cli/console/events.ts";
-import { logLine, messageText } from "../../../src/tools/cli/console/log.ts";
-import { colours } from "../../../src/tools/cli/console/text.ts";
+import { describeEvent } from "../../../src/tools/cli/output/events.ts";
+import { logLine, messageText } from "../../../src/tools/cli/output/log.ts";
+import { colours } from "../../../src/tools/cli/output/text.ts";
 import { type Coverage, NO_COVERAGE, sumOperations } from "../coverage.ts";
 import { INVARIANTS } from "../invariants.ts";
 import type { SimulationOptions, SimulationResult, TraceLine, Violation } from "../types.ts";

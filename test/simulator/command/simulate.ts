@@ -2,7 +2,7 @@
 
 import { setImmediate } from "node:timers/promises";
 import { ProgressLine } from "../../../scripts/bench/progress-line.ts";
-import { colours } from "../../../src/tools/cli/console/text.ts";
+import { colours } from "../../../src/tools/cli/output/text.ts";
 import { exitCodeOf, onStop } from "../../../src/tools/cli/processes/command.ts";
 import { shrink } from "../shrink.ts";
 import type { SimulationResult, TraceLine, Violation } from "../types.ts";

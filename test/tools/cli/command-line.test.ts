@@ -194,7 +194,7 @@ test("start creates the configuration of a demo if there is none; other commands
     const empty = path.join(folder, "empty");
     mkdirSync(empty);
     writeFileSync(path.join(folder, "data"), ""); // Not a folder, so that `start` fails before it uses any port.
-    const start = (): Result => runScript("conclave.ts", ["start", "--no-prompt", "--data-dir", "../data"], empty);
+    const start = (): Result => runScript("conclave.ts", ["start", "--no-repl", "--data-dir", "../data"], empty);
     const first = start();
     assert.is(first.code, 1);
     assert.match(first.errors, /^Created cluster\.config\.json .*\nDISK_FAILED .*\n$/);

@@ -4,12 +4,12 @@ import * as assert from "uvu/assert";
 import type { Client } from "../../../src/client.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import { joinLine } from "../../../src/tools/cli/console/command.ts";
 import { readOverview } from "../../../src/tools/cli/page/overview.ts";
+import { joinLine } from "../../../src/tools/cli/repl/command.ts";
 import { eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { ESCAPES, withPrompt } from "./console/prompt.ts";
+import { ESCAPES, withRepl } from "./repl/with-repl.ts";
 
 const test = virtualSuite("cli: overview");
 
@@ -22,7 +22,7 @@ const titleOf = async (client: Client) => (await read(client)).trouble?.title.re
 test(
   "the headline names failed attempts and failed jobs for five minutes, but no cancelled jobs",
   () =>
-    withPrompt(async ({ client }) => {
+    withRepl(async ({ client }) => {
       const mails = client.queue("mails", { defaultJobOptions: { attempts: 2 } });
       await mails.cancel(await mails.push(null));
       assert.is(await titleOf(client), undefined);
@@ -44,7 +44,7 @@ test(
 );
 
 test("the overview shows the three most frequent reasons, and the link of each selects exactly its jobs", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const mails = client.queue("mails", { defaultJobOptions: { attempts: 1 } });
     const long = `${ESCAPES}${"x".repeat(900)}`;
     for (const reason of [long, long, "down", "down", "down", "down 1", "down 2", "down 3", "down 4", "rare"]) {
@@ -63,7 +63,7 @@ test("the overview shows the three most frequent reasons, and the link of each s
   }));
 
 test("the headline names a queue whose jobs have waited long for a worker, unless it is paused", () =>
-  withPrompt(async ({ client }) => {
+  withRepl(async ({ client }) => {
     const mails = client.queue("mails");
     await mails.push(null);
     assert.is(await titleOf(client), undefined);
@@ -74,7 +74,7 @@ test("the headline names a queue whose jobs have waited long for a worker, unles
   }));
 
 test("the overview shows idle workers, and both it and the metrics show a queue whose worker has gone", () =>
-  withPrompt(async ({ client }) => {
+  withRepl(async ({ client }) => {
     const mails = client.queue("mails");
     const untilStatus = (text: string) =>
       eventually(text, async () => (await read(client)).queues[0]?.status.text === text);
@@ -91,7 +91,7 @@ test("the overview shows idle workers, and both it and the metrics show a queue 
   }));
 
 test("of many queues, the overview has twelve, and first a failing queue that has no statistics of its own", () =>
-  withPrompt(async ({ client }) => {
+  withRepl(async ({ client }) => {
     await Promise.all(Array.from({ length: 120 }, (_, i) => client.queue(`tenant ${i}`).push(null)));
     const last = client.queue("zoo", { defaultJobOptions: { attempts: 1 } });
     await last.push(null);
@@ -118,7 +118,7 @@ async function block(client: Client, name: string): Promise<string> {
 }
 
 test("the headline and the metrics name blocked jobs until they end, and the headline prefers them to failures", () =>
-  withPrompt(async ({ client }) => {
+  withRepl(async ({ client }) => {
     const mails = client.queue("mails", { defaultJobOptions: { attempts: 1 } });
     await mails.push(null);
     await (await mails.take()).nack();
@@ -136,7 +136,7 @@ test("the headline and the metrics name blocked jobs until they end, and the hea
   }));
 
 test("the headline counts the blocked jobs of the queues that the overview leaves out", () =>
-  withPrompt(async ({ client }) => {
+  withRepl(async ({ client }) => {
     await Promise.all(Array.from({ length: 100 }, (_, i) => client.queue(`idle ${i}`).push(null)));
     await Promise.all(Array.from({ length: 14 }, (_, i) => block(client, `orders ${i}`)));
     const { trouble, queues } = await read(client);
@@ -149,7 +149,7 @@ test("the headline counts the blocked jobs of the queues that the overview leave
   }));
 
 test("the live page, status, queues, jobs and job name a held-back queue, with the remedy", () =>
-  withPrompt(
+  withRepl(
     async ({ client, run }) => {
       const orders = client.queue("orders");
       await orders.pushBulk(["begun", "new"].map((id) => ({ id, data: 0 })));

@@ -66,7 +66,7 @@ export interface QueueStatus extends PauseStatus {
 /** The number of jobs in each state. `completed` and `failed` count only the jobs that are still kept. */
 export type JobCounts = Readonly<Record<JobState, number>>;
 
-/** A queue as the command-line prompt and the live web page show it. */
+/** A queue as the REPL and the live web page show it. */
 export interface QueueSummary extends QueueStatus {
   readonly name: string;
   readonly counts: JobCounts;

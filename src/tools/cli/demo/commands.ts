@@ -1,5 +1,5 @@
 /**
- * The commands that only the demo's prompt has: they cause failures and end them, or show the Raft logs of all nodes
+ * The commands that only the demo's REPL has: they cause failures and end them, or show the Raft logs of all nodes
  * side by side, as they are on the disks.
  */
 
@@ -14,14 +14,14 @@ import type { Disk } from "../../../platform/runtime/environment.ts";
 import { type Entry, EntryKind } from "../../../raft/types.ts";
 import { decodeEntryData } from "../../../transport/protocol/entry.ts";
 import { describeCall } from "../../../transport/protocol/target.ts";
-import { type ConsoleCommand, type ConsoleContext, splitLine } from "../console/command.ts";
-import { CLIENT_COMMANDS, runCommand } from "../console/commands.ts";
-import { LIMIT_OPTION, limitOf, textOf } from "../console/listing.ts";
-import { colourOf, colours, table } from "../console/text.ts";
+import { colourOf, colours, table } from "../output/text.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
+import { type ReplCommand, type ReplContext, splitLine } from "../repl/command.ts";
+import { CLIENT_COMMANDS, runCommand } from "../repl/commands.ts";
+import { LIMIT_OPTION, limitOf, textOf } from "../repl/listing.ts";
 
-export function failureCommands(supervisor: Supervisor): ConsoleCommand[] {
-  const cause = (name: "kill" | "pause" | "isolate", help: string, done: (id: string) => string): ConsoleCommand => ({
+export function failureCommands(supervisor: Supervisor): ReplCommand[] {
+  const cause = (name: "kill" | "pause" | "isolate", help: string, done: (id: string) => string): ReplCommand => ({
     name,
     usage: `${name} NODE`,
     help,
@@ -41,7 +41,7 @@ export function failureCommands(supervisor: Supervisor): ConsoleCommand[] {
     help: string,
     done: string,
     isNeeded: (state: ProcessState) => boolean,
-  ): ConsoleCommand => ({
+  ): ReplCommand => ({
     name,
     usage: `${name} [NODE]`,
     help: `${help}; without NODE, all of them`,
@@ -85,7 +85,7 @@ export function failureCommands(supervisor: Supervisor): ConsoleCommand[] {
 }
 
 /** Waits until there is a leader, and the client is connected to it. */
-async function findLeader({ client, signal }: ConsoleContext): Promise<string> {
+async function findLeader({ client, signal }: ReplContext): Promise<string> {
   await client.cluster.members({ signal });
   return client.leader?.id ?? "";
 }
@@ -107,7 +107,7 @@ interface NodeLog {
 }
 
 /** @param dataDir the folder that contains the data directories of the nodes */
-export const logsCommand = (dataDir: string): ConsoleCommand => ({
+export const logsCommand = (dataDir: string): ReplCommand => ({
   name: "logs",
   aliases: ["log"],
   usage: "logs [--limit N]",

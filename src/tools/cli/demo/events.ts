@@ -1,7 +1,7 @@
 /** Chooses the events that `conclave start` shows: by default the elections and the failures, but no routine. */
 
-import type { ProcessEvent } from "../console/events.ts";
-import { formatLog, type LogEntry, type LogOptions } from "../console/log.ts";
+import type { ProcessEvent } from "../output/events.ts";
+import { formatLog, type LogEntry, type LogOptions } from "../output/log.ts";
 
 /** Every node reports these at each start. `--log-level debug` shows them. */
 const ROUTINE: readonly ProcessEvent["type"][] = [

@@ -1,21 +1,21 @@
-/** The part of `conclave start` that uses the cluster: its client, the live page, and the prompt or piped commands. */
+/** The part of `conclave start` that uses the cluster: its client, the live page, and the REPL or piped commands. */
 
 import type { Client } from "../../../client.ts";
 import type { Config } from "../../../platform/config/index.ts";
 import { standardClock } from "../../../platform/runtime/clock.ts";
 import { disk } from "../../../platform/runtime/disk/disk.ts";
-import type { ConsoleCommand } from "../console/command.ts";
-import { CLIENT_COMMANDS } from "../console/commands.ts";
-import { Pipe } from "../console/pipe.ts";
-import { type Repl, startRepl } from "../console/repl.ts";
 import type { LocalServer } from "../page/local-server.ts";
 import { serveLivePage } from "../page/server.ts";
 import { connectToCluster } from "../processes/connect.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
+import type { ReplCommand } from "../repl/command.ts";
+import { CLIENT_COMMANDS } from "../repl/commands.ts";
+import { Pipe } from "../repl/pipe.ts";
+import { type Repl, startRepl } from "../repl/repl.ts";
 import { failureCommands, logsCommand } from "./commands.ts";
 
 /** The longest wait for the first leader. After it, the commands themselves report why there is none. */
-const LEADER_TIMEOUT_MS = { prompt: 5_000, pipe: 60_000 };
+const LEADER_TIMEOUT_MS = { repl: 5_000, pipe: 60_000 };
 
 interface SessionOptions {
   readonly config: Config;
@@ -32,7 +32,7 @@ export const openSession = async (options: SessionOptions): Promise<Session> =>
 export class Session {
   readonly #client: Client;
   readonly #options: SessionOptions;
-  readonly #demoCommands: readonly ConsoleCommand[];
+  readonly #demoCommands: readonly ReplCommand[];
   #page: LocalServer | null = null;
   #repl: Repl | null = null;
   #pipe: Pipe | null = null;
@@ -43,7 +43,7 @@ export class Session {
     this.#demoCommands = [...failureCommands(options.supervisor), logsCommand(options.dataDir)];
   }
 
-  /** Null unless the prompt is open. */
+  /** Null unless the REPL is open. */
   get repl(): Repl | null {
     return this.#repl;
   }
@@ -65,8 +65,8 @@ export class Session {
     await this.#client.cluster.members({ signal, timeoutMs: LEADER_TIMEOUT_MS[input] }).catch(() => {});
   }
 
-  /** Resolves when the user leaves the prompt. */
-  async runPrompt(): Promise<void> {
+  /** Resolves when the user leaves the REPL. */
+  async runRepl(): Promise<void> {
     const processes = [...this.#options.supervisor.names, "leader"];
     this.#repl = startRepl({ context: this.#context, extraCommands: this.#demoCommands, processes });
     await this.#repl.closed;

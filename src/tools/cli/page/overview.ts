@@ -11,15 +11,9 @@ import {
 } from "../../../features/queue/machine/overview.ts";
 import { type Ends, OTHER_QUEUES } from "../../../features/queue/machine/statistics.ts";
 import type { Cell, Chart, Overview, QueueRow, Trouble } from "../../../live-page/protocol.ts";
-import type { ConsoleContext } from "../console/command.ts";
-import { agoText, commandOf, textOf } from "../console/listing.ts";
-import {
-  blockedJobsCommand,
-  longestWaitText,
-  pauseButton,
-  readReasons,
-  retryButtons,
-} from "../console/queue-listings.ts";
+import type { ReplContext } from "../repl/command.ts";
+import { agoText, commandOf, textOf } from "../repl/listing.ts";
+import { blockedJobsCommand, longestWaitText, pauseButton, readReasons, retryButtons } from "../repl/queue-listings.ts";
 
 const MAX_QUEUES = 12;
 const MAX_NAME_LENGTH = 40;
@@ -42,7 +36,7 @@ const PERIODS: readonly Period[] = [
   ...[15, 30].map((count): Period => ({ period: `${count} minutes`, toChart: ({ hour }) => hour.slice(-count) })),
 ];
 
-export async function readOverview(context: ConsoleContext): Promise<Overview> {
+export async function readOverview(context: ReplContext): Promise<Overview> {
   const found = await context.client.machine(queues).overview({ limit: MAX_QUEUES }, TIMEOUT);
   const { queueCount, failedCount, others } = found;
   const activities = [others, ...found.queues.map(({ activity }) => activity)].filter((one) => one !== null);
@@ -130,7 +124,7 @@ function findFailures({ recent }: QueuesOverview): Trouble | null {
   };
 }
 
-function findMissingWorker({ queues: listed }: QueuesOverview, context: ConsoleContext): Trouble | null {
+function findMissingWorker({ queues: listed }: QueuesOverview, context: ReplContext): Trouble | null {
   const sinceMs = context.clock.timeMs() - MAX_WAIT_FOR_WORKER_MS;
   const queue = listed.find((one) => isUnattended(one) && (one.oldestWaitingAt ?? sinceMs) < sinceMs);
   if (queue === undefined) return null;
@@ -145,7 +139,7 @@ function findMissingWorker({ queues: listed }: QueuesOverview, context: ConsoleC
 const isUnattended = (queue: QueueOverview): boolean =>
   lacksWorker(queue) && endsIn(queue.activity?.recent.slice(-2) ?? []) === 0;
 
-function describeStatus(queue: QueueOverview, context: ConsoleContext): Cell {
+function describeStatus(queue: QueueOverview, context: ReplContext): Cell {
   const { name, isPaused, resumesAt, counts, idleWorkers, blocked } = queue;
   if (isPaused)
     return { text: `paused${resumesAt === null ? "" : `, resumes ${agoText(resumesAt, context)}`}`, isBad: true };
@@ -156,7 +150,7 @@ function describeStatus(queue: QueueOverview, context: ConsoleContext): Cell {
   return { text: idleWorkers > 0 ? countText(idleWorkers, "idle worker") : "idle" };
 }
 
-async function readFailures(queue: string, context: ConsoleContext): Promise<QueueRow["failures"]> {
+async function readFailures(queue: string, context: ReplContext): Promise<QueueRow["failures"]> {
   const { reasons, sample } = await readReasons(queue, {}, context);
   const first = reasons.slice(0, MAX_REASONS).map(({ text, filter, count, lastFailedAt }) => ({
     count: numberText(count),
@@ -166,7 +160,7 @@ async function readFailures(queue: string, context: ConsoleContext): Promise<Que
   return { reasons: first, sample };
 }
 
-function describeQueue(queue: QueueOverview, context: ConsoleContext): Omit<QueueRow, "chart" | "failures"> {
+function describeQueue(queue: QueueOverview, context: ReplContext): Omit<QueueRow, "chart" | "failures"> {
   const { name, counts, isPaused } = queue;
   const figures = (["active", "waiting", "delayed", "failed"] as const).map((state) => {
     const text = numberText(counts[state]);

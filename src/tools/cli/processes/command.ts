@@ -3,7 +3,7 @@
 import * as os from "node:os";
 import { Command, type CommandUnknownOpts, InvalidArgumentError } from "commander";
 import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
-import { errorText } from "../console/text.ts";
+import { errorText } from "../output/text.ts";
 import { HAS_SIGNALS, SUPERVISED } from "./child.ts";
 
 const MAX_HELP_WIDTH = 120;

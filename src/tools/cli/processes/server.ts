@@ -2,8 +2,8 @@
 
 import { Option } from "commander";
 import { ConclaveError } from "../../../platform/errors.ts";
-import { LOG_LEVELS, type ProcessEvent } from "../console/events.ts";
-import { formatLog, LOG_FORMATS, type LogOptions, logEntry } from "../console/log.ts";
+import { LOG_LEVELS, type ProcessEvent } from "../output/events.ts";
+import { formatLog, LOG_FORMATS, type LogOptions, logEntry } from "../output/log.ts";
 import { SUPERVISED } from "./child.ts";
 import { exitCodeOf, fail, onStop } from "./command.ts";
 

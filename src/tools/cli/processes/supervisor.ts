@@ -4,8 +4,8 @@ import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { ProcessState } from "../../../live-page/protocol.ts";
 import { ConclaveError, type ErrorCode, invalidArgument, isErrorCode } from "../../../platform/errors.ts";
-import type { ProcessEvent } from "../console/events.ts";
-import { type LogEntry, logEntry, parseLog } from "../console/log.ts";
+import type { ProcessEvent } from "../output/events.ts";
+import { type LogEntry, logEntry, parseLog } from "../output/log.ts";
 import { type Child, COMMAND_LINE, HAS_SIGNALS, sendSignal, spawnProgram, stopChild } from "./child.ts";
 
 /** A process that has not ended this long after the request to stop is killed. */

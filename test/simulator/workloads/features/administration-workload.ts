@@ -40,7 +40,7 @@ export const createAdministrationWorkload: CreateFeatureWorkload = ({ report, pr
     report("status-exact", `${name} gets the members ${JSON.stringify(members)}`);
   };
 
-  /** Reads what the machines hold, as the interactive prompt of the command line does. */
+  /** Reads what the machines hold, as the REPL does. */
   const listMachines = async ({ client }: Worker): Promise<void> => {
     const page = { after: "", limit: MAX_PAGE_SIZE };
     await client.machine(locks).owners({ name: "", ...page, count: 1 });

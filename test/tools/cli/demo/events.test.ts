@@ -2,10 +2,10 @@
 
 import * as assert from "uvu/assert";
 import { term } from "../../../../src/raft/index.ts";
-import { type LogOptions, logEntry } from "../../../../src/tools/cli/console/log.ts";
 import { DemoLog } from "../../../../src/tools/cli/demo/events.ts";
+import { type LogOptions, logEntry } from "../../../../src/tools/cli/output/log.ts";
 import { suite } from "../../../support/suite.ts";
-import { SAMPLE_EVENTS } from "../console/sample-events.ts";
+import { SAMPLE_EVENTS } from "../output/sample-events.ts";
 
 const test = suite("demo: events");
 

@@ -1,18 +1,18 @@
-/** All commands of the prompt and of `conclave client`, and how one is found and run. */
+/** All commands of the REPL and of `conclave client`, and how one is found and run. */
 
 import { translateRejections } from "../../../features/shared/rejections.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";
+import { colours } from "../output/text.ts";
 import { ACTOR_COMMANDS, ACTOR_LISTINGS } from "./actor-commands.ts";
 import { CLUSTER_COMMANDS } from "./cluster-commands.ts";
-import { type ConsoleCommand, type ConsoleContext, findCommand, parseArguments } from "./command.ts";
+import { findCommand, parseArguments, type ReplCommand, type ReplContext } from "./command.ts";
 import { JOB_LISTINGS } from "./job-listings.ts";
 import { KEY_VALUE_COMMANDS } from "./key-value-commands.ts";
 import type { ListingCommand } from "./listing.ts";
 import { LOCK_LISTINGS } from "./lock-commands.ts";
 import { QUEUE_COMMANDS } from "./queue-commands.ts";
 import { QUEUE_LISTINGS } from "./queue-listings.ts";
-import { colours } from "./text.ts";
 
 /** The listings, which the live page shows too. */
 export const LISTINGS: readonly ListingCommand[] = [
@@ -22,10 +22,10 @@ export const LISTINGS: readonly ListingCommand[] = [
   ...ACTOR_LISTINGS,
 ];
 /** The only commands that the buttons of the live page can run. */
-export const BUTTON_COMMANDS: readonly ConsoleCommand[] = [...QUEUE_COMMANDS, ...ACTOR_COMMANDS];
+export const BUTTON_COMMANDS: readonly ReplCommand[] = [...QUEUE_COMMANDS, ...ACTOR_COMMANDS];
 
 /** The commands of a client, by their heading in the help. */
-const SECTIONS: Readonly<Record<string, readonly ConsoleCommand[]>> = {
+const SECTIONS: Readonly<Record<string, readonly ReplCommand[]>> = {
   Keys: KEY_VALUE_COMMANDS,
   Queues: [...QUEUE_LISTINGS, ...JOB_LISTINGS, ...QUEUE_COMMANDS],
   Locks: LOCK_LISTINGS,
@@ -33,7 +33,7 @@ const SECTIONS: Readonly<Record<string, readonly ConsoleCommand[]>> = {
   Cluster: CLUSTER_COMMANDS,
 };
 
-export const CLIENT_COMMANDS: readonly ConsoleCommand[] = Object.values(SECTIONS).flat();
+export const CLIENT_COMMANDS: readonly ReplCommand[] = Object.values(SECTIONS).flat();
 
 const HOW_TO_RESTORE =
   "A backup is not restored into a running cluster. Stop all nodes, move their data directories aside, and start them " +
@@ -41,9 +41,9 @@ const HOW_TO_RESTORE =
 
 /** Runs the command that the words name. @returns its result for `--json` @throws ConclaveError */
 export async function runCommand(
-  commands: readonly ConsoleCommand[],
+  commands: readonly ReplCommand[],
   words: readonly string[],
-  context: ConsoleContext,
+  context: ReplContext,
 ): Promise<unknown> {
   const [name = "", ...args] = words;
   if (name === "help") {
@@ -64,20 +64,20 @@ export async function runCommand(
 
 const HELP_COLUMN = 28;
 
-/** Lists the commands under headings. Commands that only this prompt has, such as those of the demo, come last. */
-export function helpText(commands: readonly ConsoleCommand[]): string {
+/** Lists the commands under headings. Commands that only this REPL has, such as those of the demo, come last. */
+export function helpText(commands: readonly ReplCommand[]): string {
   const own = [
     ...commands.filter((command) => !CLIENT_COMMANDS.includes(command)),
     { usage: "help", help: "show this list" },
     { usage: "quit", help: "leave, as Ctrl-D does" },
   ];
-  return Object.entries({ ...SECTIONS, "This prompt": own })
+  return Object.entries({ ...SECTIONS, "This REPL": own })
     .map(([heading, section]) => [colours.bold(heading), ...section.map(describeCommand)].join("\n"))
     .join("\n\n");
 }
 
 /** Returns one line, or two if the usage is long. */
-function describeCommand({ usage, help }: Pick<ConsoleCommand, "usage" | "help">): string {
+function describeCommand({ usage, help }: Pick<ReplCommand, "usage" | "help">): string {
   const start = `  ${usage}`;
   const isLong = start.length > HELP_COLUMN - 2;
   return `${isLong ? `${start}\n${" ".repeat(HELP_COLUMN)}` : start.padEnd(HELP_COLUMN)}${colours.dim(help)}`;

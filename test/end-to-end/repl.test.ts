@@ -1,4 +1,4 @@
-/** The prompt of `start-cluster` on a real terminal. */
+/** The REPL of `start-cluster` on a real terminal. */
 
 // @long
 
@@ -10,17 +10,17 @@ import { suite } from "../support/suite.ts";
 import type { Cluster } from "./cluster.ts";
 import { closeTerminals, hasTerminal, onTerminal, type Terminal } from "./terminal.ts";
 
-const tests = suite("end-to-end: prompt");
+const tests = suite("end-to-end: repl");
 tests.after(closeTerminals);
 
-type PromptTest = (
+type ReplTest = (
   name: string,
   body: (terminal: Terminal, cluster: Cluster) => Promise<void>,
   env?: Readonly<Record<string, string>>,
 ) => void;
 
 const onTerminalWith =
-  (add: typeof tests.slow, nodes = 3): PromptTest =>
+  (add: typeof tests.slow, nodes = 3): ReplTest =>
   (name, body, env) => {
     if (hasTerminal) add(name, () => onTerminal(nodes, body, env));
     else tests.skip(name, "this host lacks the `script` of util-linux, which creates a pseudo-terminal");
@@ -50,7 +50,7 @@ async function stopLeader(terminal: Terminal, command: "kill" | "pause"): Promis
 }
 
 slowTest(
-  "the prompt completes commands and saves a history, and log lines appear above it",
+  "the REPL completes commands and saves a history, and log lines appear above it",
   async (terminal, cluster) => {
     await firstPrompt(terminal);
     terminal.type("put a 1\r");
@@ -101,7 +101,7 @@ slowTest(
   },
 );
 
-slowTest("the prompt finds the next leader while the directory is down", async (terminal) => {
+slowTest("the REPL finds the next leader while the directory is down", async (terminal) => {
   await firstPrompt(terminal);
   terminal.type("kill dir\t");
   await terminal.see(/kill directory /);
@@ -149,7 +149,7 @@ slowTest("the demo shows its election without the routine of each node, and Ctrl
 const COLOUR = new RegExp(`${"\u001b"}\\[\\d+m`);
 
 slowTestWithOneNode(
-  "the log and the prompt have colours on a terminal",
+  "the log and the REPL have colours on a terminal",
   async (terminal) => {
     await terminal.see(/conclave> /);
     assert.match(terminal.screen, COLOUR);
@@ -158,7 +158,7 @@ slowTestWithOneNode(
 );
 
 slowTestWithOneNode(
-  "the log and the prompt have no colours if NO_COLOR is set",
+  "the log and the REPL have no colours if NO_COLOR is set",
   async (terminal) => {
     await firstPrompt(terminal);
     terminal.type("unknown\r");

@@ -1,18 +1,18 @@
-/** Runs commands of the prompt against a cluster with a secret. */
+/** Runs commands of the REPL against a cluster with a secret. */
 
 import { stripVTControlCharacters } from "node:util";
 import type { Client, ConnectOptions } from "../../../../src/client.ts";
 import type { FixedHostsOptions } from "../../../../src/index.ts";
 import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
-import { splitLine } from "../../../../src/tools/cli/console/command.ts";
-import { CLIENT_COMMANDS, runCommand } from "../../../../src/tools/cli/console/commands.ts";
-import { complete } from "../../../../src/tools/cli/console/repl.ts";
-import { jsonText } from "../../../../src/tools/cli/console/text.ts";
+import { jsonText } from "../../../../src/tools/cli/output/text.ts";
+import { splitLine } from "../../../../src/tools/cli/repl/command.ts";
+import { CLIENT_COMMANDS, runCommand } from "../../../../src/tools/cli/repl/commands.ts";
+import { complete } from "../../../../src/tools/cli/repl/repl.ts";
 import { withNodes } from "../../../support/nodes.ts";
 import { SECRET } from "../../../support/secrets.ts";
 
-export interface Prompt {
+export interface TestRepl {
   readonly client: Client;
   /** Returns the printed lines, with " | " between columns; or the code and the message of the error. */
   run(line: string): Promise<string[]>;
@@ -26,10 +26,10 @@ export const ESCAPES = "\u001b]0;x\u0007\u009b2J\r\n\u202e";
 export const ESCAPED = "\\x1b]0;x\\x07\\x9b2J\\x0d\\n\\u202e";
 const THIS_PROCESS = new RegExp(`\\S+( host)?, pid ${process.pid}, [\\w.-]+`, "g");
 
-type Connect = (options?: ConnectOptions) => Promise<Prompt>;
+type Connect = (options?: ConnectOptions) => Promise<TestRepl>;
 
-export const withPrompt = (
-  body: (prompt: Prompt, connect: Connect) => Promise<void>,
+export const withRepl = (
+  body: (repl: TestRepl, connect: Connect) => Promise<void>,
   quotas: Pick<FixedHostsOptions, "diskQuotaBytes"> = {},
 ): Promise<void> =>
   withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {

@@ -4,10 +4,10 @@
 
 import * as assert from "uvu/assert";
 import { hasCode } from "../../../../src/platform/errors.ts";
-import { splitLine } from "../../../../src/tools/cli/console/command.ts";
+import { splitLine } from "../../../../src/tools/cli/repl/command.ts";
 import { suite } from "../../../support/suite.ts";
 
-const test = suite("console: command");
+const test = suite("repl: command");
 
 const LINES: readonly (readonly [string, string, readonly string[]])[] = [
   ["an empty line has no words", "", []],

@@ -1,21 +1,21 @@
-/** The interactive prompt. Log lines appear above it and never break a line that is being typed. */
+/** The REPL. Log lines appear above it and never break a line that is being typed. */
 
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as readline from "node:readline";
 import { onOneLine } from "../../../platform/codec/escape.ts";
+import { errorText } from "../output/text.ts";
 import {
-  type ConsoleCommand,
-  type ConsoleContext,
   findCommand,
   isQuit,
   joinLine,
+  type ReplCommand,
+  type ReplContext,
   splitLine,
   splitPartialLine,
 } from "./command.ts";
 import { CLIENT_COMMANDS, runCommand } from "./commands.ts";
-import { errorText } from "./text.ts";
 
 const PROMPT = "conclave> ";
 /** Shown while a command runs. Lines that are typed now run after it. */
@@ -23,9 +23,9 @@ const BUSY_PROMPT = "… ";
 const MAX_HISTORY_LINES = 1_000;
 
 interface ReplOptions {
-  readonly context: Omit<ConsoleContext, "print" | "signal">;
+  readonly context: Omit<ReplContext, "print" | "signal">;
   /** Commands in addition to `CLIENT_COMMANDS`. */
-  readonly extraCommands?: readonly ConsoleCommand[];
+  readonly extraCommands?: readonly ReplCommand[];
   /** Names of processes, for completion with the Tab key. */
   readonly processes?: readonly string[];
   /** The terminal. By default that of this process. */
@@ -44,7 +44,7 @@ export interface Repl {
 /** Reads commands and runs them one at a time. */
 export function startRepl(options: ReplOptions): Repl {
   const { context, extraCommands = [], processes = [], input: keys = process.stdin, output = process.stdout } = options;
-  const clear: ConsoleCommand = {
+  const clear: ReplCommand = {
     name: "clear",
     usage: "clear",
     help: "clear the screen, as Ctrl-L does",
@@ -150,7 +150,7 @@ export function startRepl(options: ReplOptions): Repl {
 
 const historyFile = (): string => process.env["CONCLAVE_HISTORY"] ?? path.join(os.homedir(), ".conclave_history");
 
-/** Ignores errors, because the prompt also works without its history. */
+/** Ignores errors, because the REPL also works without its history. */
 function readHistory(): readonly string[] {
   try {
     return readFileSync(historyFile(), "utf8").split("\n").filter(Boolean);
@@ -166,7 +166,7 @@ function writeHistory(lines: readonly string[]): void {
   } catch {}
 }
 
-/** Short, because the prompt does not react to keys while it waits for names. */
+/** Short, because the REPL does not react to keys while it waits for names. */
 const NAMES_TIMEOUT_MS = 1_000;
 
 /**
@@ -176,10 +176,10 @@ const NAMES_TIMEOUT_MS = 1_000;
  * @param processes the names that are offered for commands without a completion of their own
  */
 export async function complete(
-  commands: readonly ConsoleCommand[],
+  commands: readonly ReplCommand[],
   processes: readonly string[],
   line: string,
-  context: Omit<ConsoleContext, "signal">,
+  context: Omit<ReplContext, "signal">,
 ): Promise<[string[], string]> {
   // Appends a character, so that the last word exists even if nothing of it was typed yet.
   const { words, openQuote } = splitPartialLine(`${line}_`);

@@ -8,7 +8,7 @@ import * as path from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import { Chalk } from "chalk";
 import * as assert from "uvu/assert";
-import { colourOf, jsonText, table } from "../../../../src/tools/cli/console/text.ts";
+import { colourOf, jsonText, table } from "../../../../src/tools/cli/output/text.ts";
 import { suite } from "../../../support/suite.ts";
 
 // Inside the project, where Deno finds the packages.
@@ -16,7 +16,7 @@ const scratch = path.join(import.meta.dirname, "..", "..", "..", "..", ".conclav
 mkdirSync(scratch, { recursive: true });
 const folder = mkdtempSync(path.join(scratch, "colours-"));
 const script = path.join(folder, "print.mjs");
-const textUrl = new URL("../../../../src/tools/cli/console/text.ts", import.meta.url).href;
+const textUrl = new URL("../../../../src/tools/cli/output/text.ts", import.meta.url).href;
 writeFileSync(
   script,
   `import { colourOf, colours } from "${textUrl}";\nconsole.log(colours.red("bad") + colourOf("n1")("n1"));\n`,
@@ -31,7 +31,7 @@ function outputWith(env: Readonly<Record<string, string>>): string {
   return stdout.trimEnd();
 }
 
-const test = suite("console: text");
+const test = suite("output: text");
 test.after(() => rmSync(folder, { recursive: true, force: true }));
 
 const RED = "\u001b[31m";

@@ -2,7 +2,7 @@
 
 import { locks, type OwnerDescription } from "../../../features/lock/machine.ts";
 import type { Table } from "../../../live-page/protocol.ts";
-import type { Arguments, ConsoleContext } from "./command.ts";
+import type { Arguments, ReplContext } from "./command.ts";
 import {
   agoText,
   commandOf,
@@ -35,7 +35,7 @@ function splitKey(key: string): { readonly name: string; readonly kind: string }
   return kind === undefined ? { name: key, kind: NOTHING } : { name: key.slice(0, -kind.length - 1), kind };
 }
 
-const readLocks = (args: Arguments, { client, signal }: ConsoleContext) =>
+const readLocks = (args: Arguments, { client, signal }: ReplContext) =>
   readNames(args, {
     machine: locks.name,
     read: (name, page) => client.machine(locks).owners({ name, ...page, count: 1 }, { signal }),
@@ -55,7 +55,7 @@ function ownerText({ process, caller, value }: OwnerDescription): string {
 
 const resultOf = ({ name, ...lock }: LockItem): object => ({ ...splitKey(name), ...lock });
 
-async function completeName(words: readonly string[], context: ConsoleContext): Promise<readonly string[]> {
+async function completeName(words: readonly string[], context: ReplContext): Promise<readonly string[]> {
   if (words.length > 1) return [];
   const { items } = await readLocks(startingWith(words[0] ?? ""), context);
   return items.map(({ name }) => splitKey(name).name);

@@ -4,12 +4,12 @@
 
 import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
-import { describeEvent } from "../../../../src/tools/cli/console/events.ts";
-import { formatLog, logEntry, parseLog } from "../../../../src/tools/cli/console/log.ts";
+import { describeEvent } from "../../../../src/tools/cli/output/events.ts";
+import { formatLog, logEntry, parseLog } from "../../../../src/tools/cli/output/log.ts";
 import { suite } from "../../../support/suite.ts";
 import { SAMPLE_EVENTS } from "./sample-events.ts";
 
-const test = suite("console: log");
+const test = suite("output: log");
 const TIME = "2026-01-02T03:04:05.678Z";
 
 test("a line for people has the time, the process, and the level if it needs attention", () => {

@@ -11,16 +11,16 @@ import { limitProgress } from "../../../platform/runtime/async/progress.ts";
 import { hasSecretPrefix, idOfSecret } from "../../../platform/security/secret.ts";
 import { byteSize } from "../../../platform/units.ts";
 import type { QuotaUse } from "../../../transport/protocol/recording.ts";
+import { colourOf, colours, describeMissingPayloads, leaderText, table } from "../output/text.ts";
 import {
   type Arguments,
-  type ConsoleCommand,
-  type ConsoleContext,
   NODE_OPTION,
   nodeOption,
   parseInteger,
+  type ReplCommand,
+  type ReplContext,
 } from "./command.ts";
 import { timeText } from "./listing.ts";
-import { colourOf, colours, describeMissingPayloads, leaderText, table } from "./text.ts";
 
 /**
  * Loaded on demand, because backups need the storage and all state machines, which would double the time that each
@@ -28,7 +28,7 @@ import { colourOf, colours, describeMissingPayloads, leaderText, table } from ".
  */
 const loadBackups = () => import("../../../backup.ts");
 
-const leader: ConsoleCommand = {
+const leader: ReplCommand = {
   name: "leader",
   usage: "leader [--watch]",
   help: "show the leader; with --watch every new one, until Ctrl-C",
@@ -44,7 +44,7 @@ const leader: ConsoleCommand = {
   },
 };
 
-async function watchLeader({ client, signal, watchSignal = signal, print, emit }: ConsoleContext): Promise<undefined> {
+async function watchLeader({ client, signal, watchSignal = signal, print, emit }: ReplContext): Promise<undefined> {
   const stopListening = client.on("leader", (found) => {
     print(leaderText(found));
     emit?.(found);
@@ -56,7 +56,7 @@ async function watchLeader({ client, signal, watchSignal = signal, print, emit }
 const DIAGNOSIS_TIMEOUT_MS = 1_000;
 const MAX_QUEUES = 20;
 
-const status: ConsoleCommand = {
+const status: ReplCommand = {
   name: "status",
   usage: "status",
   help: "show the state of every node",
@@ -102,16 +102,13 @@ const status: ConsoleCommand = {
 };
 
 /** Shows nothing if the query fails, because `status` has to work without a majority, and without rights for queues. */
-async function showHeldBackQueues({ client, signal, print }: ConsoleContext): Promise<void> {
+async function showHeldBackQueues({ client, signal, print }: ReplContext): Promise<void> {
   const reading = client.machine(queues).overview({ limit: MAX_QUEUES }, { signal, timeoutMs: DIAGNOSIS_TIMEOUT_MS });
   for (const { name, heldBackBy } of (await reading.catch(() => null))?.queues ?? [])
     if (heldBackBy !== null) print(colours.red(onOneLine(`Queue "${name}": ${describeHold(heldBackBy)}`)));
 }
 
-function sharedNodeText(
-  { storage, holder, processes, processCount }: SharedNodeStatus,
-  context: ConsoleContext,
-): string {
+function sharedNodeText({ storage, holder, processes, processCount }: SharedNodeStatus, context: ReplContext): string {
   const rows = processes.map(({ name, connectedAt }) => [onOneLine(name), timeText(connectedAt, context)]);
   if (processCount > rows.length) rows.push([`and ${processCount - rows.length} more`]);
   const place = `The data is in ${onOneLine(storage)}.\nThe node runs in ${onOneLine(holder)}.`;
@@ -164,7 +161,7 @@ function statusRow(report: NodeReport, isPaused: boolean): string[] {
 
 const quotaText = ({ text, state }: QuotaUse): string => (state === "has-capacity" ? text : colours.red(text));
 
-const members: ConsoleCommand = {
+const members: ReplCommand = {
   name: "members",
   usage: "members",
   help: "show the members of the cluster and their roles",
@@ -172,7 +169,7 @@ const members: ConsoleCommand = {
   run: (_args, context) => showMembers(context),
 };
 
-async function showMembers({ client, signal, print }: ConsoleContext): Promise<unknown> {
+async function showMembers({ client, signal, print }: ReplContext): Promise<unknown> {
   const all = await client.cluster.members({ signal });
   const rows = all.map((member) => [
     colourOf(member.id)(member.id),
@@ -205,9 +202,9 @@ function roleText({ role, promotion, incarnation }: MemberView): string {
 
 /** A command that changes the members and then shows them. */
 const membershipCommand = (
-  command: Omit<ConsoleCommand, "run">,
+  command: Omit<ReplCommand, "run">,
   toChange: (args: Arguments) => MembershipChange,
-): ConsoleCommand => ({
+): ReplCommand => ({
   ...command,
   run: async (args, context) => {
     await context.client.cluster.change([toChange(args)], { signal: context.signal });
@@ -215,7 +212,7 @@ const membershipCommand = (
   },
 });
 
-const MEMBERSHIP_COMMANDS: readonly ConsoleCommand[] = [
+const MEMBERSHIP_COMMANDS: readonly ReplCommand[] = [
   membershipCommand(
     {
       name: "add-node",
@@ -264,7 +261,7 @@ const MEMBERSHIP_COMMANDS: readonly ConsoleCommand[] = [
   ),
 ];
 
-const transferLeader: ConsoleCommand = {
+const transferLeader: ReplCommand = {
   name: "transfer-leader",
   aliases: ["move-leader"],
   usage: "transfer-leader [ID]",
@@ -277,7 +274,7 @@ const transferLeader: ConsoleCommand = {
   },
 };
 
-const compare: ConsoleCommand = {
+const compare: ReplCommand = {
   name: "compare",
   usage: "compare",
   help: "start a comparison of all states; a node that differs from the majority stops",
@@ -289,7 +286,7 @@ const compare: ConsoleCommand = {
   },
 };
 
-const revokeSecret: ConsoleCommand = {
+const revokeSecret: ReplCommand = {
   name: "revoke-secret",
   usage: "revoke-secret (ID | SECRET) [--expires-in-ms N]",
   help: "reject a client's secret or token; with --expires-in-ms, only for N milliseconds",
@@ -307,7 +304,7 @@ const revokeSecret: ConsoleCommand = {
   },
 };
 
-const backup: ConsoleCommand = {
+const backup: ReplCommand = {
   name: "backup",
   usage: "backup FILE [--node ID]",
   help: "save all data of the cluster in a file",
@@ -328,7 +325,7 @@ const backup: ConsoleCommand = {
   },
 };
 
-export const CLUSTER_COMMANDS: readonly ConsoleCommand[] = [
+export const CLUSTER_COMMANDS: readonly ReplCommand[] = [
   leader,
   status,
   members,

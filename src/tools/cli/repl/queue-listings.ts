@@ -9,7 +9,7 @@ import type { JobState, QueueLimits } from "../../../features/queue/records.ts";
 import type { Button, Cell, CommandWords, Table } from "../../../live-page/protocol.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { byteSize, duration } from "../../../platform/units.ts";
-import type { Arguments, ConsoleContext } from "./command.ts";
+import type { Arguments, ReplContext } from "./command.ts";
 import {
   agoText,
   commandOf,
@@ -33,17 +33,17 @@ export const STATES: readonly JobState[] = ["failed", ...OPEN_STATES, "completed
 export const GROUP_OPTION = { "--group": "the id of a group" } as const;
 export const REASON_OPTION = { "--reason": "a part of an error message" } as const;
 
-const readQueues = (args: Arguments, context: ConsoleContext) =>
+const readQueues = (args: Arguments, context: ReplContext) =>
   readNames(args, {
     machine: queues.name,
     read: (queue, page) => context.client.machine(queues).list({ queue, ...page }, { signal: context.signal }),
   });
 
-export const readQueue = (queue: string, { client, signal }: ConsoleContext): Promise<QueueSummary> =>
+export const readQueue = (queue: string, { client, signal }: ReplContext): Promise<QueueSummary> =>
   client.machine(queues).summary({ queue }, { signal });
 
 /** Returns undefined if the group has neither jobs nor limits. */
-export async function readGroup(queue: string, id: string, context: ConsoleContext): Promise<GroupInfo | undefined> {
+export async function readGroup(queue: string, id: string, context: ReplContext): Promise<GroupInfo | undefined> {
   const [first] = await context.client.queue(queue).getGroups({ prefix: id, limit: 1, signal: context.signal });
   return first?.id === id ? first : undefined;
 }
@@ -52,7 +52,7 @@ export async function readGroup(queue: string, id: string, context: ConsoleConte
 export const isUnused = ({ counts, idleWorkers }: QueueSummary): boolean =>
   idleWorkers === 0 && STATES.every((state) => counts[state] === 0);
 
-export async function completeQueue(words: readonly string[], context: ConsoleContext): Promise<readonly string[]> {
+export async function completeQueue(words: readonly string[], context: ReplContext): Promise<readonly string[]> {
   if (words.length > 1) return [];
   return (await readQueues(startingWith(words[0] ?? ""), context)).items.map(({ name }) => name);
 }
@@ -130,7 +130,7 @@ export function failedButtons({ name: queue, blocked }: QueueSummary, { group, r
 }
 
 /** Reads the most frequent reasons of a queue's failed jobs. `sample` says so if it has counted only some jobs. */
-export async function readReasons(queue: string, filter: ReasonFilter, { client, signal }: ConsoleContext) {
+export async function readReasons(queue: string, filter: ReasonFilter, { client, signal }: ReplContext) {
   const found = await client.machine(queues).reasons({ queue, ...filter }, { signal });
   const [sampled, failed] = [found.sampled, found.failed].map((count) => count.toLocaleString("en"));
   const reasons = found.reasons.map(({ pattern, reason, ...counted }) => {
@@ -169,19 +169,19 @@ export function retryButtons({ name, counts: { failed }, blocked }: QueueSummary
   return failed + blocked === 0 ? [] : [button];
 }
 
-const pauseCell = ({ isPaused, resumesAt }: PauseStatus, otherwise: string, context: ConsoleContext): Cell =>
+const pauseCell = ({ isPaused, resumesAt }: PauseStatus, otherwise: string, context: ReplContext): Cell =>
   isPaused
     ? { text: resumesAt === null ? "yes" : `resumes ${agoText(resumesAt, context)}`, isBad: true }
     : { text: otherwise };
 
 /** Returns how long the oldest waiting job has been due, by the clock of this host. */
-export function longestWaitText({ oldestWaitingAt }: QueueSummary, { clock }: ConsoleContext): string {
+export function longestWaitText({ oldestWaitingAt }: QueueSummary, { clock }: ReplContext): string {
   if (oldestWaitingAt === null) return NOTHING;
   const ms = clock.timeMs() - oldestWaitingAt;
   return ms < 1_000 ? "< 1 s" : duration(ms);
 }
 
-function queuesTable(items: readonly QueueSummary[], context: ConsoleContext): Table {
+function queuesTable(items: readonly QueueSummary[], context: ReplContext): Table {
   const rows = items.map((summary) => {
     const { name, counts, blocked, groups, schedules, idleWorkers, bytes, diskBytes, heldBackBy, isPaused } = summary;
     const cells = [
@@ -219,14 +219,14 @@ function queuesTable(items: readonly QueueSummary[], context: ConsoleContext): T
 }
 
 /** Returns the table of one queue, with its limits. */
-export function queueTable(summary: QueueSummary, context: ConsoleContext): Table {
+export function queueTable(summary: QueueSummary, context: ReplContext): Table {
   const limits = limitsText(summary.limits);
   const notes = [limits && `Limits: ${limits}.`, summary.heldBackBy && describeHold(summary.heldBackBy)];
   const note = notes.filter(Boolean).join(" ") || undefined;
   return { ...queuesTable([summary], context), title: "Queue", note };
 }
 
-export function groupTable(title: string, queue: string, groups: readonly GroupInfo[], context: ConsoleContext): Table {
+export function groupTable(title: string, queue: string, groups: readonly GroupInfo[], context: ReplContext): Table {
   const rows = groups.map((group) => {
     const { id, counts, limits, limitedBy, isPaused } = group;
     const jobsIn = (...state: JobState[]) => commandOf("jobs", [queue, ...state], { "--group": id });

@@ -1,4 +1,4 @@
-/** The commands of the prompt that show locks and actors. */
+/** The commands of the REPL that show locks and actors. */
 
 import * as assert from "uvu/assert";
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
@@ -7,13 +7,13 @@ import { codeOf } from "../../../support/network.ts";
 import { outcomeOf, secretFor } from "../../../support/secrets.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";
-import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";
+import { ESCAPED, ESCAPES, withRepl } from "./with-repl.ts";
 
-const test = virtualSuite("console: locks and actors");
+const test = virtualSuite("repl: locks and actors");
 const LOCK_COLUMNS = "name | kind | held by | since | fencing token | waiting";
 
 test("locks shows which process holds each lock since when, and holders also shows those that wait", () =>
-  withPrompt(async ({ client, run }, connect) => {
+  withRepl(async ({ client, run }, connect) => {
     assert.equal(await run("locks"), ["No locks are held."]);
     const ann = await connect({ secret: secretFor({ right: "write", subject: "ann" }) });
     const lock = await client.lock("invoices");
@@ -41,14 +41,14 @@ test("locks shows which process holds each lock since when, and holders also sho
   }));
 
 test("a secret that may only read sees the processes of holders", () =>
-  withPrompt(async ({ client }, connect) => {
+  withRepl(async ({ client }, connect) => {
     await client.lock("a");
     const { run } = await connect({ secret: secretFor({ right: "read" }) });
     assert.equal(await run("locks"), [LOCK_COLUMNS, "a | lock | PROCESS | now | 1 | 0"]);
   }));
 
 test("a page ends with the command for the next one, whatever characters the names have", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     for (const name of ["--a 'b", '--c\\"', `--d${ESCAPES}`]) await client.lock(name);
     const names: string[] = [];
     for (let line: string | undefined = "locks --limit 1 -- --"; line !== undefined; ) {
@@ -75,7 +75,7 @@ const room = defineActor({
 });
 
 test("actors shows the types, the processes, and the actors that are stuck or have failed among many busier ones", () =>
-  withPrompt(async ({ client, run, json }, connect) => {
+  withRepl(async ({ client, run, json }, connect) => {
     await connect({ actors: [room], zone: "eu" });
     const add = (id: string) => client.actor(room, id).add();
     await Promise.all(Array.from({ length: 202 }, (_, i) => add(`r${i % 101}`)));
@@ -98,7 +98,7 @@ test("actors shows the types, the processes, and the actors that are stuck or ha
   }));
 
 test("actor shows the saved state and the scheduled calls, also while no process runs the actor", () =>
-  withPrompt(async ({ client, run, json, complete }, connect) => {
+  withRepl(async ({ client, run, json, complete }, connect) => {
     const executor = await connect({ actors: [room] });
     await client.actor(room, "a").add();
     assert.equal(await run("actor room/a"), ["version | 1", "state | { count: 1 }", "rows | 0"]);
@@ -114,7 +114,7 @@ test("actor shows the saved state and the scheduled calls, also while no process
   }));
 
 test("actor shows a state of which a method has deleted a field", () =>
-  withPrompt(async ({ client, run }, connect) => {
+  withRepl(async ({ client, run }, connect) => {
     const shop = defineActor({
       name: "shop",
       state: (): { coupon?: string } => ({ coupon: "welcome" }),
@@ -126,7 +126,7 @@ test("actor shows a state of which a method has deleted a field", () =>
   }));
 
 test("actor shows the first rows, and rows lists those with a prefix, page by page", () =>
-  withPrompt(async ({ client, run, json }, connect) => {
+  withRepl(async ({ client, run, json }, connect) => {
     await connect({ actors: [room] });
     const lines = Array.from({ length: 10 }, (_, i) => `line/${i}`);
     await client.actor(room, "a").fill(["", `a${ESCAPES}`, ...lines, "z"], 0);
@@ -151,7 +151,7 @@ test("actor shows the first rows, and rows lists those with a prefix, page by pa
   }));
 
 test("actors shows the calls that are set aside, which can be retried and removed", () =>
-  withPrompt(async ({ client, run, complete }, connect) => {
+  withRepl(async ({ client, run, complete }, connect) => {
     const executor = await connect({ actors: [room] });
     const [first, second] = await Promise.all(["a", "b"].map((id) => client.actor(room, id).addLater()));
     await executor.client.close();
@@ -175,7 +175,7 @@ test("actors shows the calls that are set aside, which can be retried and remove
   }));
 
 test("the Tab key completes commands, options and names, but no name with control characters", () =>
-  withPrompt(async ({ client, complete }, connect) => {
+  withRepl(async ({ client, complete }, connect) => {
     for (const name of ["a b", "a c", "b", `a${ESCAPES}`]) await client.lock(name);
     await (await connect({ actors: [room] })).client.actor(room, "a").add();
     assert.equal(await complete("hol"), ["holders "]);
@@ -190,7 +190,7 @@ test("the Tab key completes commands, options and names, but no name with contro
   }));
 
 test("revoke-secret takes the secret itself, and says that it can't check an id", () =>
-  withPrompt(async ({ run }, connect) => {
+  withRepl(async ({ run }, connect) => {
     const secret = secretFor({ right: "write" });
     const ann = await connect({ secret });
     assert.match((await run("revoke-secret unknown")).join(), "can't tell whether a secret has this id");

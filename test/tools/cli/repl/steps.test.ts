@@ -1,4 +1,4 @@
-/** The commands of the prompt for jobs with steps. */
+/** The commands of the REPL for jobs with steps. */
 
 // @slow
 
@@ -6,14 +6,14 @@ import * as assert from "uvu/assert";
 import { type Client, type StepInfo, UnrecoverableError } from "../../../../src/client.ts";
 import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
-import { JOB_LISTINGS } from "../../../../src/tools/cli/console/job-listings.ts";
-import { QUEUE_LISTINGS } from "../../../../src/tools/cli/console/queue-listings.ts";
+import { JOB_LISTINGS } from "../../../../src/tools/cli/repl/job-listings.ts";
+import { QUEUE_LISTINGS } from "../../../../src/tools/cli/repl/queue-listings.ts";
 import { secretFor } from "../../../support/secrets.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";
-import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";
+import { ESCAPED, ESCAPES, withRepl } from "./with-repl.ts";
 
-const test = virtualSuite("console: jobs with steps");
+const test = virtualSuite("repl: jobs with steps");
 const HOUR_MS = 3_600_000;
 
 /** Removes the times of day, and durations of milliseconds. */
@@ -33,7 +33,7 @@ async function buttonsOf(client: Client, line: string): Promise<Record<string, s
 }
 
 test("job shows a timeline of the steps, with their durations, attempts and errors", () =>
-  withPrompt(async ({ client, run, json }) => {
+  withRepl(async ({ client, run, json }) => {
     const orders = client.queue("orders");
     await using _worker = orders.work(
       async (job) => {
@@ -67,7 +67,7 @@ test("job shows a timeline of the steps, with their durations, attempts and erro
   }));
 
 test("job and jobs say which message or sleep a job waits for, and until when", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const orders = client.queue("orders");
     await using _worker = orders.work((job) => {
       if (job.id === "sleeps") return job.sleep("survey", HOUR_MS);
@@ -98,7 +98,7 @@ test("job and jobs say which message or sleep a job waits for, and until when", 
   }));
 
 test("job shows the newest and the unfinished steps of a long timeline, and all others page by page", () =>
-  withPrompt(async ({ client, run, json }) => {
+  withRepl(async ({ client, run, json }) => {
     const agents = client.queue("agents");
     await using _worker = agents.work(async (job) => {
       await job.step("plan", () => {});
@@ -126,7 +126,7 @@ test("job shows the newest and the unfinished steps of a long timeline, and all 
   }));
 
 test("send-message sends a value once, completes its name, and says if the job does not wait for it", () =>
-  withPrompt(async ({ client, run, complete }, connect) => {
+  withRepl(async ({ client, run, complete }, connect) => {
     const orders = client.queue("orders");
     await using _worker = orders.work(async (job) => [await job.receive("approval"), await job.receive("go")]);
     await orders.push("", { id: "7" });
@@ -153,7 +153,7 @@ test("send-message sends a value once, completes its name, and says if the job d
   }));
 
 test("job names the child that a job waits for, and its timeline has children and patches", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const orders = client.queue("orders");
     await using _worker = orders.work(async (job) => {
       await job.patched("invoices");
@@ -172,7 +172,7 @@ test("job names the child that a job waits for, and its timeline has children an
   }));
 
 test("the listings show blocked jobs with their error and the remedy, and retry-job repeats the held step", () =>
-  withPrompt(async ({ client, run, complete }) => {
+  withRepl(async ({ client, run, complete }) => {
     const orders = client.queue("orders");
     let result: unknown = () => {};
     await using _worker = orders.work(
@@ -206,7 +206,7 @@ test("the listings show blocked jobs with their error and the remedy, and retry-
   }));
 
 test("job and its buttons say whether the steps of a job can be undone, are being undone, or are undone", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const orders = client.queue("orders");
     let isBankDown = true;
     const undo = async (): Promise<void> => {
@@ -247,7 +247,7 @@ test("job and its buttons say whether the steps of a job can be undone, are bein
   }));
 
 test("the names and errors of steps never control the terminal", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const orders = client.queue("orders");
     await using _worker = orders.work(async (job) => {
       await job.step(ESCAPES, () => Promise.reject(new UnrecoverableError(ESCAPES))).catch(() => {});

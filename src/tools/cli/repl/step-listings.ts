@@ -4,7 +4,7 @@ import type { StepInfo } from "../../../client.ts";
 import type { Cell, CommandWords, Row, Table } from "../../../live-page/protocol.ts";
 import { hasCode, invalidArgument } from "../../../platform/errors.ts";
 import { duration } from "../../../platform/units.ts";
-import { type Arguments, type ConsoleContext, joinLine, parseInteger } from "./command.ts";
+import { type Arguments, joinLine, parseInteger, type ReplContext } from "./command.ts";
 import { commandOf, isNever, limitOf, NOTHING, row, textOf, timeText, withoutEmpty } from "./listing.ts";
 
 const MAX_SHOWN_WAITS = 5;
@@ -14,7 +14,7 @@ const MAX_ERROR_LENGTH = 200;
 export const isAwaited = ({ type, state }: StepInfo): boolean => state === "waiting" && type !== "message";
 
 /** Returns one sentence for each message, child and sleep that a job waits for. Messages are first, because they need a sender. */
-export function describeWaits(steps: readonly StepInfo[], context: ConsoleContext): string[] {
+export function describeWaits(steps: readonly StepInfo[], context: ReplContext): string[] {
   const waits = ["receive", "child", "sleep"].flatMap((type) =>
     steps.filter((step) => isAwaited(step) && step.type === type),
   );
@@ -36,7 +36,7 @@ function stateCell({ type, state, error, hasTimedOut }: StepInfo): Cell {
   return { text: state, isBad: state === "failed" };
 }
 
-function durationText(step: StepInfo, { clock }: ConsoleContext): string {
+function durationText(step: StepInfo, { clock }: ReplContext): string {
   const { type, state, startedAt, finishedAt } = step;
   const text = (ms: number): string => (ms < 10 ? `${Math.max(0, Math.round(ms))} ms` : duration(ms));
   if (type === "message" || type === "patched") return NOTHING;
@@ -44,7 +44,7 @@ function durationText(step: StepInfo, { clock }: ConsoleContext): string {
   return state === "running" || state === "waiting" ? `${text(clock.timeMs() - startedAt)} so far` : NOTHING;
 }
 
-function stepRow(step: StepInfo, index: number, context: ConsoleContext): Row {
+function stepRow(step: StepInfo, index: number, context: ReplContext): Row {
   const { type, name, startedAt, attempts, error } = step;
   return row([
     index + 1,
@@ -71,7 +71,7 @@ function summarize(steps: readonly StepInfo[], limit: number): number[] {
  *
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
-export function stepTable(steps: readonly StepInfo[], args: Arguments, context: ConsoleContext): Table {
+export function stepTable(steps: readonly StepInfo[], args: Arguments, context: ReplContext): Table {
   const { words, options } = args;
   const [limit, afterText] = [limitOf(args), options.get("--after")];
   const after = afterText === undefined ? null : parseInteger(afterText, "--after");
@@ -92,7 +92,7 @@ export function stepTable(steps: readonly StepInfo[], args: Arguments, context: 
 }
 
 /** Returns the steps of a job, or why they can't be read. The rest of the job is shown in either case. */
-export async function readSteps(queue: string, id: string, { client, signal }: ConsoleContext) {
+export async function readSteps(queue: string, id: string, { client, signal }: ReplContext) {
   try {
     return [(await client.queue(queue).getJobSteps(id, { signal })) ?? [], null] as const;
   } catch (error) {

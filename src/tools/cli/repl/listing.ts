@@ -1,16 +1,16 @@
-/** Commands that list things. Each describes its tables once: the prompt prints them, and the live page draws them. */
+/** Commands that list things. Each describes its tables once: the REPL prints them, and the live page draws them. */
 
 import { inspect } from "node:util";
 import type { Cell, CommandWords, Listing, Row, Table } from "../../../live-page/protocol.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { invalidArgument, shorten } from "../../../platform/errors.ts";
 import { duration } from "../../../platform/units.ts";
-import { type Arguments, type ConsoleCommand, type ConsoleContext, joinLine, parseInteger } from "./command.ts";
-import { colours, table } from "./text.ts";
+import { colours, table } from "../output/text.ts";
+import { type Arguments, joinLine, parseInteger, type ReplCommand, type ReplContext } from "./command.ts";
 
-export interface ListingCommand extends ConsoleCommand {
+export interface ListingCommand extends ReplCommand {
   /** @returns the tables, and the result for `--json` */
-  read(args: Arguments, context: ConsoleContext): Promise<Listing & { readonly result: unknown }>;
+  read(args: Arguments, context: ReplContext): Promise<Listing & { readonly result: unknown }>;
 }
 
 export const listingCommand = (command: Omit<ListingCommand, "run">): ListingCommand => ({
@@ -109,14 +109,14 @@ export function textOf(value: unknown, maxLength = MAX_CELL_LENGTH): string {
 export const isNever = (atMs: number): boolean => Number.isNaN(new Date(atMs).getTime());
 
 /** Returns `3 s ago` or `in 3 s`, by the clock of this host. */
-export function agoText(atMs: number, { clock }: ConsoleContext): string {
+export function agoText(atMs: number, { clock }: ReplContext): string {
   if (isNever(atMs)) return "never";
   const ms = clock.timeMs() - atMs;
   return Math.abs(ms) < 1_000 ? "now" : ms < 0 ? `in ${duration(-ms)}` : `${duration(ms)} ago`;
 }
 
 /** Returns a time in UTC, for searching logs, followed by how long ago it was. */
-export const timeText = (atMs: number, context: ConsoleContext): string =>
+export const timeText = (atMs: number, context: ReplContext): string =>
   isNever(atMs) ? "never" : `${new Date(atMs).toJSON()} (${agoText(atMs, context)})`;
 
 const LIMIT = 50;

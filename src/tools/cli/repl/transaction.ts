@@ -5,16 +5,16 @@ import type { OperationResult } from "../../../features/key-value/transactions.t
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";
-import { type ConsoleCommand, parseInteger } from "./command.ts";
+import { colours, parseValue, revisionText, valueText } from "../output/text.ts";
+import { parseInteger, type ReplCommand } from "./command.ts";
 import { toJson } from "./listing.ts";
-import { colours, parseValue, revisionText, valueText } from "./text.ts";
 
 const USAGE = "txn [if COMPARISON...] then OPERATION [; ...] [else OPERATION [; ...]]";
 const COMPARISONS = "KEY=VALUE, !=, < or > for values, and KEY@N, @!=N, @<N or @>N for revisions";
 const OPERATIONS = "get KEY, put KEY VALUE, del KEY, incr KEY [BY] or append KEY TEXT";
 const MAX_WORDS = 1_000;
 
-export const txn: ConsoleCommand = {
+export const txn: ReplCommand = {
   name: "txn",
   usage: USAGE,
   help: "several operations at once, for example: txn if a=1 b@0 then put a 2 ; del c else get a",

@@ -1,7 +1,7 @@
 /** Samples of every event. The compiler checks that none is missing. */
 
 import { createConfiguration, logIndex, term } from "../../../../src/raft/index.ts";
-import type { ProcessEvent } from "../../../../src/tools/cli/console/events.ts";
+import type { ProcessEvent } from "../../../../src/tools/cli/output/events.ts";
 
 type Type = ProcessEvent["type"];
 /** An event whose level depends on its fields has a sample for each level. */

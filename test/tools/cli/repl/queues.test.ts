@@ -1,4 +1,4 @@
-/** The commands of the prompt for queues and jobs. */
+/** The commands of the REPL for queues and jobs. */
 
 // @slow
 
@@ -9,9 +9,9 @@ import { codeOf, eventually } from "../../../support/network.ts";
 import { secretFor } from "../../../support/secrets.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";
-import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";
+import { ESCAPED, ESCAPES, withRepl } from "./with-repl.ts";
 
-const test = virtualSuite("console: queues");
+const test = virtualSuite("repl: queues");
 const QUEUE_COLUMNS =
   "queue | failed | active | waiting | delayed | completed | longest wait | memory | disk | idle workers | paused";
 const FOR_WORKER = "it needs its turn and a free worker";
@@ -28,7 +28,7 @@ async function fail(queue: Queue<unknown>, ids: readonly string[], name = "welco
 }
 
 test("queues and jobs show the jobs in each state, and job shows one of them", () =>
-  withPrompt(async ({ client, run, json }) => {
+  withRepl(async ({ client, run, json }) => {
     assert.equal(await run("queues"), ["No queues."]);
     const mails = client.queue("mails");
     await fail(mails, ["ann"]);
@@ -81,7 +81,7 @@ test("queues and jobs show the jobs in each state, and job shows one of them", (
   }));
 
 test("jobs finds a job by its id or its name, in pages", () =>
-  withPrompt(async ({ client, run, json }) => {
+  withRepl(async ({ client, run, json }) => {
     const mails = client.queue("mails");
     await fail(mails, ["a"], "even");
     await mails.pushBulk(["0", "1", "2", "3", "4"].map((id, i) => ({ data: i, id, name: i % 2 ? "odd" : "even" })));
@@ -94,7 +94,7 @@ test("jobs finds a job by its id or its name, in pages", () =>
   }));
 
 test("jobs are retried, promoted and removed, and an error says why one is not", () =>
-  withPrompt(async ({ client, run, complete }) => {
+  withRepl(async ({ client, run, complete }) => {
     const mails = client.queue("mails");
     await fail(mails, ["ann", "bob"]);
     await mails.push("", { id: "eve", delayMs: 60_000 });
@@ -124,7 +124,7 @@ test("jobs are retried, promoted and removed, and an error says why one is not",
   }));
 
 test("cancel-job stops waiting and active jobs, and retry-jobs leaves them failed", () =>
-  withPrompt(async ({ client, run, complete }) => {
+  withRepl(async ({ client, run, complete }) => {
     const mails = client.queue("mails");
     await mails.pushBulk(["hangs", "waits"].map((id) => ({ data: "", id })));
     const active = await mails.take();
@@ -142,7 +142,7 @@ test("cancel-job stops waiting and active jobs, and retry-jobs leaves them faile
   }));
 
 test("a queue or a group is paused for a time, and the lists say when it resumes", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     await client.queue("mails").push("", { group: "a" });
     assert.match((await run("pause-queue mails --for 30000"))[0] ?? "", /^paused mails until \S+Z \(in 30 s\)$/);
     assert.equal(await run("pause-queue mails --group a"), ["paused the group a of mails"]);
@@ -155,7 +155,7 @@ test("a queue or a group is paused for a time, and the lists say when it resumes
   }));
 
 test("retry-jobs retries each failed job once, the oldest first, although they fail again", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const mails = client.queue("mails");
     const ids = Array.from({ length: 210 }, (_, i) => `${i}`);
     await fail(mails, ids);
@@ -175,7 +175,7 @@ async function failWith(queue: Queue<unknown>, reasons: readonly string[]): Prom
 }
 
 test("jobs counts the reasons of failures, and --reason lists and retries only the jobs with a reason", () =>
-  withPrompt(async ({ client, run, json }, connect) => {
+  withRepl(async ({ client, run, json }, connect) => {
     const mails = client.queue("mails");
     const noUsers = ["no user 7", "no user ann@example.org", "no user 8f-c1"];
     await failWith(mails, [...noUsers, "timeout", "timeout", "timeout at 10.0.0.1"]);
@@ -203,7 +203,7 @@ test("jobs counts the reasons of failures, and --reason lists and retries only t
   }));
 
 test("counts of the newest jobs say so, and --reason retries all older jobs once, although they fail again", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const mails = client.queue<number>("mails", { defaultJobOptions: { attempts: 1 } });
     const fail = (data: number) => Promise.reject(new Error(`${data < 2_100 ? "old" : "new"} ${data}`));
     mails.work(({ data }) => fail(data), { concurrency: 100, onError() {} });
@@ -217,7 +217,7 @@ test("counts of the newest jobs say so, and --reason retries all older jobs once
   }));
 
 test("a job has the duration of its last run, unless it was cancelled long after that run", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const mails = client.queue("mails");
     await mails.pushBulk(["slow", "cancelled"].map((id) => ({ id, data: null })));
     await sleep(20_000);
@@ -231,7 +231,7 @@ test("a job has the duration of its last run, unless it was cancelled long after
   }));
 
 test("job says why a job is not running", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const mails = client.queue("mails");
     const why = async (id: string) =>
       (await run(`job mails ${id}`)).find((line) => line.startsWith("waits because"))?.split(" | ")[1];
@@ -263,7 +263,7 @@ test("job says why a job is not running", () =>
   }));
 
 test("a long delay is shown in days, and a job with an infinite delay is never due", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const mails = client.queue("mails");
     await mails.push("", { id: "week", delayMs: 7.25 * 86_400_000 });
     await mails.push("", { id: "parked", delayMs: Number.POSITIVE_INFINITY });
@@ -275,7 +275,7 @@ test("a long delay is shown in days, and a job with an infinite delay is never d
   }));
 
 test("job shows the end of a job's log, whose lines can't control the terminal", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const mails = client.queue("mails");
     await mails.push(null, { id: "ann" });
     const job = await mails.take();
@@ -286,7 +286,7 @@ test("job shows the end of a job's log, whose lines can't control the terminal",
   }));
 
 test("job shows the stack of an error line by line, and no line can control the terminal or pass for a field", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const mails = client.queue("mails");
     const error = Object.assign(new Error("full"), { stack: `Error: full\n    at send (${ESCAPES})\nstate` });
     await using _worker = mails.work(() => Promise.reject(error), { onError() {} });
@@ -297,7 +297,7 @@ test("job shows the stack of an error line by line, and no line can control the 
   }));
 
 test("groups lists the groups of a queue with their limits in pages, and jobs lists the jobs of one", () =>
-  withPrompt(async ({ client, run, json, complete }) => {
+  withRepl(async ({ client, run, json, complete }) => {
     const mails = client.queue("mails");
     assert.is((await run("groups mails")).at(-1), "No groups.");
     await mails.setLimits({ concurrency: 9, group: { concurrency: 1, rateLimit: { limit: 5, windowMs: 60_000 } } });
@@ -330,7 +330,7 @@ test("groups lists the groups of a queue with their limits in pages, and jobs li
   }));
 
 test("limit-queue changes only the limits that it names", () =>
-  withPrompt(async ({ run }) => {
+  withRepl(async ({ run }) => {
     for (const [options, limits] of [
       ["--concurrency 5 --rate 10/1500", "5 at a time, 10 per 1500 ms"],
       ["--each-group --concurrency 2", "5 at a time, 10 per 1500 ms; each group: 2 at a time"],
@@ -351,7 +351,7 @@ test("limit-queue changes only the limits that it names", () =>
   }));
 
 test("drain-queue empties a group, a queue, or one state, and leaves active jobs", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const mails = client.queue("mails");
     await fail(mails, ["ann", "bob"]);
     await mails.pushBulk(["a", "a", "b"].map((group) => ({ data: "", group })));
@@ -367,7 +367,7 @@ test("drain-queue empties a group, a queue, or one state, and leaves active jobs
   }));
 
 test("schedules lists the schedules of a queue, and remove-schedule deletes one", () =>
-  withPrompt(async ({ client, run, complete }) => {
+  withRepl(async ({ client, run, complete }) => {
     const mails = client.queue("mails");
     await mails.schedule("news", "", { cron: "0 9 1 1 *", timeZone: "Asia/Tokyo" });
     await mails.schedule("bounces", "", { everyMs: 2_000 });
@@ -386,7 +386,7 @@ test("schedules lists the schedules of a queue, and remove-schedule deletes one"
   }));
 
 test("flow shows the whole tree from any of its jobs", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const photos = [
       { id: "beach", data: "", optional: true, attempts: 1 },
       { id: "hotel", data: "" },
@@ -425,7 +425,7 @@ test("flow shows the whole tree from any of its jobs", () =>
   }));
 
 test("flow shows 100 levels in short lines", () =>
-  withPrompt(async ({ client, run, json }) => {
+  withRepl(async ({ client, run, json }) => {
     let children: ChildJob[] = [];
     for (let id = 99; id > 0; id--) children = [{ id, data: "", children }];
     await client.queue("steps").push("", { id: 0, children });
@@ -436,7 +436,7 @@ test("flow shows 100 levels in short lines", () =>
   }));
 
 test("retry-jobs goes on after a parent whose child was removed, and can be limited to a group", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const mails = client.queue("mails");
     await mails.push("", { children: [{ id: "child", data: "" }] });
     await mails.remove("child");
@@ -448,7 +448,7 @@ test("retry-jobs goes on after a parent whose child was removed, and can be limi
   }));
 
 test("the ids of groups, schedules and the jobs of a flow never control the terminal", () =>
-  withPrompt(async ({ client, run }) => {
+  withRepl(async ({ client, run }) => {
     const queue = client.queue(ESCAPES);
     await queue.push("", { group: ESCAPES, children: [{ data: "", id: ESCAPES, name: ESCAPES, group: ESCAPES }] });
     await queue.schedule(ESCAPES, "", { everyMs: 60_000 });
@@ -463,7 +463,7 @@ test("the ids of groups, schedules and the jobs of a flow never control the term
   }));
 
 test("names, data and reasons never control the terminal, and a list leaves out large data", () =>
-  withPrompt(async ({ client, run, json }) => {
+  withRepl(async ({ client, run, json }) => {
     const queue = client.queue(ESCAPES);
     const data = { [ESCAPES]: ESCAPES, count: 1n, map: new Map([["a", Uint8Array.of(1)]]) };
     await queue.push(data, { id: ESCAPES, name: ESCAPES, attempts: 1 });
@@ -483,7 +483,7 @@ test("names, data and reasons never control the terminal, and a list leaves out 
   }));
 
 test("a secret that may only read lists queues and jobs, and can't change them", () =>
-  withPrompt(async ({ client }, connect) => {
+  withRepl(async ({ client }, connect) => {
     for (const name of ["a/1", "b/1"]) await fail(client.queue(name), ["ann"]);
     const { run } = await connect({ secret: secretFor({ right: "read" }) });
     assert.equal(

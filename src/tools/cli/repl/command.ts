@@ -1,11 +1,11 @@
-/** The type of the prompt's commands, and the parsing of a typed line. */
+/** The type of the REPL's commands, and the parsing of a typed line. */
 
 import type { Client } from "../../../client.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { nearestName } from "../../../platform/options.ts";
 import type { Clock, Disk } from "../../../platform/runtime/environment.ts";
 
-export interface ConsoleCommand {
+export interface ReplCommand {
   readonly name: string;
   /** Other names for the command, which users of other tools are likely to type. */
   readonly aliases?: readonly string[];
@@ -16,9 +16,9 @@ export interface ConsoleCommand {
   /** The options, such as `--node`. Each has a description of its value, or null if it is a flag. */
   readonly options?: Readonly<Record<string, string | null>>;
   /** Returns the names that the Tab key offers for the last of the arguments. */
-  complete?(words: readonly string[], context: ConsoleContext): Promise<readonly string[]>;
+  complete?(words: readonly string[], context: ReplContext): Promise<readonly string[]>;
   /** @returns the result for `--json`, or undefined if everything went to `context.emit` */
-  run(args: Arguments, context: ConsoleContext): Promise<unknown>;
+  run(args: Arguments, context: ReplContext): Promise<unknown>;
 }
 
 export interface Arguments {
@@ -28,7 +28,7 @@ export interface Arguments {
 }
 
 /** The client and the terminal for a command. */
-export interface ConsoleContext {
+export interface ReplContext {
   readonly client: Client;
   readonly clock: Clock;
   /** For the files that commands read and write. */
@@ -49,7 +49,7 @@ export interface ConsoleContext {
 
 export const isQuit = ([name]: readonly string[]): boolean => name === "quit" || name === "exit";
 
-export const findCommand = <Command extends ConsoleCommand>(commands: readonly Command[], name: string) =>
+export const findCommand = <Command extends ReplCommand>(commands: readonly Command[], name: string) =>
   commands.find((known) => known.name === name || known.aliases?.includes(name));
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
@@ -64,7 +64,7 @@ export function parseInteger(text: string, name: string): number {
  *
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
-export function parseArguments(command: Omit<ConsoleCommand, "run">, given: readonly string[]): Arguments {
+export function parseArguments(command: Omit<ReplCommand, "run">, given: readonly string[]): Arguments {
   const { name, usage, options: known = {} } = command;
   const words: string[] = [];
   const options = new Map<string, string>();
@@ -145,7 +145,7 @@ const MEMBERS_TIMEOUT_MS = 2_000;
  */
 export async function nodeOption(
   { options }: Arguments,
-  { client, nodes, signal }: ConsoleContext,
+  { client, nodes, signal }: ReplContext,
 ): Promise<{ readonly node?: string }> {
   const node = options.get("--node");
   if (node === undefined) return {};

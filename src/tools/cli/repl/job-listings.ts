@@ -8,7 +8,7 @@ import type { Button, Cell, Row, Table } from "../../../live-page/protocol.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";
 import { duration } from "../../../platform/units.ts";
-import type { ConsoleContext } from "./command.ts";
+import type { ReplContext } from "./command.ts";
 import {
   agoText,
   commandOf,
@@ -53,7 +53,7 @@ const NO_OPEN_JOBS = { active: 0, waiting: 0, delayed: 0, "waiting-children": 0 
 /** Completes the name of a queue, and then the id of one of its first jobs in these states. */
 export const completeJob =
   (states: readonly (JobState | "blocked")[] = STATES) =>
-  async (words: readonly string[], context: ConsoleContext): Promise<readonly string[]> => {
+  async (words: readonly string[], context: ReplContext): Promise<readonly string[]> => {
     if (words.length !== 2) return completeQueue(words, context);
     const queue = context.client.queue(words[0] ?? "");
     const pages = states.map((state) => {
@@ -116,7 +116,7 @@ function attemptsText({ state, attemptsMade, maxAttempts }: JobInfo<unknown>): s
 }
 
 /** Returns how long the last run of a job has taken, or null if the job is not running, and has not ended in a run. */
-function durationText(job: JobInfo<unknown>, { clock }: ConsoleContext): string | null {
+function durationText(job: JobInfo<unknown>, { clock }: ReplContext): string | null {
   const { state, processedAt, finishedAt, failureCause } = job;
   if (processedAt === null) return null;
   if (state === "active") return `${duration(clock.timeMs() - processedAt)} so far`;
@@ -227,7 +227,7 @@ function jobTable(
   summary: QueueSummary,
   state: JobState,
   jobs: readonly JobInfo<unknown>[],
-  context: ConsoleContext,
+  context: ReplContext,
 ): Table {
   const queue = summary.name;
   const [time, field] = TIMES[state];
@@ -264,7 +264,7 @@ function reasonTable(
   summary: QueueSummary,
   { group, reason }: ReasonFilter,
   { reasons, others, sample }: Awaited<ReturnType<typeof readReasons>>,
-  context: ConsoleContext,
+  context: ReplContext,
 ): Table {
   const rows = reasons.map(({ text, filter, count, lastFailedAt }) => {
     const link = commandOf("jobs", [summary.name, "failed"], { "--group": group, "--reason": filter });

@@ -15,7 +15,7 @@ import type { Button, CommandWords, Table } from "../../../live-page/protocol.ts
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
-import type { ConsoleCommand, ConsoleContext } from "./command.ts";
+import type { ReplCommand, ReplContext } from "./command.ts";
 import {
   agoText,
   commandOf,
@@ -42,10 +42,10 @@ const FIRST_ROWS = 10;
 
 const processText = ({ id, name }: ActorProcess): string => textOf(name ?? id);
 
-const readTypes = ({ client, signal }: ConsoleContext) => client.machine(actors).counts(undefined, { signal });
+const readTypes = ({ client, signal }: ReplContext) => client.machine(actors).counts(undefined, { signal });
 
 /** Returns some of the saved actors whose names start with `name`, such as `room/`. */
-async function readSaved(name: string, limit: number, { client, signal }: ConsoleContext): Promise<Page<string>> {
+async function readSaved(name: string, limit: number, { client, signal }: ReplContext): Promise<Page<string>> {
   const ids: string[] = [];
   let more = false;
   for (let first = 0; first < SLOTS && ids.length <= limit; first += SLOTS_AT_ONCE) {
@@ -58,14 +58,14 @@ async function readSaved(name: string, limit: number, { client, signal }: Consol
   return { items: ids.sort().slice(0, limit), more: more || ids.length > limit };
 }
 
-async function completeSaved(words: readonly string[], context: ConsoleContext): Promise<string[]> {
+async function completeSaved(words: readonly string[], context: ReplContext): Promise<string[]> {
   const [text = ""] = words;
   if (words.length > 1 || !text.includes("/")) return [];
   return (await readSaved(text, MAX_COMPLETIONS, context)).items.map((id) => `${splitName(text)[0]}/${id}`);
 }
 
 /** Reads the cluster's copy of an actor. That neither wakes the actor nor needs a process that runs it. */
-async function readActor(name: string, { client, signal }: ConsoleContext): Promise<SavedActor> {
+async function readActor(name: string, { client, signal }: ReplContext): Promise<SavedActor> {
   if (!name.includes("/")) throw invalidArgument('Name an actor as TYPE/ID. "actors TYPE" lists the ids.');
   const { actor } = await client.machine(actors).load({ name }, { signal });
   if (actor === null) throw invalidArgument(`"${name}" has no saved state. "actors TYPE" lists the saved actors.`);
@@ -83,7 +83,7 @@ async function readRows(
   prefix: string,
   after: string | null,
   limit: number,
-  { client, signal }: ConsoleContext,
+  { client, signal }: ReplContext,
 ): Promise<Page<SavedRow>> {
   const items: SavedRow[] = [];
   const read = (start: string) => client.machine(actors).pages({ name, start, maxBytes: MAX_LOADED_BYTES }, { signal });
@@ -108,7 +108,7 @@ function rowTable({ items, more }: Page<SavedRow>, next: CommandWords, title = "
 }
 
 /** Returns the oldest calls that are set aside, of the actors whose names start with `prefix`. */
-async function readSetAside(prefix: string, limit: number, context: ConsoleContext): Promise<Page<SetAsideCall>> {
+async function readSetAside(prefix: string, limit: number, context: ReplContext): Promise<Page<SetAsideCall>> {
   const items: SetAsideCall[] = [];
   for await (const call of context.client.actors.listSetAside({ signal: context.signal })) {
     if (!call.actor.startsWith(prefix)) continue;
@@ -118,7 +118,7 @@ async function readSetAside(prefix: string, limit: number, context: ConsoleConte
   return { items, more: false };
 }
 
-function setAsideTable({ items, more }: Page<SetAsideCall>, context: ConsoleContext): Table {
+function setAsideTable({ items, more }: Page<SetAsideCall>, context: ReplContext): Table {
   const rows = items.map(({ id, actor, method, args, crashes, setAsideAt }) => {
     const button = (label: string, name: string, consequence: string): Button => {
       return { label, question: `${label} ${method} of ${actor}?`, consequence, command: commandOf(name, [id]) };
@@ -271,7 +271,7 @@ const listRows = listingCommand({
   },
 });
 
-const abort: ConsoleCommand = {
+const abort: ReplCommand = {
   name: "abort-actor",
   usage: "abort-actor TYPE/ID",
   help: "abort the methods that an actor runs now",
@@ -289,7 +289,7 @@ const abort: ConsoleCommand = {
   },
 };
 
-const callCommand = (method: "retry" | "remove", done: string, help: string): ConsoleCommand => ({
+const callCommand = (method: "retry" | "remove", done: string, help: string): ReplCommand => ({
   name: `${method}-call`,
   usage: `${method}-call ID`,
   help,
@@ -306,7 +306,7 @@ const callCommand = (method: "retry" | "remove", done: string, help: string): Co
 });
 
 export const ACTOR_LISTINGS: readonly ListingCommand[] = [list, show, listRows];
-export const ACTOR_COMMANDS: readonly ConsoleCommand[] = [
+export const ACTOR_COMMANDS: readonly ReplCommand[] = [
   abort,
   callCommand("retry", "retried", "run a call of an actor that is set aside again"),
   callCommand("remove", "removed", "delete a call that is set aside, without running it"),

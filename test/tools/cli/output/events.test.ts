@@ -1,4 +1,4 @@
-/** Log messages, and `src/guides/reference/log-events.md`, which lists them. `EVENTS=write node test/tools/cli/console/events.test.ts` updates it. */
+/** Log messages, and `src/guides/reference/log-events.md`, which lists them. `EVENTS=write node test/tools/cli/output/events.test.ts` updates it. */
 
 // @deno-in-full
 
@@ -6,11 +6,11 @@ import { readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
-import { describeEvent, type ProcessEvent } from "../../../../src/tools/cli/console/events.ts";
+import { describeEvent, type ProcessEvent } from "../../../../src/tools/cli/output/events.ts";
 import { suite } from "../../../support/suite.ts";
 import { SAMPLE_EVENTS } from "./sample-events.ts";
 
-const test = suite("console: events");
+const test = suite("output: events");
 
 const FILE = path.join(import.meta.dirname, "..", "..", "..", "..", "src/guides/reference/log-events.md");
 
@@ -50,7 +50,7 @@ test("log-events.md lists every event with its level, its fields and its message
   if (process.env["EVENTS"] === "write") writeFileSync(FILE, text);
   assert.ok(
     readFileSync(FILE, "utf8") === text,
-    "out of date: run EVENTS=write node test/tools/cli/console/events.test.ts",
+    "out of date: run EVENTS=write node test/tools/cli/output/events.test.ts",
   );
 });
 

@@ -1,4 +1,4 @@
-/** The commands of the prompt: how they call the client, what they print, and what they return for `--json`. */
+/** The commands of the REPL: how they call the client, what they print, and what they return for `--json`. */
 
 // @deno-in-full
 
@@ -12,9 +12,9 @@ import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { clusterSaltOf } from "../../../../src/storage/identity.ts";
 import { encodeBackupHeader, SnapshotStore, verifyBackup } from "../../../../src/storage/index.ts";
-import { splitLine } from "../../../../src/tools/cli/console/command.ts";
-import { CLIENT_COMMANDS, helpText, runCommand } from "../../../../src/tools/cli/console/commands.ts";
-import { errorText } from "../../../../src/tools/cli/console/text.ts";
+import { errorText } from "../../../../src/tools/cli/output/text.ts";
+import { splitLine } from "../../../../src/tools/cli/repl/command.ts";
+import { CLIENT_COMMANDS, helpText, runCommand } from "../../../../src/tools/cli/repl/commands.ts";
 import { suite } from "../../../support/suite.ts";
 
 const LEADER: LeaderInfo = { term: 3, id: "n1", url: "ws://127.0.0.1:7101" };
@@ -130,7 +130,7 @@ function start(line: string, response?: unknown, stub = new Stub(response)): Run
 const OPTIONS = {};
 const bytes = Uint8Array.of(0xff, 0x00);
 
-const test = suite("console: commands");
+const test = suite("repl: commands");
 
 /** The line, the result of the client, the call of the client, the printed text, and the returned result. */
 const LINES: readonly (readonly [string, unknown, readonly unknown[], string, unknown])[] = [
@@ -534,7 +534,7 @@ test("help lists every command with its usage, under a heading", async () => {
   assert.is(await run.result, undefined);
   const [text = ""] = run.printed;
   for (const { usage, help } of CLIENT_COMMANDS) assert.ok(text.includes(`  ${usage}`) && text.includes(help), usage);
-  assert.match(text, /^Keys\n {2}put .*\n\nQueues\n {2}queues .*\n\nThis prompt\n {2}help /s);
+  assert.match(text, /^Keys\n {2}put .*\n\nQueues\n {2}queues .*\n\nThis REPL\n {2}help /s);
   assert.ok(text.split("\n").every((line) => line.length <= 120));
   assert.is(stripVTControlCharacters(helpText(CLIENT_COMMANDS)), text);
 });

@@ -4,21 +4,21 @@ import type { Change, Client, KeyValueEntry, ReadOptions } from "../../../client
 import type { Comparable } from "../../../features/key-value/transactions.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { hasCode, invalidArgument } from "../../../platform/errors.ts";
+import { colours, parseValue, revisionText, table, valueText } from "../output/text.ts";
 import {
   type Arguments,
-  type ConsoleCommand,
-  type ConsoleContext,
   NODE_OPTION,
   nodeOption,
   parseInteger,
+  type ReplCommand,
+  type ReplContext,
 } from "./command.ts";
 import { toJson } from "./listing.ts";
-import { colours, parseValue, revisionText, table, valueText } from "./text.ts";
 import { txn } from "./transaction.ts";
 
 const READ_OPTIONS = { "--stale": null, "--lease": null, ...NODE_OPTION };
 
-async function readOptions(args: Arguments, context: ConsoleContext): Promise<ReadOptions> {
+async function readOptions(args: Arguments, context: ReplContext): Promise<ReadOptions> {
   const [consistency, other] = (["stale", "lease"] as const).filter((one) => args.options.has(`--${one}`));
   if (other !== undefined) throw invalidArgument("Use either --stale or --lease, not both.");
   const node = await nodeOption(args, context);
@@ -31,7 +31,7 @@ const NO_SUCH_KEY = "(no such key)";
 const expiryText = ({ ttlMs, isLeased }: KeyValueEntry): string =>
   ttlMs === undefined ? (isLeased ? colours.dim(" (with a lease)") : "") : colours.dim(` (expires in ${ttlMs} ms)`);
 
-const put: ConsoleCommand = {
+const put: ReplCommand = {
   name: "put",
   aliases: ["set"],
   usage: "put KEY VALUE [--ttl-ms N]",
@@ -47,7 +47,7 @@ const put: ConsoleCommand = {
   },
 };
 
-const get: ConsoleCommand = {
+const get: ReplCommand = {
   name: "get",
   usage: "get KEY [--stale | --lease] [--node ID]",
   help: "read a key; --stale and --lease are faster, but --stale may return an old value",
@@ -60,7 +60,7 @@ const get: ConsoleCommand = {
   },
 };
 
-const del: ConsoleCommand = {
+const del: ReplCommand = {
   name: "del",
   aliases: ["delete", "rm"],
   usage: "del KEY [--prefix]",
@@ -79,7 +79,7 @@ const del: ConsoleCommand = {
   },
 };
 
-const list: ConsoleCommand = {
+const list: ReplCommand = {
   name: "list",
   aliases: ["ls", "keys", "scan"],
   usage: "list [PREFIX] [LIMIT] [--stale | --lease] [--node ID]",
@@ -102,7 +102,7 @@ const list: ConsoleCommand = {
   },
 };
 
-const watch: ConsoleCommand = {
+const watch: ReplCommand = {
   name: "watch",
   usage: "watch [PREFIX] [--from REVISION]",
   help: "show changes of keys that start with PREFIX, until Ctrl-C",
@@ -130,7 +130,7 @@ const changeText = (change: Change): string => {
   return `${command} ${revisionText(change.revision)}`;
 };
 
-const cas: ConsoleCommand = {
+const cas: ReplCommand = {
   name: "cas",
   usage: "cas KEY (EXPECTED | --revision N) VALUE",
   help: "write a key only if it has this value or revision; revision 0 means that it does not exist",
@@ -158,7 +158,7 @@ async function conflict(client: Client, key: string, signal: AbortSignal): Promi
   return entry === null ? "the key does not exist" : `the key has another value, ${revisionText(entry.revision)}`;
 }
 
-const incr: ConsoleCommand = {
+const incr: ReplCommand = {
   name: "incr",
   aliases: ["increment"],
   usage: "incr KEY [BY]",
@@ -171,7 +171,7 @@ const incr: ConsoleCommand = {
   },
 };
 
-const append: ConsoleCommand = {
+const append: ReplCommand = {
   name: "append",
   usage: "append KEY TEXT",
   help: "add text to the end of a value",
@@ -187,7 +187,7 @@ const MAX_BENCH_PUTS = 10_000_000;
 const BENCH_CALLERS = 100;
 const BENCH_KEYS = 10_000;
 
-const bench: ConsoleCommand = {
+const bench: ReplCommand = {
   name: "bench",
   usage: "bench N",
   help: `write N values under bench/, ${BENCH_CALLERS} at a time, and measure the speed`,
@@ -223,15 +223,4 @@ const bench: ConsoleCommand = {
   },
 };
 
-export const KEY_VALUE_COMMANDS: readonly ConsoleCommand[] = [
-  put,
-  get,
-  del,
-  list,
-  watch,
-  cas,
-  incr,
-  append,
-  txn,
-  bench,
-];
+export const KEY_VALUE_COMMANDS: readonly ReplCommand[] = [put, get, del, list, watch, cas, incr, append, txn, bench];

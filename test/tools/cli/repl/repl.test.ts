@@ -1,4 +1,4 @@
-/** The prompt on a terminal, while log lines appear above it. */
+/** The REPL on a terminal, while log lines appear above it. */
 
 // @deno-in-full
 // @own-process: it sets environment variables.
@@ -10,8 +10,8 @@ import * as assert from "uvu/assert";
 import type { Client } from "../../../../src/client.ts";
 import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
-import type { ConsoleCommand } from "../../../../src/tools/cli/console/command.ts";
-import { type Repl, startRepl } from "../../../../src/tools/cli/console/repl.ts";
+import type { ReplCommand } from "../../../../src/tools/cli/repl/command.ts";
+import { type Repl, startRepl } from "../../../../src/tools/cli/repl/repl.ts";
 import { suite } from "../../../support/suite.ts";
 import { Screen } from "./screen.ts";
 
@@ -19,7 +19,7 @@ const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-"));
 process.env["CONCLAVE_HISTORY"] = path.join(folder, "history");
 process.env["TERM"] = "xterm"; // On a terminal without control sequences, Node does not show what is typed.
 
-const test = suite("console: repl");
+const test = suite("repl: repl");
 test.after(() => rmSync(folder, { recursive: true }));
 
 const COLUMNS = 30;
@@ -29,11 +29,11 @@ const LOG = "09:41:28.980 n4 candidate";
 const LONG = "put key abcdefghijklmnopqrstuvwxyz0123456789abcdefghijklmnopqrstuvwxyz012345678";
 const LONG_ROWS = ["conclave> put key abcdefghijkl", "mnopqrstuvwxyz0123456789abcdef", "ghijklmnopqrstuvwxyz012345678"];
 
-/** Starts a prompt with two more commands: `wait` runs until `endWait` is called, and `say` prints a word. */
+/** Starts a REPL with two more commands: `wait` runs until `endWait` is called, and `say` prints a word. */
 async function start(): Promise<{ screen: Screen; repl: Repl; endWait: () => void }> {
   const screen = new Screen(COLUMNS);
   let endWait = (): void => {};
-  const wait: ConsoleCommand = {
+  const wait: ReplCommand = {
     name: "wait",
     usage: "wait",
     help: "",
@@ -47,7 +47,7 @@ async function start(): Promise<{ screen: Screen; repl: Repl; endWait: () => voi
         signal.addEventListener("abort", endWait);
       }),
   };
-  const say: ConsoleCommand = {
+  const say: ReplCommand = {
     name: "say",
     usage: "say WORD",
     help: "",

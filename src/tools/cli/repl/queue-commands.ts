@@ -5,7 +5,7 @@ import { type JobLimits, namesLimit } from "../../../features/queue/records.ts";
 import type { RateLimit } from "../../../features/rate-limit/machine.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
-import { type ConsoleCommand, type ConsoleContext, parseInteger } from "./command.ts";
+import { parseInteger, type ReplCommand, type ReplContext } from "./command.ts";
 import { completeJob, parseState } from "./job-listings.ts";
 import { timeText } from "./listing.ts";
 import {
@@ -30,17 +30,17 @@ const jobsText = (count: number): string => `${count} ${count === 1 ? "job" : "j
 const stateText = ({ state, undoState }: JobInfo<unknown>): string =>
   undoState === "undone" ? undoState : undoState === "undoing" ? "being undone" : state;
 
-interface JobChange extends Pick<ConsoleCommand, "name" | "aliases" | "help" | "complete"> {
+interface JobChange extends Pick<ReplCommand, "name" | "aliases" | "help" | "complete"> {
   /** The word for the result, such as "removed". */
   readonly done: string;
   /** Says which jobs the command can change. */
   readonly rule: string;
   /** Returns what is still to come after the change, or "". */
   describeRest?(job: JobInfo<unknown>): string;
-  change(queue: string, id: string, context: ConsoleContext): Promise<boolean>;
+  change(queue: string, id: string, context: ReplContext): Promise<boolean>;
 }
 
-const jobCommand = ({ done, rule, describeRest, change, ...command }: JobChange): ConsoleCommand => ({
+const jobCommand = ({ done, rule, describeRest, change, ...command }: JobChange): ReplCommand => ({
   ...command,
   usage: `${command.name} QUEUE ID`,
   words: [2, 2],
@@ -66,7 +66,7 @@ const retryJob = jobCommand({
   change: (queue, id, { client, signal }) => client.queue(queue).retry(id, { signal }),
 });
 
-const retryJobs: ConsoleCommand = {
+const retryJobs: ReplCommand = {
   name: "retry-jobs",
   usage: "retry-jobs QUEUE [--name NAME] [--group ID] [--reason TEXT]",
   help: "retry the failed and blocked jobs of a queue, or those with this name, group or reason",
@@ -133,7 +133,7 @@ function parseMessage(text: string): unknown {
   }
 }
 
-const sendMessage: ConsoleCommand = {
+const sendMessage: ReplCommand = {
   name: "send-message",
   aliases: ["send"],
   usage: "send-message QUEUE ID NAME VALUE [--id MESSAGE-ID]",
@@ -166,7 +166,7 @@ const sendMessage: ConsoleCommand = {
 
 const KEPT_BY_DRAIN = "The next job of a schedule stays, and so do jobs that have started steps, and their children";
 
-const drainQueue: ConsoleCommand = {
+const drainQueue: ReplCommand = {
   name: "drain-queue",
   aliases: ["empty-queue"],
   usage: "drain-queue QUEUE STATE... [--group ID]",
@@ -189,7 +189,7 @@ const drainQueue: ConsoleCommand = {
   },
 };
 
-const removeSchedule: ConsoleCommand = {
+const removeSchedule: ReplCommand = {
   name: "remove-schedule",
   usage: "remove-schedule QUEUE ID",
   help: "delete a schedule; the jobs that it has added stay",
@@ -231,12 +231,7 @@ function parseLimits(options: ReadonlyMap<string, string>): JobLimits {
 
 const hasDefault = (changed: JobLimits): boolean => Object.values(changed).includes(undefined);
 
-async function changeGroupLimits(
-  name: string,
-  group: string,
-  changed: JobLimits,
-  context: ConsoleContext,
-): Promise<void> {
+async function changeGroupLimits(name: string, group: string, changed: JobLimits, context: ReplContext): Promise<void> {
   const { client, signal } = context;
   const setLimits = (limits: JobLimits | null) => client.queue(name).setGroupLimits(group, limits, { signal });
   if (!hasDefault(changed)) return setLimits(changed);
@@ -245,7 +240,7 @@ async function changeGroupLimits(
   await Promise.all([setLimits(null), namesLimit(kept) && setLimits(kept)]);
 }
 
-const limitQueue: ConsoleCommand = {
+const limitQueue: ReplCommand = {
   name: "limit-queue",
   usage: "limit-queue QUEUE [--group ID | --each-group] [--concurrency N] [--rate N/MS]",
   help: 'change a limit; "none" lifts it, and "default" gives a group the default again',
@@ -267,7 +262,7 @@ const limitQueue: ConsoleCommand = {
   },
 };
 
-const pauseCommand = (method: "pause" | "resume", help: string): ConsoleCommand => ({
+const pauseCommand = (method: "pause" | "resume", help: string): ReplCommand => ({
   name: `${method}-queue`,
   usage: `${method}-queue QUEUE [--group ID]${method === "pause" ? " [--for MS]" : ""}`,
   help,
@@ -294,7 +289,7 @@ const pauseCommand = (method: "pause" | "resume", help: string): ConsoleCommand 
   },
 });
 
-export const QUEUE_COMMANDS: readonly ConsoleCommand[] = [
+export const QUEUE_COMMANDS: readonly ReplCommand[] = [
   retryJob,
   retryJobs,
   promoteJob,

@@ -2,18 +2,18 @@
 
 import { ConclaveError } from "../../../platform/errors.ts";
 import { linkAbort } from "../../../platform/runtime/async/abort.ts";
-import { type ConsoleCommand, type ConsoleContext, isQuit, splitLine } from "./command.ts";
+import { errorText, jsonText } from "../output/text.ts";
+import { isQuit, type ReplCommand, type ReplContext, splitLine } from "./command.ts";
 import { runCommand } from "./commands.ts";
-import { errorText, jsonText } from "./text.ts";
 
 /** Writes results to the standard output, and errors to the standard error. */
 export class Pipe {
-  readonly #commands: readonly ConsoleCommand[];
-  readonly #context: ConsoleContext;
+  readonly #commands: readonly ReplCommand[];
+  readonly #context: ReplContext;
   #hasFailed = false;
 
   /** @param isJson prints each result as one line of JSON */
-  constructor(commands: readonly ConsoleCommand[], context: Omit<ConsoleContext, "print">, isJson: boolean) {
+  constructor(commands: readonly ReplCommand[], context: Omit<ReplContext, "print">, isJson: boolean) {
     const write = (text: string): void => void process.stdout.write(`${text}\n`);
     const output = isJson ? { print: () => {}, emit: (result: unknown) => write(jsonText(result)) } : { print: write };
     const watching = new AbortController();
