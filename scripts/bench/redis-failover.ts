@@ -1,6 +1,6 @@
 /** `npm run bench -- redis-failover`: counts the locks and jobs that Conclave and Redis lose when their leader or primary fails. */
 
-import { table } from "../../src/tools/cli/output/text.ts";
+import { table } from "../../src/tools/cli/output/layout.ts";
 import { createCommand, fail, integer } from "../../src/tools/cli/processes/command.ts";
 import { grouped, onProgress, setupText } from "./comparison.ts";
 import { startConclave } from "./redis/conclave.ts";

@@ -1,6 +1,7 @@
 /** The results of a benchmark as tables. */
 
-import { colours, table } from "../../src/tools/cli/output/text.ts";
+import { table } from "../../src/tools/cli/output/layout.ts";
+import { colours } from "../../src/tools/cli/output/text.ts";
 import type { Results, Skipped, ThroughputResult } from "./results.ts";
 
 const grouped = (value: number): string => value.toLocaleString("en-US");

@@ -18,6 +18,8 @@ export interface Table {
   /** The headings of the columns. Empty if each row is a name and its value. */
   readonly columns: readonly string[];
   readonly rows: readonly Row[];
+  /** The columns that the REPL leaves out in a narrow terminal, the least important first, unless they have a bad cell. */
+  readonly minorColumns?: readonly string[];
   /** Buttons that act on the object that the whole table describes. */
   readonly buttons?: readonly Button[];
   /** A remark that the table is empty, or that there are more rows. */

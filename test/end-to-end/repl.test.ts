@@ -58,7 +58,7 @@ slowTest(
     terminal.type("sta\t");
     await terminal.see(/status /);
     terminal.type("\r");
-    await terminal.see(/node +version +role +term +last index/);
+    await terminal.see(/node +role +term +last index/);
     terminal.type("get a\r");
     await terminal.see(lineWith("1"));
     terminal.type("unknown\r");

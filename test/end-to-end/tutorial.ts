@@ -82,7 +82,7 @@ async function seeLogs(terminal: Terminal, shown: readonly string[], indexes: Ma
   for (let polls = 1; ; polls++) {
     terminal.type("logs\r");
     const [text] = await terminal.see(/index +n1 [^\p{Cc}]*(?:\r?\n[^\p{Cc}]+)+(?=\r?\n\p{Cc})/u);
-    const found = findRows(shown, withoutRepetitions(text).split(/\r?\n/), indexes);
+    const found = findRows(parseRows(shown), withoutRepetitions(parseRows(text.split(/\r?\n/))), indexes);
     for (const [shownIndex, index] of found ?? []) indexes.set(shownIndex, index);
     if (found !== null) return;
     if (polls === MAX_LOGS_POLLS) throw new Error(`"logs" does not print\n${shown.join("\n")}\nbut\n${text}`);
@@ -90,36 +90,60 @@ async function seeLogs(terminal: Terminal, shown: readonly string[], indexes: Ma
   }
 }
 
-/** On a busy host, the REPL repeats its `put` to the isolated leader. Only the first of these entries is kept. */
-function withoutRepetitions(table: string): string {
-  let count = 0;
-  return table.replace(/t\d+ put \w+ \w+ \(\?\)/g, (cell) => (count++ === 0 ? cell : "-"));
+/** A row of `logs` without its numbers, because terms differ in each run. */
+interface Row {
+  readonly index: string;
+  /** The cells of the nodes. */
+  readonly nodes: readonly string[];
+  /** One for each term, the oldest first. */
+  readonly entries: readonly string[];
 }
 
-/** Returns the cells of a row without numbers, and sorted, because any node may be the leader. */
-function parseRow(line: string): { readonly index: string; readonly cells: string } {
-  const [index = "", ...cells] = line.trim().split(/ {2,}/);
-  return {
-    index,
-    cells: cells
-      .map((cell) => cell.replace(/\d+/g, "#"))
-      .sort()
-      .join(),
-  };
+/** The header counts as a row, whose cells are the roles. */
+function parseRows(lines: readonly string[]): Row[] {
+  const cellsOf = (line: string): string[] => line.replace(/\d+/g, "#").trim().split(/ {2,}/);
+  return lines
+    .join("\n")
+    .split(/\n(?! )/)
+    .map((text) => {
+      const [first = "", ...others] = text.split("\n");
+      const [index = ""] = first.split(" ");
+      const [cells, below] = [cellsOf(first), others.flatMap(cellsOf)];
+      if (index === "index") return { index, nodes: below, entries: [] };
+      return { index, nodes: cells.slice(1, -1), entries: [...cells.slice(-1), ...below] };
+    });
 }
+
+const NOT_COMMITTED = "t# (?)";
+
+/** On a busy host, the REPL repeats its `put` to the isolated leader. Only the first of these entries is kept. */
+function withoutRepetitions(rows: readonly Row[]): Row[] {
+  const [, ...repeated] = rows.filter(({ nodes, entries }) => nodes.includes(NOT_COMMITTED) && entries.length > 1);
+  return rows.map((row) => {
+    if (!repeated.includes(row)) return row;
+    const nodes = row.nodes.map((cell) => (cell === NOT_COMMITTED ? "-" : cell));
+    return { ...row, nodes, entries: row.entries.slice(1) };
+  });
+}
+
+/** Sorts the cells, because any node may be the leader. */
+const keyOf = ({ nodes, entries }: Row): string => [...nodes.toSorted(), ...entries].join();
 
 /**
  * Finds the rows that the tutorial shows among the printed rows, in the same order. Returns null if one is missing.
  *
  * @param indexes maps each index of the tutorial to that of this run, so that it is the same entry in all tables
  */
-function findRows(shown: readonly string[], printed: readonly string[], indexes: ReadonlyMap<string, string>) {
+function findRows(shown: readonly Row[], printed: readonly Row[], indexes: ReadonlyMap<string, string>) {
   const found = new Map<string, string>();
-  let rows = printed.map(parseRow);
+  let rows = printed;
   // A leader writes a tick only if it needs one.
-  const required = shown.filter((line) => !line.includes("tick"));
-  for (const { index, cells } of required.map(parseRow).reverse()) {
-    const at = rows.findLastIndex((row) => row.cells === cells && (indexes.get(index) ?? row.index) === row.index);
+  const required = shown.filter(({ entries }) => entries.join() !== "t# tick");
+  for (const wanted of required.reverse()) {
+    const { index } = wanted;
+    const at = rows.findLastIndex(
+      (row) => keyOf(row) === keyOf(wanted) && (indexes.get(index) ?? row.index) === row.index,
+    );
     if (at < 0) return null;
     found.set(index, rows[at]?.index ?? "");
     rows = rows.slice(0, at);

@@ -6,25 +6,29 @@ import type { Command } from "commander";
 import type { Client } from "../../client.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+import { widthOfStream, wrapError } from "./output/layout.ts";
 import { leaderText } from "./output/text.ts";
-import { exitCodeOf, onStop } from "./processes/command.ts";
+import { exitCodeOf, failWrapped, onStop } from "./processes/command.ts";
 import { connectByOptions, withClusterOptions } from "./processes/connect.ts";
-import { CLIENT_COMMANDS, helpText } from "./repl/commands.ts";
+import { CLIENT_COMMANDS, findHelp } from "./repl/commands.ts";
+import { overviewText } from "./repl/help.ts";
 import { readLines } from "./repl/input.ts";
 import { Pipe } from "./repl/pipe.ts";
 import { startRepl } from "./repl/repl.ts";
 
 export const define = (command: Command) =>
   withClusterOptions(command)
-    .description("Without a command: a REPL on a terminal, or one command per line from a pipe.")
-    .argument("[command...]", "one of the commands below, with its arguments and options")
+    .description("Without a command: the REPL on a terminal, or one command per line from a pipe.")
+    .argument("[command...]")
     .option("--json", "print results as JSON", false)
     .passThroughOptions()
-    .addHelpText("after", `\nCommands:\n${helpText(CLIENT_COMMANDS)}`);
+    .addHelpText("after", () => `\n${overviewText(CLIENT_COMMANDS, { width: widthOfStream(process.stdout) })}`);
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
   const [words] = command.processedArgs;
+  const help = findHelp(CLIENT_COMMANDS, words, { width: widthOfStream(process.stdout) });
+  if (help !== null) return void process.stdout.write(`${help}\n`); // The help needs no cluster.
 
   const stopping = new AbortController();
   let exitCode = 0;
@@ -32,7 +36,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
     exitCode = exitCodeOf(reason);
     stopping.abort();
   });
-  const { client, config } = await connectByOptions(values);
+  const { client, config } = await connectByOptions(values).catch((error) => failWrapped(error, wrapError));
   const nodes = config?.nodes.map(({ id }) => id) ?? [];
   const context = { client, clock: standardClock, disk: realEnvironment.disk, nodes };
   if (words.length === 0 && process.stdin.isTTY === true) {
@@ -49,7 +53,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
 type ReplContext = Parameters<typeof startRepl>[0]["context"];
 
 async function runRepl(client: Client, context: ReplContext, stopping: AbortSignal): Promise<void> {
-  const repl = startRepl({ context, processes: context.nodes });
+  const repl = startRepl({ context, commands: CLIENT_COMMANDS, processes: context.nodes });
   const stopListening = client.on("leader", (leader) => repl.print(leaderText(leader)));
   stopping.addEventListener("abort", () => repl.close());
   await repl.closed;

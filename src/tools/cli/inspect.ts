@@ -19,7 +19,8 @@ import {
   verifyBackup,
 } from "../../storage/index.ts";
 import { CLUSTER_VERSIONS } from "../../transport/link/hello.ts";
-import { colours, describeMissingPayloads, errorText, table } from "./output/text.ts";
+import { table } from "./output/layout.ts";
+import { colours, describeMissingPayloads, errorText } from "./output/text.ts";
 
 export const define = (command: Command) =>
   command

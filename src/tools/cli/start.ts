@@ -4,12 +4,14 @@ import * as path from "node:path";
 import type { Command } from "commander";
 import { type Config, readConfig } from "../../platform/config/index.ts";
 import { DemoLog } from "./demo/events.ts";
+import { Remedies } from "./demo/remedies.ts";
 import type { Session } from "./demo/session.ts";
+import { widthOfStream, wrap, wrapError } from "./output/layout.ts";
 import { type LogEntry, logEntry } from "./output/log.ts";
 import { DEMO_CONFIG, precompileNode, prepareDataDirs, writeDemoConfig } from "./prepare.ts";
 import { TYPED_CLIENT } from "./processes/child.ts";
 import { CONFIG_FILE, CONFIG_OPTION, DATA_DIR_OPTION, directoryName } from "./processes/cluster.ts";
-import { fail, onStop } from "./processes/command.ts";
+import { fail, failWrapped, onStop } from "./processes/command.ts";
 import { useCompileCache } from "./processes/compile-cache.ts";
 import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION } from "./processes/server.ts";
 import { Supervisor } from "./processes/supervisor.ts";
@@ -33,18 +35,21 @@ export const define = (command: Command) =>
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
   let session: Session | null = null;
-  const show = (text: string): void => {
+  const write = (text: string): void => {
     if (session?.repl) session.repl.print(text);
     else process.stdout.write(`${text}\n`);
   };
+  const show = (text: string): void => write(wrap(text, widthOfStream(process.stdout)));
   const stopping = new AbortController();
   const { signal } = stopping;
   const log = new DemoLog(values);
   const onLog = (entry: LogEntry): void => {
-    const line = log.format(entry, signal.aborted);
-    if (line !== null) show(line);
+    const line = log.format(remedies.explainEntry(entry), signal.aborted, widthOfStream(process.stdout));
+    if (line !== null) write(line);
   };
   const supervisor = new Supervisor(onLog);
+  const remedies = new Remedies(clientCommand(values.config), () => supervisor.nodes);
+  const failToStart = (error: unknown): never => failWrapped(remedies.explain(error), wrapError);
 
   const stop = async (): Promise<void> => {
     if (signal.aborted) return;
@@ -62,9 +67,9 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
     const { nodes } = DEMO_CONFIG;
     process.stderr.write(`Created ${configFile} for a cluster of ${nodes.length} nodes on this computer.\n`);
   }
-  const config = await readConfig(configFile);
+  const config = await readConfig(configFile).catch(failToStart);
   const dataDirs = config.nodes.map(({ id }) => path.join(values.dataDir, id));
-  await prepareDataDirs(dataDirs, { clear: values.fresh });
+  await prepareDataDirs(dataDirs, { clear: values.fresh }).catch(failToStart);
   useCompileCache();
   const precompiled = precompileNode();
   if (precompiled !== null) await Promise.all([precompiled, loadSession()]);
@@ -78,7 +83,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
     if (signal.aborted) return; // `stop` ends the process.
     if (supervisor.wasInterrupted) return stop();
     await supervisor.stop();
-    fail(error);
+    failToStart(error);
   }
   if (signal.aborted) return;
 
@@ -89,18 +94,20 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   if (isJson && lines === null) return;
   // Loads the client only now, while the nodes wait for their election timeouts and leave the processors idle.
   const { openSession } = await loadSession();
-  session = await openSession({ config, supervisor, dataDir: values.dataDir, signal });
+  session = await openSession({ config, supervisor, remedies, dataDir: values.dataDir, signal });
   const pageUrl = isJson ? null : await session.servePage();
   if (input !== "none") await session.waitForLeader(input);
   if (signal.aborted) return;
   if (pageUrl !== null) show(`\nWatch the cluster in the browser: ${pageUrl}`);
   if (input === "repl") {
-    show('The cluster is running. Type "help" for a list of commands, or try: put greeting hello\n');
+    show('The cluster is running. Type "help", or try: put greeting hello\n');
     await session.runRepl();
     return stop();
   }
   if (lines !== null && (await session.runPipe(lines, isJson))) return stop();
-  if (!isJson && !signal.aborted) show(describeClient(values.config));
+  if (isJson || signal.aborted) return;
+  const connect = `To connect a client, run this in another terminal: ${remedies.clientCommand}`;
+  show(`The cluster runs until you press Ctrl-C. ${connect}`);
 }
 
 /** Returns where commands come from. A terminal whose output is redirected gives none, because it shows no REPL. */
@@ -109,10 +116,10 @@ function findInput(): "repl" | "pipe" | "none" {
   return process.stdout.isTTY === true ? "repl" : "none";
 }
 
-function describeClient(configFile: string | undefined): string {
+/** Returns the shell command that connects a client to the demo. */
+function clientCommand(configFile: string | undefined): string {
   const quoted = configFile !== undefined && /\s/.test(configFile) ? `"${configFile}"` : configFile;
-  const client = quoted === undefined ? TYPED_CLIENT : `${TYPED_CLIENT} --config ${quoted}`;
-  return `The cluster runs until you press Ctrl-C. To connect a client, run this in another terminal: ${client}`;
+  return quoted === undefined ? TYPED_CLIENT : `${TYPED_CLIENT} --config ${quoted}`;
 }
 
 /** Starts all nodes, and the directories that are not part of a node's process. @throws ConclaveError */

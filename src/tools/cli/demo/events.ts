@@ -1,6 +1,7 @@
 /** Chooses the events that `conclave start` shows: by default the elections and the failures, but no routine. */
 
 import type { ProcessEvent } from "../output/events.ts";
+import { UNLIMITED, wrapAfter } from "../output/layout.ts";
 import { formatLog, type LogEntry, type LogOptions } from "../output/log.ts";
 
 /** Every node reports these at each start. `--log-level debug` shows them. */
@@ -31,22 +32,31 @@ export class DemoLog {
   /** The nodes whose loss of the majority the demo has shown. Only for those is it news that they have regained it. */
   readonly #nodesWithoutMajority = new Set<string>();
 
+  /** The term of each node's most recent pre-vote. While a majority is paused, a node repeats it twice a second. */
+  readonly #preVotes = new Map<string, number>();
+
   constructor(options: LogOptions) {
     this.#options = options;
   }
 
-  /** Returns the log line of an event, or null if the demo does not show the event. */
-  format(entry: LogEntry, isStopping: boolean): string | null {
+  /** Returns the log line of an event, wrapped at `width`, or null if the demo does not show the event. */
+  format(entry: LogEntry, isStopping: boolean, width = UNLIMITED): string | null {
+    const write = (given: LogOptions) => formatLog(given, entry, (start, text) => wrapAfter(start, text, width));
     const options = this.#options;
     const { event, process } = entry;
     if (isStopping && EXPECTED_AT_STOP.includes(event.type)) return null;
     const isDefault = options.logFormat === "pretty" && options.logLevel === "info";
-    if (!isDefault || process === "cluster") return formatLog(options, entry);
-    if (isStopping) return formatLog({ ...options, logLevel: "error" }, entry);
+    if (!isDefault || process === "cluster") return write(options);
+    if (isStopping) return write({ ...options, logLevel: "error" });
     if (isNoise(event)) return null;
+    if (event.type === "following" || event.type === "quorum-regained") this.#preVotes.delete(process);
+    if (event.type === "pre-vote-started") {
+      if (this.#preVotes.get(process) === event.term) return null;
+      this.#preVotes.set(process, event.term);
+    }
     if (event.type === "quorum-lost") this.#nodesWithoutMajority.add(process);
     if (event.type === "quorum-regained" && !this.#nodesWithoutMajority.delete(process)) return null;
     // Shows `leader-announced` although its level is debug, because it is the final step of an election.
-    return formatLog(event.type === "leader-announced" ? { ...options, logLevel: "debug" } : options, entry);
+    return write(event.type === "leader-announced" ? { ...options, logLevel: "debug" } : options);
   }
 }

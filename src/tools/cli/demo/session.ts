@@ -12,7 +12,8 @@ import type { ReplCommand } from "../repl/command.ts";
 import { CLIENT_COMMANDS } from "../repl/commands.ts";
 import { Pipe } from "../repl/pipe.ts";
 import { type Repl, startRepl } from "../repl/repl.ts";
-import { failureCommands, logsCommand } from "./commands.ts";
+import { demoCommands } from "./commands.ts";
+import type { Remedies } from "./remedies.ts";
 
 /** The longest wait for the first leader. After it, the commands themselves report why there is none. */
 const LEADER_TIMEOUT_MS = { repl: 5_000, pipe: 60_000 };
@@ -20,6 +21,7 @@ const LEADER_TIMEOUT_MS = { repl: 5_000, pipe: 60_000 };
 interface SessionOptions {
   readonly config: Config;
   readonly supervisor: Supervisor;
+  readonly remedies: Remedies;
   /** The folder that contains the data directories of the nodes. */
   readonly dataDir: string;
   /** Aborted when the cluster stops. */
@@ -32,7 +34,7 @@ export const openSession = async (options: SessionOptions): Promise<Session> =>
 export class Session {
   readonly #client: Client;
   readonly #options: SessionOptions;
-  readonly #demoCommands: readonly ReplCommand[];
+  readonly #commands: readonly ReplCommand[];
   #page: LocalServer | null = null;
   #repl: Repl | null = null;
   #pipe: Pipe | null = null;
@@ -40,7 +42,11 @@ export class Session {
   constructor(client: Client, options: SessionOptions) {
     this.#client = client;
     this.#options = options;
-    this.#demoCommands = [...failureCommands(options.supervisor), logsCommand(options.dataDir)];
+    const { supervisor, remedies, dataDir } = options;
+    this.#commands = [...CLIENT_COMMANDS, ...demoCommands(supervisor, dataDir)].map((command) => ({
+      ...command,
+      run: (args, context) => command.run(args, context).catch((error) => Promise.reject(remedies.explain(error))),
+    }));
   }
 
   /** Null unless the REPL is open. */
@@ -55,8 +61,14 @@ export class Session {
 
   /** Returns the URL of the live page. */
   async servePage(): Promise<string> {
-    const { config, supervisor } = this.#options;
-    this.#page = await serveLivePage({ client: this.#client, urls: config.nodes.map(({ url }) => url), supervisor });
+    const { config, supervisor, remedies } = this.#options;
+    const urls = config.nodes.map(({ url }) => url);
+    this.#page = await serveLivePage({
+      client: this.#client,
+      urls,
+      supervisor,
+      explain: (error) => remedies.explain(error),
+    });
     return this.#page.url;
   }
 
@@ -68,7 +80,7 @@ export class Session {
   /** Resolves when the user leaves the REPL. */
   async runRepl(): Promise<void> {
     const processes = [...this.#options.supervisor.names, "leader"];
-    this.#repl = startRepl({ context: this.#context, extraCommands: this.#demoCommands, processes });
+    this.#repl = startRepl({ context: this.#context, commands: this.#commands, processes });
     await this.#repl.closed;
     this.#repl = null;
   }
@@ -76,7 +88,7 @@ export class Session {
   /** Runs one command per line. Returns whether it has stopped at `quit`. */
   runPipe(lines: AsyncIterable<string>, isJson: boolean): Promise<boolean> {
     const context = { ...this.#context, signal: this.#options.signal };
-    this.#pipe = new Pipe([...CLIENT_COMMANDS, ...this.#demoCommands], context, isJson);
+    this.#pipe = new Pipe(this.#commands, context, isJson);
     // An input that can't be read, as under `nohup`, counts as ended.
     return this.#pipe.runLines(lines).catch(() => false);
   }
@@ -88,8 +100,13 @@ export class Session {
   }
 
   get #context() {
-    const { config, supervisor } = this.#options;
-    const isPaused = (name: string): boolean => supervisor.isPaused(name);
-    return { client: this.#client, clock: standardClock, disk, nodes: config.nodes.map(({ id }) => id), isPaused };
+    const { config, remedies } = this.#options;
+    return {
+      client: this.#client,
+      clock: standardClock,
+      disk,
+      nodes: config.nodes.map(({ id }) => id),
+      demo: remedies,
+    };
   }
 }

@@ -27,13 +27,21 @@ export const logEntry = (process: string, event: ProcessEvent): LogEntry => ({
   event,
 });
 
-/** A log line, or null if the event's level is too low. */
-export function formatLog({ logFormat, logLevel }: LogOptions, { time, process, event }: LogEntry): string | null {
+/**
+ * A log line, or null if the event's level is too low.
+ *
+ * @param join joins the time and the process with the message, in a line for people
+ */
+export function formatLog(
+  { logFormat, logLevel }: LogOptions,
+  { time, process, event }: LogEntry,
+  join = (start: string, text: string) => start + text,
+): string | null {
   const message = describeEvent(event);
   const { level } = message;
   if (LOG_LEVELS.indexOf(level) < LOG_LEVELS.indexOf(logLevel)) return null;
   if (logFormat === "json") return JSON.stringify({ time, level, process, ...event });
-  return logLine(localTime(new Date(time)), process, messageText(message));
+  return join(logLine(localTime(new Date(time)), process, ""), messageText(message));
 }
 
 const NAME_WIDTH = 9;

@@ -1,7 +1,7 @@
-/** Terminal output: colours, escaping, tables, and how values, sizes and errors are shown. */
+/** Terminal output: colours, escaping, and how values, sizes and errors are shown. */
 
 import * as path from "node:path";
-import { inspect, stripVTControlCharacters } from "node:util";
+import { inspect } from "node:util";
 import { Chalk, type ChalkInstance, default as chalk, chalkStderr } from "chalk";
 import type { LeaderInfo } from "../../../client.ts";
 import { escapeControls, onOneLine } from "../../../platform/codec/escape.ts";
@@ -30,29 +30,6 @@ export function colourOf(name: string): (text: string) => string {
 export const jsonText = (value: unknown): string =>
   JSON.stringify(value).replace(/\p{Cc}/gu, (char) => `\\u00${char.charCodeAt(0).toString(16)}`);
 
-/** A cell that is longer than this does not widen its column. It only pushes the rest of its own row to the right. */
-const MAX_COLUMN_WIDTH = 100;
-
-/** Aligns columns. The first row is the header, unless it is empty. Cells can have colours. */
-export function table(rows: readonly (readonly string[])[]): string {
-  const widths: number[] = [];
-  for (const row of rows) {
-    for (const [i, width] of row.map(widthOf).entries()) {
-      if (width <= MAX_COLUMN_WIDTH) widths[i] = Math.max(widths[i] ?? 0, width);
-    }
-  }
-  const lines = rows.map((row) =>
-    row
-      .map((cell, i) => cell + " ".repeat(Math.max(0, (widths[i] ?? 0) - widthOf(cell))))
-      .join("  ")
-      .trimEnd(),
-  );
-  const [header = "", ...body] = lines;
-  return [...(header === "" ? [] : [colours.dim(header)]), ...body].join("\n");
-}
-
-const widthOf = (text: string): number => stripVTControlCharacters(text).length;
-
 /** Describes the damaged payloads that a backup or a snapshot lacks. */
 export const describeMissingPayloads = (count: number): string =>
   `It lacks ${count} damaged ${count === 1 ? "payload" : "payloads"} of jobs. A job fails if no node has its data.`;
@@ -76,7 +53,7 @@ export function parseValue(word: string): unknown {
   const value = parseJson(word);
   if (value === undefined && /^(\{.*\}|\[.*\])$/s.test(word)) {
     throw invalidArgument(
-      `The value is not valid JSON. Put JSON in single quotes, as in '{"name":"ann"}' or '"[text]"'.`,
+      `The value is not valid JSON. Put its keys in double quotes, and all of it in single quotes, as in '{"name":"ann"}' or '"[text]"'.`,
     );
   }
   return value === undefined || (typeof value === "number" && `${value}` !== word) ? word : value;

@@ -15,7 +15,8 @@ export const COMMAND_LINE = fileOf(isBuilt ? "../cli/main.js" : "../../../../scr
 
 /** The text that users type before the name of a command. */
 export const TYPED_COMMAND = isBuilt ? "npx --no-install conclave" : "node scripts/conclave.ts";
-export const TYPED_CLIENT = isBuilt ? `${TYPED_COMMAND} client` : "node scripts/client.ts";
+const TYPED_RUNTIME = "Deno" in globalThis ? "deno run -A" : "Bun" in globalThis ? "bun" : "node";
+export const TYPED_CLIENT = isBuilt ? `${TYPED_COMMAND} client` : `${TYPED_RUNTIME} scripts/client.ts`;
 
 /**
  * The environment variable that marks a child process. Such a process leaves Ctrl-C to its parent, and stops when its

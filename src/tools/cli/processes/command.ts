@@ -59,8 +59,13 @@ process.stderr.on("error", () => {});
 
 /** Ends the process with exit code 1 and one line on standard error. Only an unexpected error shows its stack. */
 export function fail(error: unknown): never {
+  failWrapped(error, (line) => line);
+}
+
+/** Like `fail`, but wraps the line. The caller passes the function, so that a node does not load its libraries. */
+export function failWrapped(error: unknown, wrap: (line: string) => string): never {
   const isExpected = error instanceof ConclaveError || !(error instanceof Error) || "syscall" in error;
-  process.stderr.write(`${isExpected ? errorText(error) : `${errorText(error)}\n${error.stack}`}\n`);
+  process.stderr.write(`${isExpected ? wrap(errorText(error)) : `${errorText(error)}\n${error.stack}`}\n`);
   process.exit(1);
 }
 

@@ -64,10 +64,6 @@ export class Supervisor {
     return this.#processes.get(name)?.child?.pid ?? null;
   }
 
-  isPaused(name: string): boolean {
-    return this.#processes.get(name)?.isPaused === true;
-  }
-
   /**
    * Starts a command in a child process. Resolves when the process listens.
    * @param name the name of the process in its log

@@ -134,7 +134,13 @@ function setAsideTable({ items, more }: Page<SetAsideCall>, context: ReplContext
   });
   const title = "Calls that are set aside, because they have ended their processes";
   const note = more ? "There are more." : undefined;
-  return { title, columns: ["id", "actor", "call", "crashes", "since"], rows, note };
+  return {
+    title,
+    columns: ["id", "actor", "call", "crashes", "since"],
+    minorColumns: ["since", "crashes"],
+    rows,
+    note,
+  };
 }
 
 function processTable(processes: readonly ActorProcess[], executors: readonly ExecutorRequest[]): Table {
@@ -145,7 +151,7 @@ function processTable(processes: readonly ActorProcess[], executors: readonly Ex
     return row([processText(one), one.zone ?? NOTHING, textOf(versions, MAX_TEXT_LENGTH), awake]);
   });
   const note = rows.length === 0 ? "No process runs actors." : undefined;
-  return { title: "Processes", columns: ["process", "zone", "types", "in memory"], rows, note };
+  return { title: "Processes", columns: ["process", "zone", "types", "in memory"], minorColumns: ["zone"], rows, note };
 }
 
 function busiestTable(processes: readonly ActorProcess[], prefix: string, limit: number): Table {
@@ -166,13 +172,18 @@ function busiestTable(processes: readonly ActorProcess[], prefix: string, limit:
     return row([shown, process, textOf(running ?? NOTHING), waiting, calls, error], running === null ? [] : [abort]);
   });
   const columns = ["actor", "process", "runs", "waiting", "calls", "last error"];
-  return { title: "Busiest actors in memory", columns, rows, note: rows.length === 0 ? "None." : undefined };
+  const note = rows.length === 0 ? "None." : undefined;
+  return { title: "Busiest actors in memory", columns, minorColumns: ["process", "last error", "calls"], rows, note };
 }
 
 const list = listingCommand({
   name: "actors",
-  usage: "actors [TYPE[/PREFIX]] [--limit N]",
-  help: "show actors: types, processes, work, calls that are set aside; with TYPE also saved ids",
+  topic: "actors",
+  usage: "actors [TYPE[/PREFIX]]",
+  help: "show the types, processes and busiest actors",
+  details:
+    "It also shows the calls that are set aside, because they have crashed their processes. With TYPE, it lists the ids of the saved actors.",
+  example: "actors cart",
   words: [0, 1],
   options: LIMIT_OPTION,
   complete: async (words, context) => (words.length > 1 ? [] : (await readTypes(context)).map(({ type }) => type)),
@@ -222,8 +233,11 @@ const list = listingCommand({
 
 const show = listingCommand({
   name: "actor",
+  topic: "actors",
   usage: "actor TYPE/ID",
-  help: "show the state that an actor has saved, its scheduled calls, and its first rows",
+  help: "show the state that an actor has saved",
+  details: "It also shows the actor's scheduled calls, and its first rows.",
+  example: "actor cart/ann",
   words: [1, 1],
   complete: completeSaved,
   read: async ({ words: [name = ""] }, context) => {
@@ -255,8 +269,10 @@ const show = listingCommand({
 
 const listRows = listingCommand({
   name: "rows",
-  usage: "rows TYPE/ID [PREFIX] [--limit N] [--after KEY]",
+  topic: "actors",
+  usage: "rows TYPE/ID [PREFIX]",
   help: "show the rows that an actor has saved",
+  example: "rows cart/ann --limit 10",
   words: [1, 2],
   options: PAGE_OPTIONS,
   complete: completeSaved,
@@ -273,8 +289,10 @@ const listRows = listingCommand({
 
 const abort: ReplCommand = {
   name: "abort-actor",
+  topic: "actors",
   usage: "abort-actor TYPE/ID",
   help: "abort the methods that an actor runs now",
+  example: "abort-actor cart/ann",
   words: [1, 1],
   complete: async (words, { client, signal }) => {
     const awake = words.length > 1 ? [] : (await client.actors.status({ signal })).flatMap(({ busiest }) => busiest);
@@ -291,8 +309,11 @@ const abort: ReplCommand = {
 
 const callCommand = (method: "retry" | "remove", done: string, help: string): ReplCommand => ({
   name: `${method}-call`,
+  topic: "actors",
   usage: `${method}-call ID`,
   help,
+  details: '"actors" lists these calls with their ids.',
+  example: `${method}-call 12`,
   words: [1, 1],
   complete: async (words, context) =>
     words.length > 1 ? [] : (await readSetAside("", MAX_COMPLETIONS, context)).items.map(({ id }) => id),
@@ -308,6 +329,6 @@ const callCommand = (method: "retry" | "remove", done: string, help: string): Re
 export const ACTOR_LISTINGS: readonly ListingCommand[] = [list, show, listRows];
 export const ACTOR_COMMANDS: readonly ReplCommand[] = [
   abort,
-  callCommand("retry", "retried", "run a call of an actor that is set aside again"),
-  callCommand("remove", "removed", "delete a call that is set aside, without running it"),
+  callCommand("retry", "retried", "run a call that is set aside again"),
+  callCommand("remove", "removed", "delete a call that is set aside"),
 ];

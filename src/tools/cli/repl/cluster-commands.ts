@@ -1,6 +1,5 @@
 /** Commands about the cluster: its leader, its members, and backups. */
 
-import { once } from "node:events";
 import type { BackupProgress } from "../../../backup.ts";
 import type { MembershipChange, MemberView, NodeReport, SharedNodeStatus } from "../../../client.ts";
 import { describeHold } from "../../../features/queue/capacity.ts";
@@ -11,7 +10,8 @@ import { limitProgress } from "../../../platform/runtime/async/progress.ts";
 import { hasSecretPrefix, idOfSecret } from "../../../platform/security/secret.ts";
 import { byteSize } from "../../../platform/units.ts";
 import type { QuotaUse } from "../../../transport/protocol/recording.ts";
-import { colourOf, colours, describeMissingPayloads, leaderText, table } from "../output/text.ts";
+import { type TextTable, UNLIMITED } from "../output/layout.ts";
+import { colourOf, colours, describeMissingPayloads, leaderText } from "../output/text.ts";
 import {
   type Arguments,
   NODE_OPTION,
@@ -19,8 +19,10 @@ import {
   parseInteger,
   type ReplCommand,
   type ReplContext,
+  untilCtrlC,
+  waitForAbort,
 } from "./command.ts";
-import { timeText } from "./listing.ts";
+import { FULL_OPTION, isFull, printTables, type Section, timeText } from "./listing.ts";
 
 /**
  * Loaded on demand, because backups need the storage and all state machines, which would double the time that each
@@ -30,13 +32,15 @@ const loadBackups = () => import("../../../backup.ts");
 
 const leader: ReplCommand = {
   name: "leader",
-  usage: "leader [--watch]",
-  help: "show the leader; with --watch every new one, until Ctrl-C",
+  topic: "cluster",
+  usage: "leader",
+  help: "show the leader",
+  example: "leader --watch",
   words: [0, 0],
-  options: { "--watch": null },
+  options: { "--watch": { help: "also print each new leader, until Ctrl-C" } },
   run: async ({ options }, context) => {
     const { client, signal, print } = context;
-    if (options.has("--watch")) return watchLeader(context);
+    if (options.has("--watch")) return untilCtrlC(context, (stopped) => watchLeader(context, stopped));
     // Only a leader responds to this call. Right after a crash, the client would otherwise still name the old leader.
     await client.cluster.members({ signal });
     print(leaderText(client.leader));
@@ -44,12 +48,12 @@ const leader: ReplCommand = {
   },
 };
 
-async function watchLeader({ client, signal, watchSignal = signal, print, emit }: ReplContext): Promise<undefined> {
+async function watchLeader({ client, print, emit }: ReplContext, signal: AbortSignal): Promise<void> {
   const stopListening = client.on("leader", (found) => {
     print(leaderText(found));
     emit?.(found);
   });
-  if (!watchSignal.aborted) await once(watchSignal, "abort");
+  await waitForAbort(signal);
   stopListening();
 }
 
@@ -58,38 +62,27 @@ const MAX_QUEUES = 20;
 
 const status: ReplCommand = {
   name: "status",
+  topic: "cluster",
   usage: "status",
-  help: "show the state of every node",
+  help: "show each node's role, term and log",
+  details:
+    '"last index" is the newest entry of the log. "committed" is the newest entry that a majority has stored, and "applied" is the newest entry that the node has run.',
+  example: "status --full",
   words: [0, 0],
-  run: async (_args, context) => {
-    const { client, signal, print, isPaused = () => false } = context;
+  options: FULL_OPTION,
+  run: async (args, context) => {
+    const { client, signal, print } = context;
     const reports = await client.cluster.status();
-    const rows = reports.map((report) => statusRow(report, isPaused(report.id ?? "")));
-    print(
-      table([
-        [
-          "node",
-          "version",
-          "role",
-          "term",
-          "last index",
-          "committed",
-          "applied",
-          "memory quota",
-          "disk quota",
-          "loop delay",
-          "connections",
-        ],
-        ...rows,
-      ]),
-    );
-    const failed = reports.flatMap((report) => ("error" in report && !isPaused(report.id ?? "") ? [report] : []));
-    // If no node has responded, this call throws an error with the reason for each node. That error distinguishes a
-    // wrong secret from nodes that are down.
-    if (failed.length === reports.length) await client.cluster.members({ signal, timeoutMs: DIAGNOSIS_TIMEOUT_MS });
-    for (const { id, url, error } of failed) print(colours.red(onOneLine(`${id ?? url}: ${error.message}`)));
     const [sharedNode] = reports.flatMap((report) => ("error" in report ? [] : (report.sharedNode ?? [])));
-    print(sharedNode === undefined ? toleranceText(reports) : sharedNodeText(sharedNode, context));
+    const problems = reports.map((report) => describeProblem(report, args, context)).filter(Boolean);
+    const notes = problems.map((problem) => colours.red(onOneLine(problem)));
+    if (sharedNode === undefined) notes.push(toleranceText(reports));
+    const processes = sharedNode === undefined ? [] : [sharedNodeSection(sharedNode, context)];
+    printTables([{ ...statusTable(reports, context), notes }, ...processes], isFull(args), context);
+    // If no node has responded, this call throws an error with a remedy. That error distinguishes a wrong secret from
+    // nodes that are down.
+    if (reports.every((one) => "error" in one))
+      await client.cluster.members({ signal, timeoutMs: DIAGNOSIS_TIMEOUT_MS });
     const [activationAt] = reports.flatMap((report) => ("error" in report ? [] : (report.activationAt ?? [])));
     if (activationAt !== undefined) {
       print(`A new cluster version is due at ${new Date(activationAt).toISOString()}. Until then, you can roll back.`);
@@ -108,11 +101,14 @@ async function showHeldBackQueues({ client, signal, print }: ReplContext): Promi
     if (heldBackBy !== null) print(colours.red(onOneLine(`Queue "${name}": ${describeHold(heldBackBy)}`)));
 }
 
-function sharedNodeText({ storage, holder, processes, processCount }: SharedNodeStatus, context: ReplContext): string {
+function sharedNodeSection(
+  { storage, holder, processes, processCount }: SharedNodeStatus,
+  context: ReplContext,
+): Section {
   const rows = processes.map(({ name, connectedAt }) => [onOneLine(name), timeText(connectedAt, context)]);
   if (processCount > rows.length) rows.push([`and ${processCount - rows.length} more`]);
-  const place = `The data is in ${onOneLine(storage)}.\nThe node runs in ${onOneLine(holder)}.`;
-  return `\n${place}\n\n${table([["process", "connected since"], ...rows])}`;
+  const place = `The data is in ${onOneLine(storage)}.\nThe node runs in ${onOneLine(holder)}.\n`;
+  return { title: place, columns: ["process", "connected since"], rows };
 }
 
 /**
@@ -132,12 +128,42 @@ function toleranceText(reports: readonly NodeReport[]): string {
   return `Failure tolerance: ${count}. The cluster keeps working if ${count === 1 ? "one voter fails" : `${count} voters fail`}.`;
 }
 
+function statusTable(reports: readonly NodeReport[], { demo }: ReplContext): TextTable {
+  const quotas = reports.flatMap((report) => ("error" in report ? [] : [describeQuotas(report)]));
+  const unusedQuotas = (["disk", "memory"] as const)
+    .filter((name) => quotas.every((ofNode) => ofNode[name].state === "has-capacity"))
+    .map((name) => `${name} quota`);
+  const position = ["last index", "committed", "applied"];
+  return {
+    columns: [
+      "node",
+      "role",
+      "term",
+      ...position,
+      "connections",
+      "loop delay",
+      "memory quota",
+      "disk quota",
+      "version",
+    ],
+    rows: reports.map((report) => statusRow(report, demo?.isPaused(report.id ?? "") === true)),
+    minorColumns: ["version", ...unusedQuotas, "loop delay", "connections", "applied", "committed"],
+  };
+}
+
+/** Says why a node does not respond, or what the user of the demo has done to it; otherwise "". */
+function describeProblem(report: NodeReport, args: Arguments, { demo, width = UNLIMITED }: ReplContext): string {
+  const fault = demo?.describeFaults(report.id ?? "") ?? "";
+  if (fault !== "" || !("error" in report)) return fault;
+  const reason = report.error.message.replace(/^No link to \S+ /, "");
+  // A client also tries to reach a node through a relay, but the reason of the direct link says more.
+  const shown = width === UNLIMITED || isFull(args) ? reason : reason.replace(/, and through .*/, "");
+  return `${report.id === null ? "" : `${report.id} at `}${report.url}: ${shown}`;
+}
+
 function statusRow(report: NodeReport, isPaused: boolean): string[] {
   const name = report.id ?? report.url;
-  if ("error" in report) {
-    const role = colours.red(isPaused ? "paused" : "unreachable");
-    return [colourOf(name)(name), "", role, "", "", "", "", "", "", "", report.url];
-  }
+  if ("error" in report) return [colourOf(name)(name), colours.red(isPaused ? "paused" : "unreachable")];
   const { version, role, failure, term, lastIndex, commitIndex, appliedIndex, state, isDiskFull, lagMs, links } =
     report;
   const connections = Object.entries(links).map(([id, isUp]) => (isUp ? colourOf(id)(id) : colours.red(`${id} down`)));
@@ -146,16 +172,16 @@ function statusRow(report: NodeReport, isPaused: boolean): string[] {
   const problems = [failure?.code, state === "disputed" ? state : undefined, isDiskFull ? "disk full" : undefined];
   return [
     colourOf(name)(name),
-    version,
     [shownRole, ...problems.flatMap((problem) => (problem === undefined ? [] : [colours.red(problem)]))].join(", "),
     String(term),
     String(lastIndex),
     String(commitIndex),
     String(appliedIndex),
+    connections.join(", "),
+    `${lagMs} ms`,
     quotaText(memory),
     quotaText(disk),
-    `${lagMs} ms`,
-    connections.join(", "),
+    version,
   ];
 }
 
@@ -163,21 +189,24 @@ const quotaText = ({ text, state }: QuotaUse): string => (state === "has-capacit
 
 const members: ReplCommand = {
   name: "members",
+  topic: "cluster",
   usage: "members",
-  help: "show the members of the cluster and their roles",
+  help: "show the members and their roles",
+  example: "members",
   words: [0, 0],
-  run: (_args, context) => showMembers(context),
+  options: FULL_OPTION,
+  run: (args, context) => showMembers(isFull(args), context),
 };
 
-async function showMembers({ client, signal, print }: ReplContext): Promise<unknown> {
-  const all = await client.cluster.members({ signal });
+async function showMembers(showsAll: boolean, context: ReplContext): Promise<unknown> {
+  const all = await context.client.cluster.members({ signal: context.signal });
   const rows = all.map((member) => [
     colourOf(member.id)(member.id),
     roleText(member),
     String(member.priority),
     colours.dim(member.url),
   ]);
-  print(table([["member", "role", "priority", "url"], ...rows]));
+  printTables([{ columns: ["member", "role", "priority", "url"], rows }], showsAll, context);
   return all;
 }
 
@@ -208,7 +237,7 @@ const membershipCommand = (
   ...command,
   run: async (args, context) => {
     await context.client.cluster.change([toChange(args)], { signal: context.signal });
-    return showMembers(context);
+    return showMembers(true, context); // The user must not repeat the change only to add --full.
   },
 });
 
@@ -216,10 +245,16 @@ const MEMBERSHIP_COMMANDS: readonly ReplCommand[] = [
   membershipCommand(
     {
       name: "add-node",
-      usage: "add-node ID URL [--learner] [--priority N]",
-      help: "add a node; it votes when it has caught up, or never with --learner",
+      topic: "cluster",
+      usage: "add-node ID URL",
+      help: "add a node",
+      details: 'The node votes when it has caught up. Start its process with "conclave node --join".',
+      example: "add-node n5 ws://127.0.0.1:7105",
       words: [2, 2],
-      options: { "--learner": null, "--priority": "a number" },
+      options: {
+        "--learner": { help: "the node copies the data, but never votes" },
+        "--priority": { value: "N", help: "see set-priority" },
+      },
     },
     ({ words: [id = "", url = ""], options }) => ({
       type: "add",
@@ -230,31 +265,60 @@ const MEMBERSHIP_COMMANDS: readonly ReplCommand[] = [
     }),
   ),
   membershipCommand(
-    { name: "remove-node", usage: "remove-node ID", help: "remove a node for good", words: [1, 1] },
+    {
+      name: "remove-node",
+      topic: "cluster",
+      usage: "remove-node ID",
+      help: "remove a node for good",
+      example: "remove-node n4",
+      words: [1, 1],
+    },
     ({ words: [id = ""] }) => ({ type: "remove", id }),
   ),
   membershipCommand(
     {
       name: "replace-node",
+      topic: "cluster",
       usage: "replace-node ID NEW-ID URL",
-      help: "add a node that takes the place of another one when it has caught up",
+      help: "add a node that replaces another node",
+      details: "The old node stays a member until the new node has caught up.",
+      example: "replace-node n4 n5 ws://127.0.0.1:7105",
       words: [3, 3],
     },
     ({ words: [id = "", by = "", url = ""] }) => ({ type: "replace", id, by, url }),
   ),
   membershipCommand(
-    { name: "promote", usage: "promote ID", help: "make a learner a voter when it has caught up", words: [1, 1] },
+    {
+      name: "promote",
+      topic: "cluster",
+      usage: "promote ID",
+      help: "make a learner a voter",
+      details: "The learner votes when it has caught up.",
+      example: "promote n4",
+      words: [1, 1],
+    },
     ({ words: [id = ""] }) => ({ type: "promote", id }),
   ),
   membershipCommand(
-    { name: "demote", usage: "demote ID", help: "make a voter a learner", words: [1, 1] },
+    {
+      name: "demote",
+      topic: "cluster",
+      usage: "demote ID",
+      help: "make a voter a learner",
+      details: "A learner copies the data, but has no vote.",
+      example: "demote n4",
+      words: [1, 1],
+    },
     ({ words: [id = ""] }) => ({ type: "demote", id }),
   ),
   membershipCommand(
     {
       name: "set-priority",
+      topic: "cluster",
       usage: "set-priority ID N",
-      help: "prefer nodes with a higher priority as leader; the default is 0",
+      help: "prefer a node as the leader",
+      details: "Nodes with a higher priority are preferred. The default is 0.",
+      example: "set-priority n1 10",
       words: [2, 2],
     },
     ({ words: [id = "", priority = ""] }) => ({ type: "set-priority", id, priority: parseInteger(priority, "N") }),
@@ -264,8 +328,11 @@ const MEMBERSHIP_COMMANDS: readonly ReplCommand[] = [
 const transferLeader: ReplCommand = {
   name: "transfer-leader",
   aliases: ["move-leader"],
+  topic: "cluster",
   usage: "transfer-leader [ID]",
-  help: "make this node the leader, or the follower with the newest log",
+  help: "make another node the leader",
+  details: "Without ID, the follower with the newest log takes over.",
+  example: "transfer-leader n2",
   words: [0, 1],
   run: async ({ words: [id = null] }, { client, signal, print }) => {
     await client.cluster.transferLeadership(id, { signal });
@@ -276,8 +343,11 @@ const transferLeader: ReplCommand = {
 
 const compare: ReplCommand = {
   name: "compare",
+  topic: "cluster",
   usage: "compare",
-  help: "start a comparison of all states; a node that differs from the majority stops",
+  help: "compare the states of all nodes",
+  details: "A node whose state differs from that of the majority stops.",
+  example: "compare",
   words: [0, 0],
   run: async (_args, { client, signal, print }) => {
     await client.cluster.compareStates({ signal });
@@ -288,10 +358,12 @@ const compare: ReplCommand = {
 
 const revokeSecret: ReplCommand = {
   name: "revoke-secret",
-  usage: "revoke-secret (ID | SECRET) [--expires-in-ms N]",
-  help: "reject a client's secret or token; with --expires-in-ms, only for N milliseconds",
+  topic: "cluster",
+  usage: "revoke-secret (ID | SECRET)",
+  help: "reject a client's secret or token",
+  example: "revoke-secret reports",
   words: [1, 1],
-  options: { "--expires-in-ms": "a number" },
+  options: { "--expires-in-ms": { value: "N", help: "reject it only for N milliseconds" } },
   run: async ({ words: [word = ""], options }, { client, signal, print }) => {
     const duration = options.get("--expires-in-ms");
     const end = duration === undefined ? {} : { expiresInMs: parseInteger(duration, "--expires-in-ms") };
@@ -306,8 +378,10 @@ const revokeSecret: ReplCommand = {
 
 const backup: ReplCommand = {
   name: "backup",
-  usage: "backup FILE [--node ID]",
-  help: "save all data of the cluster in a file",
+  topic: "cluster",
+  usage: "backup FILE",
+  help: "save all data in a file",
+  example: "backup shop.backup",
   words: [1, 1],
   options: NODE_OPTION,
   run: async (args, context) => {

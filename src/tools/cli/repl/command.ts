@@ -1,20 +1,33 @@
 /** The type of the REPL's commands, and the parsing of a typed line. */
 
+import { once } from "node:events";
 import type { Client } from "../../../client.ts";
-import { invalidArgument } from "../../../platform/errors.ts";
+import { hasCode, invalidArgument } from "../../../platform/errors.ts";
 import { nearestName } from "../../../platform/options.ts";
 import type { Clock, Disk } from "../../../platform/runtime/environment.ts";
 
-export interface ReplCommand {
+export type HelpTopic = "keys" | "queues" | "jobs" | "locks" | "topics" | "actors" | "cluster" | "demo" | "repl";
+
+/** The description of a command, from which its help and its errors are built. */
+export interface CommandHelp {
   readonly name: string;
   /** Other names for the command, which users of other tools are likely to type. */
   readonly aliases?: readonly string[];
+  readonly topic: HelpTopic;
+  /** The name and the arguments, without the options, such as `put KEY VALUE`. */
   readonly usage: string;
+  /** A few words that fit beside `usage` in the list of the topic. */
   readonly help: string;
+  /** Sentences that only `help COMMAND` shows. */
+  readonly details?: string;
+  readonly example: string;
+  /** The options by their names, such as `--node`. An option without a `value`, such as `ID`, is a flag. */
+  readonly options?: Readonly<Record<string, { readonly value?: string; readonly help: string }>>;
+}
+
+export interface ReplCommand extends CommandHelp {
   /** The minimum and the maximum number of arguments that are not options. */
   readonly words: readonly [min: number, max: number];
-  /** The options, such as `--node`. Each has a description of its value, or null if it is a flag. */
-  readonly options?: Readonly<Record<string, string | null>>;
   /** Returns the names that the Tab key offers for the last of the arguments. */
   complete?(words: readonly string[], context: ReplContext): Promise<readonly string[]>;
   /** @returns the result for `--json`, or undefined if everything went to `context.emit` */
@@ -35,22 +48,52 @@ export interface ReplContext {
   readonly disk: Disk;
   /** The ids of the nodes in the configuration, if there is one. */
   readonly nodes: readonly string[];
-  /** Returns whether the user of the demo has paused a process. */
-  readonly isPaused?: (id: string) => boolean;
-  /** Shows text to the user. */
+  readonly demo?: Demo;
+  /** The number of columns of the terminal. By default there is no limit, as for a pipe. */
+  readonly width?: number;
+  /** Shows text to the user, and wraps it at the width of the terminal. */
   print(text: string): void;
   /** Writes one result for `--json` while the command continues. */
   readonly emit?: (result: unknown) => void;
   /** Aborted when the user presses Ctrl-C. */
   readonly signal: AbortSignal;
-  /** Replaces `signal` for the commands that watch. It is also aborted when the output is closed, as by `| head`. */
-  readonly watchSignal?: AbortSignal;
+  /**
+   * Called by `untilCtrlC`. Returns the signal that replaces `signal`, and is also aborted when the output is closed, as
+   * by `| head`.
+   */
+  readonly onEndless?: () => AbortSignal;
+}
+
+/** The knowledge that only the demo has, because it controls the processes of the nodes. */
+export interface Demo {
+  /** The shell command that connects a second terminal. */
+  readonly clientCommand: string;
+  isPaused(id: string): boolean;
+  /** Names the nodes that are down, paused or isolated, with the remedy; "" if there are none. @param id only this node */
+  describeFaults(id?: string): string;
+}
+
+/** Runs a command that has no end of its own. Ctrl-C ends it without an error. */
+export async function untilCtrlC(context: ReplContext, run: (signal: AbortSignal) => Promise<void>): Promise<void> {
+  try {
+    await run(context.onEndless?.() ?? context.signal);
+  } catch (error) {
+    if (!hasCode(error, "ABORTED")) throw error;
+  }
+}
+
+export async function waitForAbort(signal: AbortSignal): Promise<void> {
+  if (!signal.aborted) await once(signal, "abort");
 }
 
 export const isQuit = ([name]: readonly string[]): boolean => name === "quit" || name === "exit";
 
-export const findCommand = <Command extends ReplCommand>(commands: readonly Command[], name: string) =>
+export const findCommand = <Command extends CommandHelp>(commands: readonly Command[], name: string) =>
   commands.find((known) => known.name === name || known.aliases?.includes(name));
+
+/** Returns the usage with all options. */
+export const usageOf = ({ usage, options = {} }: CommandHelp): string =>
+  [usage, ...Object.entries(options).map(([name, { value }]) => `[${value ? `${name} ${value}` : name}]`)].join(" ");
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function parseInteger(text: string, name: string): number {
@@ -78,19 +121,22 @@ export function parseArguments(command: Omit<ReplCommand, "run">, given: readonl
       words.push(word);
       continue;
     }
-    const valueName = Object.hasOwn(known, word) ? known[word] : undefined;
-    if (valueName === undefined) {
+    const option = Object.hasOwn(known, word) ? known[word] : undefined;
+    if (option === undefined) {
       const nearest = nearestName(word, Object.keys(known));
-      const hint = nearest === null ? "Put -- before an argument that begins with --." : `Did you mean ${nearest}?`;
+      const hint =
+        nearest === null
+          ? `See "help ${name}". Put -- before an argument that begins with --.`
+          : `Did you mean ${nearest}?`;
       throw invalidArgument(`"${name}" has no option ${word}. ${hint}`);
     }
-    const value = valueName === null ? "" : given[++i];
-    if (value === undefined) throw invalidArgument(`${word} needs ${valueName}.`);
+    const value = option.value === undefined ? "" : given[++i];
+    if (value === undefined) throw invalidArgument(`${word} needs a value: ${word} ${option.value}`);
     options.set(word, value);
   }
   const [min, max] = command.words;
   const hint = words.length > max && /VALUE|TEXT/.test(usage) ? ". Put a text with spaces in quotes." : "";
-  if (words.length < min || words.length > max) throw invalidArgument(`Usage: ${usage}${hint}`);
+  if (words.length < min || words.length > max) throw invalidArgument(`Usage: ${usageOf(command)}${hint}`);
   return { words, options };
 }
 
@@ -135,7 +181,7 @@ export function splitPartialLine(line: string): { readonly words: string[]; read
 }
 
 /** The option of commands that any single node can serve. */
-export const NODE_OPTION = { "--node": "the id of a node" } as const;
+export const NODE_OPTION = { "--node": { value: "ID", help: "read from this node" } };
 const MEMBERS_TIMEOUT_MS = 2_000;
 
 /**

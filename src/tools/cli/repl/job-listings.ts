@@ -257,7 +257,17 @@ function jobTable(
       : `${state.replace(/^./, (first) => first.toUpperCase())} jobs`;
   const details = ["duration", "waits because", "process", "note"];
   const columns = ["id", "name", "group", "attempts", time, ...details, "data", "cause", last];
-  return withoutEmpty(["group", ...details, "cause"], { title, columns, rows });
+  const minorColumns = [
+    "cause",
+    "process",
+    "duration",
+    "group",
+    state === "failed" ? "data" : last,
+    "attempts",
+    time,
+    "name",
+  ];
+  return withoutEmpty(["group", ...details, "cause"], { title, columns, minorColumns, rows });
 }
 
 function reasonTable(
@@ -280,15 +290,18 @@ function reasonTable(
 
 const jobs = listingCommand({
   name: "jobs",
-  usage: "jobs QUEUE [STATE] [--group ID] [--find ID-OR-NAME] [--reason TEXT] [--blocked] [--limit N]",
-  help: `show jobs; STATE is ${STATES.slice(0, -1).join(", ")} or ${STATES.at(-1)}`,
+  topic: "jobs",
+  usage: "jobs QUEUE [STATE]",
+  help: "list a queue's jobs",
+  details: `STATE is ${STATES.slice(0, -1).join(", ")} or ${STATES.at(-1)}.`,
+  example: "jobs mails failed",
   words: [1, 2],
   options: {
-    ...PAGE_OPTIONS,
     ...GROUP_OPTION,
+    "--find": { value: "ID-OR-NAME", help: "only the jobs with this id or name" },
     ...REASON_OPTION,
-    "--find": "the id or the name of a job",
-    "--blocked": null,
+    "--blocked": { help: "only the jobs that wait for corrected code" },
+    ...PAGE_OPTIONS,
   },
   complete: async (words, context) => (words.length === 2 ? STATES : completeQueue(words, context)),
   read: async (args, context) => {
@@ -362,8 +375,11 @@ const noSuchJob = (queue: string, id: string) => ({
 
 const job = listingCommand({
   name: "job",
-  usage: "job QUEUE ID [--limit N]",
-  help: "show why a job waits or has failed, and its data, progress, log, result and last N steps",
+  topic: "jobs",
+  usage: "job QUEUE ID",
+  help: "show a job, and why it waits or failed",
+  details: "It shows the job's data, progress, log, result and steps. --limit and --after select the steps.",
+  example: "job mails order-7",
   words: [2, 2],
   options: PAGE_OPTIONS,
   complete: completeJob(),
@@ -450,8 +466,10 @@ function flowRow(job: FlowRow, isAskedFor: boolean): Row {
 
 const flow = listingCommand({
   name: "flow",
+  topic: "jobs",
   usage: "flow QUEUE ID",
-  help: "show the whole flow of a job as a tree",
+  help: "show a job's whole flow as a tree",
+  example: "flow mails order-7",
   words: [2, 2],
   complete: completeJob(),
   read: async ({ words: [queue = "", id = ""] }, { client, signal }) => {
@@ -464,7 +482,8 @@ const flow = listingCommand({
       return count === 0 ? [] : [`${count} ${state ?? "unknown (no longer kept)"}`];
     });
     const columns = ["job", "name", "queue", "state", "waits because", "reason"];
-    const table = { title: `Flow of job ${id}`, columns, rows, note: `Jobs: ${counts.join(", ")}.` };
+    const minorColumns = ["reason", "waits because", "queue"];
+    const table = { title: `Flow of job ${id}`, columns, minorColumns, rows, note: `Jobs: ${counts.join(", ")}.` };
     const result = { jobs: all.map(({ branch, ...job }) => ({ ...job, level: branch.length })) };
     return { tables: [withoutEmpty(["name", "waits because", "reason"], table)], result };
   },

@@ -3,8 +3,8 @@
 import type { Change, Client, KeyValueEntry, ReadOptions } from "../../../client.ts";
 import type { Comparable } from "../../../features/key-value/transactions.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
-import { hasCode, invalidArgument } from "../../../platform/errors.ts";
-import { colours, parseValue, revisionText, table, valueText } from "../output/text.ts";
+import { invalidArgument } from "../../../platform/errors.ts";
+import { colours, parseValue, revisionText, valueText } from "../output/text.ts";
 import {
   type Arguments,
   NODE_OPTION,
@@ -12,11 +12,16 @@ import {
   parseInteger,
   type ReplCommand,
   type ReplContext,
+  untilCtrlC,
 } from "./command.ts";
-import { toJson } from "./listing.ts";
+import { FULL_OPTION, isFull, printTables, toJson } from "./listing.ts";
 import { txn } from "./transaction.ts";
 
-const READ_OPTIONS = { "--stale": null, "--lease": null, ...NODE_OPTION };
+const READ_OPTIONS = {
+  "--stale": { help: "read faster, and accept a value that may be old" },
+  "--lease": { help: "read faster, and rely on the clocks of the nodes" },
+  ...NODE_OPTION,
+};
 
 async function readOptions(args: Arguments, context: ReplContext): Promise<ReadOptions> {
   const [consistency, other] = (["stale", "lease"] as const).filter((one) => args.options.has(`--${one}`));
@@ -34,10 +39,13 @@ const expiryText = ({ ttlMs, isLeased }: KeyValueEntry): string =>
 const put: ReplCommand = {
   name: "put",
   aliases: ["set"],
-  usage: "put KEY VALUE [--ttl-ms N]",
-  help: "write JSON or text to a key; with --ttl-ms, it is deleted after N milliseconds",
+  topic: "keys",
+  usage: "put KEY VALUE",
+  help: "write JSON or text to a key",
+  details: 'Put JSON in single quotes, as in \'{"name":"ann"}\'.',
+  example: 'put greeting "hello world"',
   words: [2, 2],
-  options: { "--ttl-ms": "a number" },
+  options: { "--ttl-ms": { value: "N", help: "delete the key after N milliseconds" } },
   run: async ({ words: [key = "", value = ""], options }, { client, signal, print }) => {
     const ttl = options.get("--ttl-ms");
     const expiry = ttl === undefined ? {} : { ttlMs: parseInteger(ttl, "--ttl-ms") };
@@ -49,8 +57,10 @@ const put: ReplCommand = {
 
 const get: ReplCommand = {
   name: "get",
-  usage: "get KEY [--stale | --lease] [--node ID]",
-  help: "read a key; --stale and --lease are faster, but --stale may return an old value",
+  topic: "keys",
+  usage: "get KEY",
+  help: "read a key",
+  example: "get greeting",
   words: [1, 1],
   options: READ_OPTIONS,
   run: async (args, context) => {
@@ -63,10 +73,12 @@ const get: ReplCommand = {
 const del: ReplCommand = {
   name: "del",
   aliases: ["delete", "rm"],
-  usage: "del KEY [--prefix]",
-  help: "delete a key; with --prefix, delete all keys that start with KEY, at most 10,000",
+  topic: "keys",
+  usage: "del KEY",
+  help: "delete a key",
+  example: "del greeting",
   words: [1, 1],
-  options: { "--prefix": null },
+  options: { "--prefix": { help: "delete all keys that start with KEY, at most 10,000" } },
   run: async ({ words: [key = ""], options }, { client, signal, print }) => {
     if (options.has("--prefix")) {
       const result = await client.deletePrefix(key, { signal });
@@ -82,44 +94,48 @@ const del: ReplCommand = {
 const list: ReplCommand = {
   name: "list",
   aliases: ["ls", "keys", "scan"],
-  usage: "list [PREFIX] [LIMIT] [--stale | --lease] [--node ID]",
-  help: "show keys that start with PREFIX, at most 100 without LIMIT",
+  topic: "keys",
+  usage: "list [PREFIX] [LIMIT]",
+  help: "show the keys that start with PREFIX",
+  details: "Without LIMIT, it shows at most 100 keys.",
+  example: "list users/ 10",
   words: [0, 2],
-  options: READ_OPTIONS,
+  options: { ...READ_OPTIONS, ...FULL_OPTION },
   run: async (args, context) => {
-    const { client, print } = context;
+    const { client } = context;
     const [prefix = "", limitText = "100"] = args.words;
     const limit = parseInteger(limitText, "LIMIT");
     const page = await client.list(prefix, { ...(await readOptions(args, context)), limit });
     const rows = page.entries.map((entry) => [
       onOneLine(entry.key),
       String(entry.revision),
-      valueText(entry.value) + expiryText(entry),
+      onOneLine(valueText(entry.value)) + expiryText(entry),
     ]);
-    print(rows.length === 0 ? colours.dim("(no keys)") : table([["key", "revision", "value"], ...rows]));
-    if (page.more) print(colours.dim("(there are more)"));
+    const none = prefix.includes("*") ? "(no keys; PREFIX is the start of a key, and not a pattern)" : "(no keys)";
+    const notes = page.more || rows.length === 0 ? [colours.dim(page.more ? "(there are more)" : none)] : [];
+    printTables([{ columns: ["key", "revision", "value"], rows, notes }], isFull(args), context);
     return toJson(page);
   },
 };
 
 const watch: ReplCommand = {
   name: "watch",
-  usage: "watch [PREFIX] [--from REVISION]",
-  help: "show changes of keys that start with PREFIX, until Ctrl-C",
+  topic: "keys",
+  usage: "watch [PREFIX]",
+  help: "print the changes of keys, until Ctrl-C",
+  example: "watch users/",
   words: [0, 1],
-  options: { "--from": "a revision" },
-  run: async ({ words: [prefix = ""], options }, { client, signal, watchSignal = signal, print, emit }) => {
+  options: { "--from": { value: "REVISION", help: "begin with the changes of this revision" } },
+  run: async ({ words: [prefix = ""], options }, context) => {
+    const { client, print, emit } = context;
     const from = options.get("--from");
     const fromRevision = from === undefined ? {} : { fromRevision: parseInteger(from, "REVISION") };
-    try {
-      for await (const change of client.watchPrefix(prefix, { signal: watchSignal, ...fromRevision })) {
+    return untilCtrlC(context, async (signal) => {
+      for await (const change of client.watchPrefix(prefix, { signal, ...fromRevision })) {
         print(changeText(change));
         emit?.(toJson(change));
       }
-    } catch (error) {
-      if (!hasCode(error, "ABORTED")) throw error;
-    }
-    return undefined;
+    });
   },
 };
 
@@ -132,13 +148,16 @@ const changeText = (change: Change): string => {
 
 const cas: ReplCommand = {
   name: "cas",
-  usage: "cas KEY (EXPECTED | --revision N) VALUE",
-  help: "write a key only if it has this value or revision; revision 0 means that it does not exist",
+  topic: "keys",
+  usage: "cas KEY EXPECTED VALUE",
+  help: "write a key only if its value is EXPECTED",
+  example: "cas color blue green",
   words: [2, 3],
-  options: { "--revision": "a number" },
+  options: { "--revision": { value: "N", help: "expect this revision instead of EXPECTED; 0 for a new key" } },
   run: async ({ words, options }, { client, signal, print }) => {
     const revision = options.get("--revision");
-    if (words.length !== (revision === undefined ? 3 : 2)) throw invalidArgument(`Usage: ${cas.usage}`);
+    if (words.length !== (revision === undefined ? 3 : 2))
+      throw invalidArgument("Give either EXPECTED or --revision N, and then VALUE.");
     const [key = "", second = "", third = ""] = words;
     const result =
       revision === undefined
@@ -161,8 +180,10 @@ async function conflict(client: Client, key: string, signal: AbortSignal): Promi
 const incr: ReplCommand = {
   name: "incr",
   aliases: ["increment"],
+  topic: "keys",
   usage: "incr KEY [BY]",
   help: "add 1 or BY to a number",
+  example: "incr visits",
   words: [1, 2],
   run: async ({ words: [key = "", by = "1"] }, { client, signal, print }) => {
     const result = await client.increment(key, parseInteger(by, "BY"), { signal });
@@ -173,8 +194,10 @@ const incr: ReplCommand = {
 
 const append: ReplCommand = {
   name: "append",
+  topic: "keys",
   usage: "append KEY TEXT",
   help: "add text to the end of a value",
+  example: 'append greeting "!"',
   words: [2, 2],
   run: async ({ words: [key = "", text = ""] }, { client, signal, print }) => {
     const result = await client.append(key, text, { signal });
@@ -189,8 +212,11 @@ const BENCH_KEYS = 10_000;
 
 const bench: ReplCommand = {
   name: "bench",
+  topic: "keys",
   usage: "bench N",
-  help: `write N values under bench/, ${BENCH_CALLERS} at a time, and measure the speed`,
+  help: "write N values, and measure the speed",
+  details: `It writes keys that start with bench/, ${BENCH_CALLERS} at a time.`,
+  example: "bench 10000",
   words: [1, 1],
   run: async ({ words: [count = ""] }, { client, clock, signal, print }) => {
     const total = parseInteger(count, "N");

@@ -5,7 +5,8 @@ import type { Cell, CommandWords, Listing, Row, Table } from "../../../live-page
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { invalidArgument, shorten } from "../../../platform/errors.ts";
 import { duration } from "../../../platform/units.ts";
-import { colours, table } from "../output/text.ts";
+import { fitTable, type TextTable, UNLIMITED } from "../output/layout.ts";
+import { colours } from "../output/text.ts";
 import { type Arguments, joinLine, parseInteger, type ReplCommand, type ReplContext } from "./command.ts";
 
 export interface ListingCommand extends ReplCommand {
@@ -15,32 +16,64 @@ export interface ListingCommand extends ReplCommand {
 
 export const listingCommand = (command: Omit<ListingCommand, "run">): ListingCommand => ({
   ...command,
+  options: { ...command.options, ...FULL_OPTION },
   run: async (args, context) => {
     const { tables, result } = await command.read(args, context);
-    context.print(tables.map((one) => tableText(one, tables.length > 1)).join("\n\n"));
+    const { width = UNLIMITED } = context;
+    const sections = tables.map((one) => toSection(width === UNLIMITED ? one : withoutBlank(one), tables.length > 1));
+    printTables(sections, isFull(args), context);
     return toJson(result);
   },
 });
 
-function tableText({ title, columns, rows, note, next }: Table, hasTitle: boolean): string {
-  const lines = rows.flatMap(({ cells }) => {
-    const lines = cells.map(linesOf);
-    const length = Math.max(...lines.map((ofCell) => ofCell.length));
-    return Array.from({ length }, (_, i) => lines.map((ofCell) => ofCell[i] ?? ""));
-  });
-  const notes = [note, next && `The next ones: ${joinLine(next)}`].filter((text) => text !== undefined);
-  return [
-    ...(hasTitle ? [colours.bold(onOneLine(title))] : []),
-    ...(rows.length > 0 ? [table([columns, ...lines])] : []),
-    ...notes.map((text) => colours.dim(onOneLine(text))),
-  ].join("\n");
+/** Saves the space of the minor columns that have only dashes. */
+function withoutBlank(described: Table): Table {
+  const { columns, rows, minorColumns = [] } = described;
+  const isBlank = (column: string): boolean =>
+    rows.every(({ cells }) => cells[columns.indexOf(column)]?.text === NOTHING);
+  return withoutEmpty(minorColumns.filter(isBlank), described);
 }
 
-function linesOf({ text, isBad, hasLines, branch = "" }: Cell): string[] {
+function toSection({ title, columns, rows, minorColumns, note, next }: Table, hasTitle: boolean): Section {
+  const needsAttention = (column: string): boolean => rows.some(({ cells }) => cells[columns.indexOf(column)]?.isBad);
+  const notes = [note, next && `The next ones: ${joinLine(next)}`].filter((text) => text !== undefined);
+  return {
+    ...(hasTitle && { title: colours.bold(onOneLine(title)) }),
+    columns,
+    rows: rows.map(({ cells }) => cells.map(cellText)),
+    minorColumns: minorColumns?.filter((column) => !needsAttention(column)),
+    notes: notes.map((text) => colours.dim(onOneLine(text))),
+  };
+}
+
+function cellText({ text, isBad, hasLines, branch = "" }: Cell): string {
   const tree = branch.replace(/./g, (char) => (char === "├" || char === "└" ? `${char}─ ` : `${char}  `));
-  return (hasLines ? text.split(/\r?\n/) : [text]).map(
-    (line) => tree + (isBad ? colours.red : String)(onOneLine(line)),
-  );
+  const lines = hasLines ? text.split(/\r?\n/) : [text];
+  return lines.map((line) => tree + (isBad ? colours.red : String)(onOneLine(line))).join("\n");
+}
+
+/** The option of each command that prints a table. */
+export const FULL_OPTION = { "--full": { help: "show all columns, also in a narrow terminal" } };
+export const isFull = ({ options }: Arguments): boolean => options.has("--full");
+
+/** A table, with the lines above and below it. */
+export interface Section extends TextTable {
+  readonly title?: string;
+  readonly notes?: readonly string[];
+}
+
+/** Prints tables that fit the terminal, and then names the columns that only `--full` shows. */
+export function printTables(sections: readonly Section[], showsAll: boolean, context: ReplContext): void {
+  const incomplete = new Set<string>();
+  const texts = sections.map((section) => {
+    const { title, rows, notes = [] } = section;
+    const fitted = rows.length > 0 ? fitTable(section, context.width ?? UNLIMITED, showsAll) : null;
+    for (const column of fitted?.incomplete ?? []) incomplete.add(column);
+    return [title, fitted?.text, ...notes].filter(Boolean);
+  });
+  context.print(texts.map((lines) => lines.join("\n")).join("\n\n"));
+  const names = [...incomplete].join(", ");
+  if (names !== "") context.print(colours.dim(`Left out or cut: ${names}. Add --full.`));
 }
 
 /** Deeper data is cut off, because a client can send data that is nested deeply enough to overflow the stack. */
@@ -88,8 +121,8 @@ export function withoutEmpty(optional: readonly string[], described: Table): Tab
   const { columns, rows } = described;
   const hasValue = (i: number): boolean =>
     rows.some(({ cells }) => cells[i]?.link || !["0", NOTHING].includes(cells[i]?.text ?? ""));
-  const isShown = columns.map((column, i) => !optional.includes(column) || hasValue(i));
-  const shown = <T>(all: readonly T[]): T[] => all.filter((_, i) => isShown[i]);
+  const isHidden = columns.map((column, i) => optional.includes(column) && !hasValue(i));
+  const shown = <T>(all: readonly T[]): T[] => all.filter((_, i) => !isHidden[i]);
   return { ...described, columns: shown(columns), rows: rows.map((one) => ({ ...one, cells: shown(one.cells) })) };
 }
 
@@ -123,8 +156,8 @@ const LIMIT = 50;
 const MAX_LIMIT = 1_000;
 /** The most names that are read to complete a word. */
 export const MAX_COMPLETIONS = 100;
-export const LIMIT_OPTION = { "--limit": "a number" } as const;
-export const PAGE_OPTIONS = { ...LIMIT_OPTION, "--after": "the end of the page before" } as const;
+export const LIMIT_OPTION = { "--limit": { value: "N", help: "show at most N rows" } };
+export const PAGE_OPTIONS = { ...LIMIT_OPTION, "--after": { value: "LAST", help: "continue after an earlier page" } };
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function limitOf({ options }: Arguments): number {

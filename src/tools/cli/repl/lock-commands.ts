@@ -1,8 +1,10 @@
-/** Commands that show which processes hold locks, permits of semaphores and leaderships, and which ones wait. */
+/** Commands that take a lock, and show which processes hold or wait for locks, permits of semaphores and leaderships. */
 
 import { locks, type OwnerDescription } from "../../../features/lock/machine.ts";
 import type { Table } from "../../../live-page/protocol.ts";
-import type { Arguments, ReplContext } from "./command.ts";
+import { onOneLine } from "../../../platform/codec/escape.ts";
+import { linkAbort } from "../../../platform/runtime/async/abort.ts";
+import { type Arguments, type ReplCommand, type ReplContext, untilCtrlC, waitForAbort } from "./command.ts";
 import {
   agoText,
   commandOf,
@@ -63,8 +65,11 @@ async function completeName(words: readonly string[], context: ReplContext): Pro
 
 const list = listingCommand({
   name: "locks",
-  usage: "locks [PREFIX] [--limit N]",
-  help: "show the locks, semaphores and elections that are held, and by which process",
+  topic: "locks",
+  usage: "locks [PREFIX]",
+  help: "show the locks that are held",
+  details: "It also shows semaphores and elections.",
+  example: "locks invoices",
   words: [0, 1],
   options: PAGE_OPTIONS,
   complete: completeName,
@@ -84,16 +89,19 @@ const list = listingCommand({
     });
     const columns = ["name", "kind", "held by", "since", "fencing token", "waiting"];
     const note = rows.length === 0 ? "No locks are held." : undefined;
-    const tables = [{ title: "Locks, semaphores and elections", columns, rows, note, next }];
+    const minorColumns = ["fencing token", "since", "kind"];
+    const tables = [{ title: "Locks, semaphores and elections", columns, minorColumns, rows, note, next }];
     return { tables, search, result: { locks: items.map(resultOf), more } };
   },
 });
 
 const holders = listingCommand({
   name: "holders",
-  aliases: ["lock"],
-  usage: "holders NAME [--limit N]",
-  help: "show the processes that hold a lock, and those that wait for it, in order",
+  topic: "locks",
+  usage: "holders NAME",
+  help: "show which processes hold a lock, or wait for it",
+  details: "The waiting processes get the lock in this order.",
+  example: "holders invoices",
   words: [1, 1],
   options: LIMIT_OPTION,
   complete: completeName,
@@ -119,11 +127,41 @@ const holders = listingCommand({
         ]);
       });
       const note = rows.length < held + waiting ? `In all, ${held} hold it and ${waiting} wait.` : undefined;
-      return { title: `The ${kind} ${name}`, columns: ["state", "process", "since", "fencing token"], rows, note };
+      const columns = ["state", "process", "since", "fencing token"];
+      return { title: `The ${kind} ${name}`, columns, minorColumns: ["since"], rows, note };
     });
     const free = { title: name, columns: [], rows: [], note: `No process holds "${name}".` };
     return { tables: tables.length > 0 ? tables : [free], result: items.map(resultOf) };
   },
 });
+
+export const lock: ReplCommand = {
+  name: "lock",
+  topic: "locks",
+  usage: "lock NAME",
+  help: "hold a lock, until Ctrl-C",
+  details:
+    "If another process holds the lock, this command waits for its turn. If the holder dies, its lock expires, by default after 10 s. Try it in two terminals.",
+  example: "lock invoices",
+  words: [1, 1],
+  complete: completeName,
+  run: ({ words: [name = ""] }, context) =>
+    untilCtrlC(context, async (signal) => {
+      const { client, print, emit } = context;
+      const report = (text: string, result: object): void => {
+        print(onOneLine(text));
+        emit?.({ name, ...result });
+      };
+      let held = await client.tryLock(name, { signal });
+      if (held === null) report(`waiting for the lock ${name}, which another process holds`, { state: "waiting" });
+      held ??= await client.lock(name, { signal });
+      const { fencingToken } = held;
+      report(`holding the lock ${name}, with the fencing token ${fencingToken}`, { state: "held", fencingToken });
+      await waitForAbort(linkAbort(new AbortController(), signal, held.signal));
+      if (!signal.aborted) throw held.signal.reason;
+      await held.release();
+      report(`released the lock ${name}`, { state: "released" });
+    }),
+};
 
 export const LOCK_LISTINGS: readonly ListingCommand[] = [list, holders];

@@ -1,7 +1,8 @@
-/** Runs commands without a terminal: a single one, or one per line of the standard input. */
+/** Runs commands without the REPL: a single one, or one per line of the standard input. */
 
 import { ConclaveError } from "../../../platform/errors.ts";
 import { linkAbort } from "../../../platform/runtime/async/abort.ts";
+import { widthOfStream, wrap, wrapError } from "../output/layout.ts";
 import { errorText, jsonText } from "../output/text.ts";
 import { isQuit, type ReplCommand, type ReplContext, splitLine } from "./command.ts";
 import { runCommand } from "./commands.ts";
@@ -10,16 +11,20 @@ import { runCommand } from "./commands.ts";
 export class Pipe {
   readonly #commands: readonly ReplCommand[];
   readonly #context: ReplContext;
+  /** Aborted with the context's signal, and when the output is closed. */
+  readonly #outputSignal: AbortSignal;
   #hasFailed = false;
 
   /** @param isJson prints each result as one line of JSON */
   constructor(commands: readonly ReplCommand[], context: Omit<ReplContext, "print">, isJson: boolean) {
     const write = (text: string): void => void process.stdout.write(`${text}\n`);
-    const output = isJson ? { print: () => {}, emit: (result: unknown) => write(jsonText(result)) } : { print: write };
-    const watching = new AbortController();
-    process.stdout.once("error", () => watching.abort());
+    const print = (text: string): void => write(wrap(text, widthOfStream(process.stdout)));
+    const output = isJson ? { print: () => {}, emit: (result: unknown) => write(jsonText(result)) } : { print };
+    const closed = new AbortController();
+    process.stdout.once("error", () => closed.abort());
+    this.#outputSignal = linkAbort(closed, context.signal);
     this.#commands = commands;
-    this.#context = { ...context, ...output, watchSignal: linkAbort(watching, context.signal) };
+    this.#context = { ...context, ...output, onEndless: () => this.#outputSignal };
   }
 
   /** Whether a command has failed, other than by the abort of the context's signal. */
@@ -30,7 +35,10 @@ export class Pipe {
   /** Runs one command, and prints its error if it fails. @throws unexpected errors */
   async runWords(words: readonly string[]): Promise<void> {
     try {
-      const result = await runCommand(this.#commands, words, this.#context);
+      const result = await runCommand(this.#commands, words, {
+        ...this.#context,
+        width: widthOfStream(process.stdout),
+      });
       if (result !== undefined) this.#context.emit?.(result);
     } catch (error) {
       if (!(error instanceof ConclaveError)) throw error;
@@ -55,20 +63,20 @@ export class Pipe {
   }
 
   #report(error: unknown): void {
-    process.stderr.write(`${errorText(error)}\n`);
+    process.stderr.write(`${wrapError(errorText(error))}\n`);
     if (!this.#context.signal.aborted) this.#hasFailed = true;
   }
 
   /** Waits for a slow reader, so that the output neither piles up in memory nor is cut off when the process exits. */
   #flush(): Promise<void> {
-    const { watchSignal } = this.#context;
+    const signal = this.#outputSignal;
     return new Promise((resolve) => {
       const done = (): void => {
-        watchSignal?.removeEventListener("abort", done);
+        signal.removeEventListener("abort", done);
         resolve();
       };
-      if (watchSignal?.aborted === true) return done();
-      watchSignal?.addEventListener("abort", done);
+      if (signal.aborted) return done();
+      signal.addEventListener("abort", done);
       process.stdout.write("", done);
     });
   }

@@ -1,10 +1,11 @@
-/** Commands that retry, cancel and remove jobs, send them messages, and empty, pause and limit queues. */
+/** Commands that add, retry, cancel and remove jobs, send them messages, and empty, pause and limit queues. */
 
 import type { JobInfo } from "../../../features/queue/caller/reader.ts";
 import { type JobLimits, namesLimit } from "../../../features/queue/records.ts";
 import type { RateLimit } from "../../../features/rate-limit/machine.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
+import { parseValue } from "../output/text.ts";
 import { parseInteger, type ReplCommand, type ReplContext } from "./command.ts";
 import { completeJob, parseState } from "./job-listings.ts";
 import { timeText } from "./listing.ts";
@@ -30,7 +31,23 @@ const jobsText = (count: number): string => `${count} ${count === 1 ? "job" : "j
 const stateText = ({ state, undoState }: JobInfo<unknown>): string =>
   undoState === "undone" ? undoState : undoState === "undoing" ? "being undone" : state;
 
-interface JobChange extends Pick<ReplCommand, "name" | "aliases" | "help" | "complete"> {
+export const push: ReplCommand = {
+  name: "push",
+  topic: "queues",
+  usage: "push QUEUE VALUE",
+  help: "add a job to a queue",
+  details: "VALUE is the job's data: JSON or text. The first job creates the queue.",
+  example: `push mails '{"to":"ann"}'`,
+  words: [2, 2],
+  complete: completeQueue,
+  run: async ({ words: [queue = "", value = ""] }, { client, signal, print }) => {
+    const id = await client.queue(queue).push(parseValue(value), { signal });
+    print(onOneLine(`added job ${id} to ${queue}`));
+    return { queue, id };
+  },
+};
+
+interface JobChange extends Pick<ReplCommand, "name" | "aliases" | "help" | "details" | "complete"> {
   /** The word for the result, such as "removed". */
   readonly done: string;
   /** Says which jobs the command can change. */
@@ -42,7 +59,9 @@ interface JobChange extends Pick<ReplCommand, "name" | "aliases" | "help" | "com
 
 const jobCommand = ({ done, rule, describeRest, change, ...command }: JobChange): ReplCommand => ({
   ...command,
+  topic: "jobs",
   usage: `${command.name} QUEUE ID`,
+  example: `${command.name} mails order-7`,
   words: [2, 2],
   run: async ({ words: [queue = "", id = ""] }, context) => {
     const { client, signal, print } = context;
@@ -68,10 +87,12 @@ const retryJob = jobCommand({
 
 const retryJobs: ReplCommand = {
   name: "retry-jobs",
-  usage: "retry-jobs QUEUE [--name NAME] [--group ID] [--reason TEXT]",
-  help: "retry the failed and blocked jobs of a queue, or those with this name, group or reason",
+  topic: "jobs",
+  usage: "retry-jobs QUEUE",
+  help: "retry a queue's failed and blocked jobs",
+  example: 'retry-jobs mails --reason "status 503"',
   words: [1, 1],
-  options: { "--name": "the name of jobs", ...GROUP_OPTION, ...REASON_OPTION },
+  options: { "--name": { value: "NAME", help: "only the jobs with this name" }, ...GROUP_OPTION, ...REASON_OPTION },
   complete: completeQueue,
   run: async ({ words: [queue = ""], options }, context) => {
     const { client, signal, print } = context;
@@ -106,7 +127,8 @@ const promoteJob = jobCommand({
 const cancelJob = jobCommand({
   name: "cancel-job",
   aliases: ["cancel"],
-  help: "stop a job and its children, also while they run; they undo their steps, and fail",
+  help: "stop a job and its children",
+  details: "It also stops running jobs. They undo their steps, and fail.",
   complete: completeJob(OPEN_STATES),
   done: "cancelled",
   rule: "Only unfinished jobs are cancelled, and only before their undoing begins.",
@@ -117,7 +139,8 @@ const cancelJob = jobCommand({
 
 const removeJob = jobCommand({
   name: "remove-job",
-  help: "delete a job that is not active, without undoing its steps",
+  help: "delete a job that is not active",
+  details: "Its steps are not undone.",
   complete: completeJob(REMOVABLE_STATES),
   done: "removed",
   rule: `A job can't be removed while a worker has it, or while it is the next one of a schedule. "cancel-job" stops it.`,
@@ -136,10 +159,13 @@ function parseMessage(text: string): unknown {
 const sendMessage: ReplCommand = {
   name: "send-message",
   aliases: ["send"],
-  usage: "send-message QUEUE ID NAME VALUE [--id MESSAGE-ID]",
-  help: "send a message to a job with steps; VALUE is JSON (experimental)",
+  topic: "jobs",
+  usage: "send-message QUEUE ID NAME VALUE",
+  help: "send a message to a job with steps",
+  details: "VALUE is JSON. This command is experimental.",
+  example: 'send-message orders 7 approval \'{"by":"ann"}\'',
   words: [4, 4],
-  options: { "--id": "an id that deduplicates the message" },
+  options: { "--id": { value: "MESSAGE-ID", help: "send nothing if the job has a message with this id" } },
   complete: async (words, context) => {
     if (words.length !== 3) return completeJob(OPEN_STATES)(words, context);
     const [queue = "", id = ""] = words;
@@ -169,8 +195,11 @@ const KEPT_BY_DRAIN = "The next job of a schedule stays, and so do jobs that hav
 const drainQueue: ReplCommand = {
   name: "drain-queue",
   aliases: ["empty-queue"],
-  usage: "drain-queue QUEUE STATE... [--group ID]",
-  help: "delete the jobs in these states, except unfinished workflows",
+  topic: "queues",
+  usage: "drain-queue QUEUE STATE...",
+  help: "delete the jobs in these states",
+  details: `STATE is ${REMOVABLE_STATES.join(", ")}. Unfinished workflows stay.`,
+  example: "drain-queue mails waiting delayed",
   words: [2, 1 + REMOVABLE_STATES.length],
   options: GROUP_OPTION,
   complete: async (words, context) => (words.length >= 2 ? REMOVABLE_STATES : completeQueue(words, context)),
@@ -191,8 +220,11 @@ const drainQueue: ReplCommand = {
 
 const removeSchedule: ReplCommand = {
   name: "remove-schedule",
+  topic: "queues",
   usage: "remove-schedule QUEUE ID",
-  help: "delete a schedule; the jobs that it has added stay",
+  help: "delete a schedule",
+  details: "The jobs that it has added stay.",
+  example: "remove-schedule mails digest",
   words: [2, 2],
   complete: async (words, context) => {
     if (words.length !== 2) return completeQueue(words, context);
@@ -217,8 +249,8 @@ function parseRate(text: string): RateLimit {
 
 /** Returns only the limits that the options name. @throws ConclaveError `INVALID_ARGUMENT` */
 function parseLimits(options: ReadonlyMap<string, string>): JobLimits {
-  const parse = <T>(text: string, parseValue: (text: string) => T) =>
-    text === "default" ? undefined : text === "none" ? null : parseValue(text);
+  const parse = <T>(text: string, parseLimit: (text: string) => T) =>
+    text === "default" ? undefined : text === "none" ? null : parseLimit(text);
   const [concurrency, rate] = [options.get("--concurrency"), options.get("--rate")];
   if ((concurrency ?? rate) === undefined) throw invalidArgument("Give --concurrency, --rate, or both.");
   return {
@@ -242,10 +274,18 @@ async function changeGroupLimits(name: string, group: string, changed: JobLimits
 
 const limitQueue: ReplCommand = {
   name: "limit-queue",
-  usage: "limit-queue QUEUE [--group ID | --each-group] [--concurrency N] [--rate N/MS]",
-  help: 'change a limit; "none" lifts it, and "default" gives a group the default again',
+  topic: "queues",
+  usage: "limit-queue QUEUE",
+  help: "change the limits of a queue or a group",
+  details: 'The value "none" lifts a limit, and "default" gives a group the default again.',
+  example: "limit-queue mails --rate 100/1000",
   words: [1, 1],
-  options: { ...GROUP_OPTION, "--each-group": null, "--concurrency": "a number", "--rate": "jobs per milliseconds" },
+  options: {
+    "--group": { value: "ID", help: "limit this group, and not the whole queue" },
+    "--each-group": { help: "set the default for all groups" },
+    "--concurrency": { value: "N", help: "run at most N jobs at a time" },
+    "--rate": { value: "N/MS", help: "start at most N jobs in MS milliseconds" },
+  },
   complete: completeQueue,
   run: async ({ words: [name = ""], options }, context) => {
     const { client, signal, print } = context;
@@ -264,10 +304,16 @@ const limitQueue: ReplCommand = {
 
 const pauseCommand = (method: "pause" | "resume", help: string): ReplCommand => ({
   name: `${method}-queue`,
-  usage: `${method}-queue QUEUE [--group ID]${method === "pause" ? " [--for MS]" : ""}`,
+  topic: "queues",
+  usage: `${method}-queue QUEUE`,
   help,
+  details: "Workers get no jobs of a paused queue or group. Jobs can still be added.",
+  example: `${method}-queue mails`,
   words: [1, 1],
-  options: { ...GROUP_OPTION, ...(method === "pause" && { "--for": "milliseconds" }) },
+  options: {
+    ...GROUP_OPTION,
+    ...(method === "pause" && { "--for": { value: "MS", help: "resume after MS milliseconds" } }),
+  },
   complete: completeQueue,
   run: async ({ words: [queue = ""], options }, context) => {
     const { client, signal, print } = context;
@@ -299,6 +345,6 @@ export const QUEUE_COMMANDS: readonly ReplCommand[] = [
   drainQueue,
   removeSchedule,
   limitQueue,
-  pauseCommand("pause", "give workers no further jobs of a queue or a group; jobs can still be added"),
-  pauseCommand("resume", "give workers the jobs of a paused queue or group again"),
+  pauseCommand("pause", "pause a queue or a group"),
+  pauseCommand("resume", "resume a queue or a group"),
 ];

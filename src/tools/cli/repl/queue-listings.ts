@@ -30,8 +30,8 @@ import {
 export const OPEN_STATES = ["active", "waiting", "delayed", "waiting-children"] as const;
 /** The most urgent first. */
 export const STATES: readonly JobState[] = ["failed", ...OPEN_STATES, "completed"];
-export const GROUP_OPTION = { "--group": "the id of a group" } as const;
-export const REASON_OPTION = { "--reason": "a part of an error message" } as const;
+export const GROUP_OPTION = { "--group": { value: "ID", help: "only the jobs of this group" } };
+export const REASON_OPTION = { "--reason": { value: "TEXT", help: "only the jobs whose error contains TEXT" } };
 
 const readQueues = (args: Arguments, context: ReplContext) =>
   readNames(args, {
@@ -215,7 +215,19 @@ function queuesTable(items: readonly QueueSummary[], context: ReplContext): Tabl
     "paused",
   ];
   const optional = ["waiting-children", "blocked", "longest wait", "groups", "schedules", "held back"];
-  return withoutEmpty(optional, { title: "Queues", columns, rows });
+  const minorColumns = [
+    "disk",
+    "memory",
+    "paused",
+    "schedules",
+    "groups",
+    "longest wait",
+    "idle workers",
+    "completed",
+    "waiting-children",
+    "delayed",
+  ];
+  return withoutEmpty(optional, { title: "Queues", columns, minorColumns, rows });
 }
 
 /** Returns the table of one queue, with its limits. */
@@ -240,13 +252,16 @@ export function groupTable(title: string, queue: string, groups: readonly GroupI
     return row(cells, [...emptyButtons(queue, counts, id), pauseButton(queue, isPaused, id)]);
   });
   const columns = ["group", ...OPEN_STATES, "limits", "limited by", "paused"];
-  return withoutEmpty(["waiting-children", "paused"], { title, columns, rows });
+  const minorColumns = ["waiting-children", "delayed", "limits", "limited by"];
+  return withoutEmpty(["waiting-children", "paused"], { title, columns, minorColumns, rows });
 }
 
 const list = listingCommand({
   name: "queues",
-  usage: "queues [PREFIX] [--limit N]",
-  help: "show the queues, with the number of jobs in each state",
+  topic: "queues",
+  usage: "queues [PREFIX]",
+  help: "show the queues, and count their jobs by state",
+  example: "queues mail",
   words: [0, 1],
   options: PAGE_OPTIONS,
   complete: completeQueue,
@@ -259,8 +274,10 @@ const list = listingCommand({
 
 const groups = listingCommand({
   name: "groups",
-  usage: "groups QUEUE [PREFIX] [--limit N]",
-  help: "show the groups of a queue, with their jobs and limits",
+  topic: "queues",
+  usage: "groups QUEUE [PREFIX]",
+  help: "show a queue's groups and their limits",
+  example: "groups mails tenant-",
   words: [1, 2],
   options: PAGE_OPTIONS,
   complete: async (words, context) => {
@@ -288,8 +305,11 @@ const groups = listingCommand({
 
 const schedules = listingCommand({
   name: "schedules",
+  topic: "queues",
   usage: "schedules QUEUE",
-  help: "show the schedules of a queue, and when each adds its next job",
+  help: "show a queue's schedules",
+  details: "It also shows when each schedule adds its next job.",
+  example: "schedules mails",
   words: [1, 1],
   complete: completeQueue,
   read: async ({ words: [name = ""] }, context) => {

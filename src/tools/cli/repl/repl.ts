@@ -5,8 +5,10 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as readline from "node:readline";
 import { onOneLine } from "../../../platform/codec/escape.ts";
-import { errorText } from "../output/text.ts";
+import { widthOfStream, wrap } from "../output/layout.ts";
+import { colours, errorText } from "../output/text.ts";
 import {
+  type Demo,
   findCommand,
   isQuit,
   joinLine,
@@ -15,26 +17,28 @@ import {
   splitLine,
   splitPartialLine,
 } from "./command.ts";
-import { CLIENT_COMMANDS, runCommand } from "./commands.ts";
+import { runCommand } from "./commands.ts";
+import { listTopics, withBuiltIn } from "./help.ts";
 
 const PROMPT = "conclave> ";
 /** Shown while a command runs. Lines that are typed now run after it. */
 const BUSY_PROMPT = "… ";
+/** Shown while a command runs that only Ctrl-C ends. */
+const ENDLESS_PROMPT = `(Ctrl-C to stop) ${BUSY_PROMPT}`;
 const MAX_HISTORY_LINES = 1_000;
 
 interface ReplOptions {
   readonly context: Omit<ReplContext, "print" | "signal">;
-  /** Commands in addition to `CLIENT_COMMANDS`. */
-  readonly extraCommands?: readonly ReplCommand[];
+  readonly commands: readonly ReplCommand[];
   /** Names of processes, for completion with the Tab key. */
   readonly processes?: readonly string[];
   /** The terminal. By default that of this process. */
   readonly input?: NodeJS.ReadableStream;
-  readonly output?: NodeJS.WritableStream;
+  readonly output?: NodeJS.WritableStream & { readonly columns?: number };
 }
 
 export interface Repl {
-  /** Shows lines above the prompt. */
+  /** Shows lines above the prompt, wrapped at the current width of the terminal. */
   print(text: string): void;
   /** Resolves when the user leaves: with `quit`, Ctrl-D, or Ctrl-C at an empty prompt. */
   readonly closed: Promise<void>;
@@ -43,18 +47,20 @@ export interface Repl {
 
 /** Reads commands and runs them one at a time. */
 export function startRepl(options: ReplOptions): Repl {
-  const { context, extraCommands = [], processes = [], input: keys = process.stdin, output = process.stdout } = options;
+  const { context, processes = [], input: keys = process.stdin, output = process.stdout } = options;
   const clear: ReplCommand = {
     name: "clear",
+    topic: "repl",
     usage: "clear",
     help: "clear the screen, as Ctrl-L does",
+    example: "clear",
     words: [0, 0],
     run: async () => {
       readline.cursorTo(output, 0, 0);
       readline.clearScreenDown(output);
     },
   };
-  const commands = [...CLIENT_COMMANDS, ...extraCommands, clear];
+  const commands = [...options.commands, clear];
   let history = readHistory();
   const input = readline.createInterface({
     input: keys,
@@ -84,16 +90,29 @@ export function startRepl(options: ReplOptions): Repl {
 
   const print = (text: string): void => {
     if (isOpen) clearPrompt();
-    output.write(`${text}\n`);
+    output.write(`${wrap(text, widthOfStream(output))}\n`);
     if (isOpen) input.prompt(true);
+  };
+
+  const showPrompt = (prompt: string): void => {
+    if (!isOpen || input.getPrompt() === prompt) return;
+    clearPrompt();
+    input.setPrompt(prompt);
+    input.prompt(true);
   };
 
   const run = async (line: string): Promise<void> => {
     running = new AbortController();
+    const { signal } = running;
+    const onEndless = (): AbortSignal => {
+      showPrompt(ENDLESS_PROMPT);
+      return signal;
+    };
     try {
       const words = splitLine(line);
       if (isQuit(words)) input.close();
-      else if (words.length > 0) await runCommand(commands, words, { ...context, print, signal: running.signal });
+      else if (words.length > 0)
+        await runCommand(commands, words, { ...context, width: widthOfStream(output), print, signal, onEndless });
     } catch (error) {
       print(errorText(error));
     }
@@ -105,21 +124,21 @@ export function startRepl(options: ReplOptions): Repl {
     input.prompt();
     await run(first);
     for (let line = queue.shift(); isOpen && line !== undefined; line = queue.shift()) {
+      showPrompt(BUSY_PROMPT);
       print(PROMPT + line);
       await run(line);
     }
-    if (!isOpen) return;
-    clearPrompt();
-    input.setPrompt(PROMPT);
-    input.prompt(true);
+    showPrompt(PROMPT);
   };
 
   keys.on("keypress", updateRow);
   input.on("line", (line) => {
     const isEmpty = line.trim() === "";
     if (!isEmpty && running === null) return void runWithQueue(line);
-    if (!isEmpty) queue.push(line);
     input.prompt();
+    if (isEmpty) return;
+    queue.push(line);
+    if (input.getPrompt() === ENDLESS_PROMPT && running?.signal.aborted === false) print(describeWait(context.demo));
   });
   input.on("history", (lines) => {
     history = lines;
@@ -148,6 +167,11 @@ export function startRepl(options: ReplOptions): Repl {
   return { print, closed, close: () => input.close() };
 }
 
+const describeWait = (demo: Demo | undefined): string =>
+  colours.yellow(
+    `This command runs after you press Ctrl-C. To use both at once, open a second terminal${demo ? `, and run: ${demo.clientCommand}` : "."}`,
+  );
+
 const historyFile = (): string => process.env["CONCLAVE_HISTORY"] ?? path.join(os.homedir(), ".conclave_history");
 
 /** Ignores errors, because the REPL also works without its history. */
@@ -170,10 +194,10 @@ function writeHistory(lines: readonly string[]): void {
 const NAMES_TIMEOUT_MS = 1_000;
 
 /**
- * Completes a line at the Tab key: commands, their options, and the names of things in the cluster.
+ * Completes a line at the Tab key: commands, their options, help topics, and the names of things in the cluster.
  * Returns the possible completions, and the end of the line that they replace. Never rejects.
  *
- * @param processes the names that are offered for commands without a completion of their own
+ * @param processes the names that are offered for a node or another process
  */
 export async function complete(
   commands: readonly ReplCommand[],
@@ -189,9 +213,11 @@ export async function complete(
   const [name, ...given] = words;
   const command = findCommand(commands, name ?? "");
   const { options = {} } = command ?? {};
-  const isValue = (i: number): boolean => typeof options[given[i - 1] ?? ""] === "string";
-  let names = processes;
-  if (name === undefined) names = [...commands.map((one) => one.name), "help", "quit"];
+  const isValue = (i: number): boolean => options[given[i - 1] ?? ""]?.value !== undefined;
+  let names = /\b(NODE|ID)\b/.test(command?.usage ?? "") || given.at(-1) === "--node" ? processes : [];
+  const commandNames = withBuiltIn(commands).map((one) => one.name);
+  if (name === undefined) names = commandNames;
+  else if (name === "help") names = given.length === 0 ? [...listTopics(commands), ...commandNames] : [];
   else if (part.startsWith("--")) names = Object.keys(options);
   else if (command?.complete !== undefined) {
     const plain = [...given.filter((word, i) => !word.startsWith("--") && !isValue(i)), part];

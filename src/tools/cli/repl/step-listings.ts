@@ -88,7 +88,7 @@ export function stepTable(steps: readonly StepInfo[], args: Arguments, context: 
   const hint = after === null ? ` From the start: ${joinLine(pageAfter(0))}` : "";
   const note = shown.length < steps.length ? `${shown.length} of ${steps.length} are shown.${hint}` : undefined;
   const next = after !== null && after + limit < steps.length ? pageAfter(after + limit) : undefined;
-  return withoutEmpty(["error"], { title: "Steps", columns, rows, note, next });
+  return withoutEmpty(["error"], { title: "Steps", columns, minorColumns: ["started", "attempts"], rows, note, next });
 }
 
 /** Returns the steps of a job, or why they can't be read. The rest of the job is shown in either case. */

@@ -9,16 +9,19 @@ import { colours, parseValue, revisionText, valueText } from "../output/text.ts"
 import { parseInteger, type ReplCommand } from "./command.ts";
 import { toJson } from "./listing.ts";
 
-const USAGE = "txn [if COMPARISON...] then OPERATION [; ...] [else OPERATION [; ...]]";
+const GRAMMAR = "txn [if COMPARISON...] then OPERATION [; ...] [else OPERATION [; ...]]";
 const COMPARISONS = "KEY=VALUE, !=, < or > for values, and KEY@N, @!=N, @<N or @>N for revisions";
 const OPERATIONS = "get KEY, put KEY VALUE, del KEY, incr KEY [BY] or append KEY TEXT";
 const MAX_WORDS = 1_000;
 
 export const txn: ReplCommand = {
   name: "txn",
-  usage: USAGE,
-  help: "several operations at once, for example: txn if a=1 b@0 then put a 2 ; del c else get a",
-  words: [1, MAX_WORDS],
+  topic: "keys",
+  usage: "txn [if …] then … [else …]",
+  help: "run several operations as one",
+  details: `In full:\n${GRAMMAR}\nA COMPARISON is ${COMPARISONS}. An OPERATION is ${OPERATIONS}.`,
+  example: "txn if a=1 b@0 then put a 2 ; del c else get a",
+  words: [0, MAX_WORDS],
   run: async ({ words }, { client, signal, print }) => {
     const transaction = parseTransaction(words);
     const { succeeded, results, revision } = await client.transaction(transaction, { signal });
@@ -45,10 +48,10 @@ function parseTransaction(given: readonly string[]): ParsedTransaction {
       words.shift();
     }
   }
-  if (words.shift() !== "then") throw invalidArgument(`Usage: ${USAGE}`);
+  if (words.shift() !== "then") throw invalidArgument(`Usage: ${GRAMMAR}`);
   const then = takeOperations(words);
   const otherwise = words.shift() === "else" ? takeOperations(words) : [];
-  if (words.length > 0) throw invalidArgument(`Usage: ${USAGE}`);
+  if (words.length > 0) throw invalidArgument(`Usage: ${GRAMMAR}`);
   return { if: comparisons, then, else: otherwise };
 }
 

@@ -47,4 +47,12 @@ test("the demo shows that a node has a majority again only if it has shown the l
   assert.equal([isRecoveryShown("n1"), isRecoveryShown("n2")], [false, true]);
 });
 
+test("the demo shows a pre-vote that a node repeats in vain only once", () => {
+  const log = new DemoLog(DEFAULTS);
+  const isShown = (node: string, number: number): boolean =>
+    log.format(logEntry(node, { type: "pre-vote-started", term: term(number), reason: "election-timeout" }), false) !==
+    null;
+  assert.equal([isShown("n1", 1), isShown("n1", 1), isShown("n2", 1), isShown("n1", 2)], [true, false, true, true]);
+});
+
 test.run();

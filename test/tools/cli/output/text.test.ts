@@ -1,14 +1,12 @@
-/** Colours (no-color.org, force-color.org) and tables. */
+/** Colours (no-color.org, force-color.org), and JSON for terminals. */
 
 // @deno-in-full
 
 import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
-import { stripVTControlCharacters } from "node:util";
-import { Chalk } from "chalk";
 import * as assert from "uvu/assert";
-import { colourOf, jsonText, table } from "../../../../src/tools/cli/output/text.ts";
+import { colourOf, jsonText } from "../../../../src/tools/cli/output/text.ts";
 import { suite } from "../../../support/suite.ts";
 
 // Inside the project, where Deno finds the packages.
@@ -48,31 +46,8 @@ test("a process always has the same colour", () => {
   for (const name of ["n1", "n2", "directory"]) assert.is(colourOf(name)("x"), colourOf(name)("x"));
 });
 
-const linesOf = (text: string): string[] => stripVTControlCharacters(text).split("\n");
-
-test("a table aligns its columns, also if some cells have colours", () => {
-  const { red, bold } = new Chalk({ level: 1 });
-  const rows = [
-    ["node", "role"],
-    [red("n1"), bold("leader")],
-    ["node-2", "follower"],
-  ];
-  assert.equal(linesOf(table(rows)), ["node    role", "n1      leader", "node-2  follower"]);
-});
-
-test("rows of a table can have missing cells, and lines have no trailing spaces", () => {
-  assert.equal(linesOf(table([["a", "b", "c"], ["1"], ["", "", "3"]])), ["a  b  c", "1", "      3"]);
-});
-
-test("a table can have 200,000 rows", () => {
-  const rows = Array.from({ length: 200_000 }, (_, i) => [`${i}`, "x"]);
-  assert.is(linesOf(table(rows)).length, rows.length);
-});
-
-test("JSON has no control characters, and a very long cell does not widen its column", () => {
+test("JSON has no control characters", () => {
   assert.is(jsonText(["\u009b\u001b"]), '["\\u009b\\u001b"]');
-  const long = "x".repeat(101);
-  assert.is(table([[], ["ab", "c"], [long, "d"]]), `ab  c\n${long}  d`);
 });
 
 test.run();

@@ -12,9 +12,10 @@ import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { clusterSaltOf } from "../../../../src/storage/identity.ts";
 import { encodeBackupHeader, SnapshotStore, verifyBackup } from "../../../../src/storage/index.ts";
+import { Remedies } from "../../../../src/tools/cli/demo/remedies.ts";
 import { errorText } from "../../../../src/tools/cli/output/text.ts";
-import { splitLine } from "../../../../src/tools/cli/repl/command.ts";
-import { CLIENT_COMMANDS, helpText, runCommand } from "../../../../src/tools/cli/repl/commands.ts";
+import { type ReplContext, splitLine } from "../../../../src/tools/cli/repl/command.ts";
+import { CLIENT_COMMANDS, runCommand } from "../../../../src/tools/cli/repl/commands.ts";
 import { suite } from "../../../support/suite.ts";
 
 const LEADER: LeaderInfo = { term: 3, id: "n1", url: "ws://127.0.0.1:7101" };
@@ -111,7 +112,7 @@ interface Run {
   readonly result: Promise<unknown>;
 }
 
-function start(line: string, response?: unknown, stub = new Stub(response)): Run {
+function start(line: string, response?: unknown, stub = new Stub(response), more: Partial<ReplContext> = {}): Run {
   const printed: string[] = [];
   const emitted: unknown[] = [];
   const abort = new AbortController();
@@ -120,9 +121,10 @@ function start(line: string, response?: unknown, stub = new Stub(response)): Run
     clock: standardClock,
     disk: new MemoryDisk(),
     nodes: ["n1", "n2"],
-    print: (text) => printed.push(stripVTControlCharacters(text)),
+    print: (text) => printed.push(...stripVTControlCharacters(text).split("\n")),
     emit: (value) => void emitted.push(value),
     signal: abort.signal,
+    ...more,
   });
   return { stub, printed, emitted, abort, result };
 }
@@ -319,7 +321,7 @@ for (const [word, value, printed] of [
 }
 
 test("put rejects JSON whose quotes were taken for the quotes of a word", async () => {
-  assert.match(String(await start('put k {"name":"ann"}').result.catch(String)), /Put JSON in single quotes/);
+  assert.match(String(await start('put k {"name":"ann"}').result.catch(String)), /all of it in single quotes/);
 });
 
 for (const [line, response, called, printed, returned] of LINES) {
@@ -327,7 +329,7 @@ for (const [line, response, called, printed, returned] of LINES) {
     const run = start(line, response);
     assert.equal(await run.result, returned);
     assert.equal(run.stub.calls, [called]);
-    assert.equal(run.printed, [printed]);
+    assert.is(run.printed.join("\n"), printed);
   });
 }
 
@@ -349,7 +351,7 @@ test("list shows a table, and whether there are more keys", async () => {
   const run = start("list a 1 --stale", { entries, more: true, revision: 10 });
   assert.equal(await run.result, { entries, more: true, revision: 10 });
   assert.equal(run.stub.calls, [["list", "a", { consistency: "stale", limit: 1 }]]);
-  assert.equal(run.printed, ["key  revision  value\na    10        1", "(there are more)"]);
+  assert.equal(run.printed, ["key  revision  value", "a    10        1", "(there are more)"]);
 });
 
 test("list has the same options as get", async () => {
@@ -362,40 +364,42 @@ test("status shows every node, also an unreachable one with the reason", async (
   const reason = "no connection";
   const run = start("status", REPORTS);
   assert.equal(await run.result, [REPORTS[0], { id: "n2", url: "ws://127.0.0.1:7102", error: "UNREACHABLE", reason }]);
-  assert.is(run.printed[1], `n2: ${reason}`);
-  assert.is(run.printed[2], "Failure tolerance: 0. The cluster stops if one more voter fails.");
-  const [head = "", first = "", second = ""] = run.printed[0]?.split("\n") ?? [];
+  const [head = "", first = "", second = "", ...notes] = run.printed;
+  assert.equal(notes, [
+    `n2 at ws://127.0.0.1:7102: ${reason}`,
+    "Failure tolerance: 0. The cluster stops if one more voter fails.",
+  ]);
   assert.match(
     head,
-    /^node +version +role +term +last index +committed +applied +memory quota +disk quota +loop delay +connections$/,
+    /^node +role +term +last index +committed +applied +connections +loop delay +memory quota +disk quota +version$/,
   );
-  assert.match(first, /^n1 +1\.0\.0 +leader +3 +10 +9 +8 +25 % of 1024\.0 MiB +50 % of 16\.0 GiB +12 ms +n2 down, n3$/);
+  assert.match(first, /^n1 +leader +3 +10 +9 +8 +n2 down, n3 +12 ms +25 % of 1024\.0 MiB +50 % of 16\.0 GiB +1\.0\.0$/);
   assert.match(second, /^n2 +unreachable/);
 });
 
 test("status says that full disks stop writes", async () => {
   const run = start("status", [{ ...REPORTS[0], isDiskFull: true }]);
   await run.result;
-  assert.match(run.printed[1] ?? "", /^Failure tolerance: 0\. Writes fail while the disks/);
+  assert.match(run.printed[2] ?? "", /^Failure tolerance: 0\. Writes fail while the disks/);
 });
 
 test("status says until when an upgrade can be rolled back", async () => {
   const run = start("status", [{ ...REPORTS[0], activationAt: 600_000 }]);
   await run.result;
-  assert.match(run.printed[2] ?? "", /^A new cluster version is due at 1970-01-01T00:10:00/);
+  assert.match(run.printed[3] ?? "", /^A new cluster version is due at 1970-01-01T00:10:00/);
 });
 
 test("status names the cause of a disk quota of 0", async () => {
   const run = start("status", [{ ...REPORTS[0], diskQuotaBytes: 0 }]);
   await run.result;
-  assert.match(run.printed[0] ?? "", / MiB +0, as snapshots fail +12 ms/);
+  assert.match(run.printed[1] ?? "", / MiB +0, as snapshots fail /);
 });
 
 test("status reports no failure tolerance if a follower can't reach another one", async () => {
   const leader = { ...REPORTS[0], failureTolerance: 1 };
   const run = start("status", [leader, { ...leader, id: "n3", role: "follower", leader: "n1", failureTolerance: 0 }]);
   await run.result;
-  assert.match(run.printed[1] ?? "", /^Failure tolerance: 0/);
+  assert.match(run.printed[3] ?? "", /^Failure tolerance: 0/);
 });
 
 test("status fails with the reason of the client if no node responds", async () => {
@@ -413,22 +417,43 @@ test("status shows a diverged or disputed state", async () => {
   ] as const) {
     const run = start("status", [{ ...report, ...status }]);
     await run.result;
-    assert.match(run.printed[0] ?? "", new RegExp(`^n1 +1.0.0 +${shown} +3 `, "m"));
+    assert.match(run.printed[1] ?? "", new RegExp(`^n1 +${shown} +3 `));
   }
 });
 
-test("status shows a paused process as paused, not as unreachable", async () => {
-  const printed: string[] = [];
-  await runCommand(CLIENT_COMMANDS, ["status"], {
-    client: new Stub(REPORTS) as unknown as Client,
-    clock: standardClock,
-    disk: new MemoryDisk(),
-    nodes: ["n1", "n2"],
-    isPaused: (id) => id === "n2",
-    print: (text) => printed.push(stripVTControlCharacters(text)),
-    signal: new AbortController().signal,
-  });
-  assert.match(printed[0] ?? "", /^n2 +paused/m);
+test("in the demo, status shows a paused node as paused, and names the command that continues it", async () => {
+  const demo = new Remedies("", () => ({ n2: { isRunning: true, isPaused: true, isIsolated: false } }));
+  const run = start("status", REPORTS, undefined, { demo });
+  await run.result;
+  assert.equal(run.printed.slice(2, 4), ["n2    paused", 'n2 is paused: type "resume n2".']);
+});
+
+test("in 80 columns, status shows the log position, and explains a dead node in one line", async () => {
+  const reason = "nothing listens there (ECONNREFUSED)";
+  const relay = ", and through ws://127.0.0.1:7100: the relay has no link to a member with this URL";
+  const error = new ConclaveError("UNREACHABLE", `No link to ws://127.0.0.1:7102: ${reason}${relay}`);
+  const printed = async (line: string, width: number): Promise<string[]> => {
+    const run = start(line, [REPORTS[0], { ...REPORTS[1], error }], undefined, { width });
+    await run.result;
+    return run.printed;
+  };
+  assert.equal(await printed("status", 80), [
+    "node  role         term  last index  committed  applied  connections  loop delay",
+    "n1    leader       3     10          9          8        n2 down, n3  12 ms",
+    "n2    unreachable",
+    `n2 at ws://127.0.0.1:7102: ${reason}`,
+    "Failure tolerance: 0. The cluster stops if one more voter fails.",
+    "Left out or cut: memory quota, disk quota, version. Add --full.",
+  ]);
+  for (const text of [await printed("status --full", 80), await printed("status", Number.POSITIVE_INFINITY)]) {
+    for (const part of ["50 % of 16.0 GiB", "1.0.0", relay]) assert.match(text.join("\n"), part);
+  }
+});
+
+test("in 80 columns, status keeps the column of a quota that is nearly used", async () => {
+  const run = start("status", [{ ...REPORTS[0], diskBytes: 2 ** 34 }], undefined, { width: 80 });
+  await run.result;
+  assert.match(run.printed[1] ?? "", /100 % of 16\.0 GiB$/);
 });
 
 test("members shows learners that were never started", async () => {
@@ -522,21 +547,22 @@ test("bench writes N values and shows the speed", async () => {
   assert.match(run.printed[0] ?? "", /^250 puts, \d+ per second, p50 [\d.]+ ms, p99 [\d.]+ ms$/);
 });
 
+test("subscribe says where messages might have been lost", async () => {
+  const subscribe = async (_topic: string, _onMessage: unknown, { onGap }: { onGap(): void }) => onGap();
+  const run = start("subscribe news", null, Object.assign(new Stub(null), { subscribe }));
+  run.abort.abort();
+  await run.result;
+  assert.equal(
+    [run.printed[0], run.emitted[0]],
+    ["(messages might have been lost here)", { type: "gap", topic: "news" }],
+  );
+});
+
 test("bench stops at Ctrl-C", async () => {
   const run = start("bench 100000", { revision: 1 });
   run.abort.abort();
   const { puts } = (await run.result) as { puts: number };
   assert.ok(puts < 100_000);
-});
-
-test("help lists every command with its usage, under a heading", async () => {
-  const run = start("help");
-  assert.is(await run.result, undefined);
-  const [text = ""] = run.printed;
-  for (const { usage, help } of CLIENT_COMMANDS) assert.ok(text.includes(`  ${usage}`) && text.includes(help), usage);
-  assert.match(text, /^Keys\n {2}put .*\n\nQueues\n {2}queues .*\n\nThis REPL\n {2}help /s);
-  assert.ok(text.split("\n").every((line) => line.length <= 120));
-  assert.is(stripVTControlCharacters(helpText(CLIENT_COMMANDS)), text);
 });
 
 for (const [line, method] of [
@@ -551,8 +577,8 @@ for (const [line, method] of [
   });
 }
 
-const GET_USAGE = "Usage: get KEY [--stale | --lease] [--node ID]";
-const LIST_USAGE = "Usage: list [PREFIX] [LIMIT] [--stale | --lease] [--node ID]";
+const GET_USAGE = "Usage: get KEY [--stale] [--lease] [--node ID]";
+const LIST_USAGE = "Usage: list [PREFIX] [LIMIT] [--stale] [--lease] [--node ID] [--full]";
 const TXN_USAGE = "Usage: txn [if COMPARISON...] then OPERATION [; ...] [else OPERATION [; ...]]";
 const OPERATIONS = "An operation is get KEY, put KEY VALUE, del KEY, incr KEY [BY] or append KEY TEXT.";
 const NO_OPTION = "Put -- before an argument that begins with --.";
@@ -561,8 +587,12 @@ for (const [line, message] of [
   ["fly", 'Unknown command "fly". Type "help" for a list.'],
   ["statsu", 'Unknown command "statsu". Did you mean "status"?'],
   ["gte k", 'Unknown command "gte". Did you mean "get"?'],
+  ["SET k v", 'Unknown command "SET". Did you mean "set"?'],
+  ["unlock x", "Only its holder releases a lock. Press Ctrl-C in that terminal."],
   ["hlep", 'Unknown command "hlep". Did you mean "help"?'],
   ["delte k", 'Unknown command "delte". Did you mean "delete"?'],
+  ["work mails", 'Only the demo has "work". Type it in the terminal that has started the demo.'],
+  ["help quues", 'Unknown command or topic "quues". Did you mean "queues"?'],
   ["txn then ptu a 1", 'Unknown operation "ptu". Did you mean "put"?'],
   ["mem", 'Unknown command "mem". Did you mean "members"?'],
   ["put k", "Usage: put KEY VALUE [--ttl-ms N]"],
@@ -570,18 +600,18 @@ for (const [line, message] of [
   ["get", GET_USAGE],
   ["get k --stale --lease", "Use either --stale or --lease, not both."],
   ["list a --lease --stale", "Use either --stale or --lease, not both."],
-  ["get k --node", "--node needs the id of a node."],
+  ["get k --node", "--node needs a value: --node ID"],
   ["get k --node n9", 'There is no node "n9". The members are n1, n2, n5.'],
   ["list --node n9", 'There is no node "n9". The members are n1, n2, n5.'],
-  ["get k --bogus", `"get" has no option --bogus. ${NO_OPTION}`],
+  ["get k --bogus", `"get" has no option --bogus. See "help get". ${NO_OPTION}`],
   ["get k --stal", '"get" has no option --stal. Did you mean --stale?'],
-  ["put k --stale", `"put" has no option --stale. ${NO_OPTION}`],
-  ["leader --toString", `"leader" has no option --toString. ${NO_OPTION}`],
+  ["put k --stale", `"put" has no option --stale. See "help put". ${NO_OPTION}`],
+  ["leader --toString", `"leader" has no option --toString. See "help leader". ${NO_OPTION}`],
   ["get -- k --stale", GET_USAGE],
   ["del", "Usage: del KEY [--prefix]"],
-  ["cas k --revision", "--revision needs a number."],
-  ["cas k v", "Usage: cas KEY (EXPECTED | --revision N) VALUE"],
-  ["cas k --revision 1", "Usage: cas KEY (EXPECTED | --revision N) VALUE"],
+  ["cas k --revision", "--revision needs a value: --revision N"],
+  ["cas k v", "Give either EXPECTED or --revision N, and then VALUE."],
+  ["cas k --revision 1", "Usage: cas KEY EXPECTED VALUE [--revision N]"],
   ["cas k --revision x v", '--revision has to be an integer, not "x".'],
   ["incr k 1.5", 'BY has to be an integer, not "1.5".'],
   ["incr k 9007199254740993", 'BY has to be an integer, not "9007199254740993".'],
@@ -609,7 +639,7 @@ for (const [line, message] of [
   ["txn then put a 1; del b", 'Put a ";" between two operations, with spaces around it, before "del".'],
   ["txn then incr a x", 'BY has to be an integer, not "x".'],
   ["leader now", "Usage: leader [--watch]"],
-  ["status now", "Usage: status"],
+  ["status now", "Usage: status [--full]"],
   ["watch key other", "Usage: watch [PREFIX] [--from REVISION]"],
   ["watch key --from x", 'REVISION has to be an integer, not "x".'],
   ["bench", "Usage: bench N"],

@@ -10,7 +10,7 @@ import * as assert from "uvu/assert";
 import type { Client } from "../../../../src/client.ts";
 import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
-import type { ReplCommand } from "../../../../src/tools/cli/repl/command.ts";
+import { type ReplCommand, untilCtrlC, waitForAbort } from "../../../../src/tools/cli/repl/command.ts";
 import { type Repl, startRepl } from "../../../../src/tools/cli/repl/repl.ts";
 import { suite } from "../../../support/suite.ts";
 import { Screen } from "./screen.ts";
@@ -29,13 +29,15 @@ const LOG = "09:41:28.980 n4 candidate";
 const LONG = "put key abcdefghijklmnopqrstuvwxyz0123456789abcdefghijklmnopqrstuvwxyz012345678";
 const LONG_ROWS = ["conclave> put key abcdefghijkl", "mnopqrstuvwxyz0123456789abcdef", "ghijklmnopqrstuvwxyz012345678"];
 
-/** Starts a REPL with two more commands: `wait` runs until `endWait` is called, and `say` prints a word. */
+/** Starts a REPL with three commands: `wait` runs until `endWait` is called, `hold` until Ctrl-C, and `say` prints a word. */
 async function start(): Promise<{ screen: Screen; repl: Repl; endWait: () => void }> {
   const screen = new Screen(COLUMNS);
   let endWait = (): void => {};
   const wait: ReplCommand = {
     name: "wait",
+    topic: "repl",
     usage: "wait",
+    example: "wait",
     help: "",
     words: [0, 0],
     run: (_args, { print, signal }) =>
@@ -49,16 +51,19 @@ async function start(): Promise<{ screen: Screen; repl: Repl; endWait: () => voi
   };
   const say: ReplCommand = {
     name: "say",
+    topic: "repl",
     usage: "say WORD",
+    example: "say hi",
     help: "",
     words: [1, 1],
     complete: async () => ["hi you"],
     run: async ({ words: [word = ""] }, { print }) => print(word),
   };
+  const hold: ReplCommand = { ...wait, name: "hold", run: (_args, context) => untilCtrlC(context, waitForAbort) };
   const client = { on: () => () => {} } as unknown as Client;
   const repl = startRepl({
     context: { client, clock: standardClock, disk: new MemoryDisk(), nodes: [] },
-    extraCommands: [wait, say],
+    commands: [wait, hold, say],
     input: screen.keys,
     output: screen,
   });
@@ -131,6 +136,31 @@ test("the prompt stays below log lines that are as wide as the terminal, or wide
   assert.equal(screen.rows, ["x".repeat(COLUMNS), "y".repeat(COLUMNS), "y", "conclave>"]);
   repl.close();
 });
+
+test("a command that only Ctrl-C ends says so, and also says when a typed line will run", async () => {
+  const { screen, repl } = await start();
+  screen.type("hold\r");
+  await screen.shows("conclave> hold", "(Ctrl-C to stop) …");
+  screen.type("say one\r");
+  await screen.until(() => screen.rows.join(" ").includes("This command runs after you press Ctrl-C."));
+  screen.type("\u0003");
+  await screen.until(() => screen.rows.join("\n").endsWith("terminal.\nconclave> say one\none\nconclave>"));
+  repl.close();
+});
+
+for (const [typed, completed] of [
+  ["help sa", "help say"],
+  ["help re", "help repl"],
+] as const) {
+  test(`the Tab key completes "${typed}"`, async () => {
+    const { screen, repl } = await start();
+    screen.type(typed);
+    await screen.shows(`conclave> ${typed}`);
+    screen.type("\t");
+    await screen.shows(`conclave> ${completed}`);
+    repl.close();
+  });
+}
 
 test("lines that are typed while a command runs are executed after it, in order", async () => {
   const { screen, repl, endWait } = await start();

@@ -1,0 +1,50 @@
+/** Commands that send and receive the messages of topics. */
+
+import { onOneLine } from "../../../platform/codec/escape.ts";
+import { colours, parseValue, valueText } from "../output/text.ts";
+import { type ReplCommand, untilCtrlC, waitForAbort } from "./command.ts";
+import { toJson } from "./listing.ts";
+
+const subscribe: ReplCommand = {
+  name: "subscribe",
+  topic: "topics",
+  usage: "subscribe TOPIC",
+  help: "print a topic's messages, until Ctrl-C",
+  details: 'A topic stores no messages, so subscribe first, and then type "publish" in a second terminal.',
+  example: "subscribe news",
+  words: [1, 1],
+  run: ({ words: [topic = ""] }, context) =>
+    untilCtrlC(context, async (signal) => {
+      const { client, print, emit } = context;
+      const onMessage = (message: unknown): void => {
+        print(onOneLine(valueText(message)));
+        emit?.({ type: "message", topic, message: toJson(message) });
+      };
+      const onGap = (): void => {
+        print(colours.yellow("(messages might have been lost here)"));
+        emit?.({ type: "gap", topic });
+      };
+      await client.subscribe(topic, onMessage, { onGap, signal });
+      print(colours.dim(onOneLine(`subscribed to ${topic}`)));
+      emit?.({ type: "subscribed", topic });
+      await waitForAbort(signal);
+    }),
+};
+
+const publish: ReplCommand = {
+  name: "publish",
+  topic: "topics",
+  usage: "publish TOPIC VALUE",
+  help: "send a message to a topic's subscribers",
+  details: "VALUE is JSON or text.",
+  example: 'publish news "hello world"',
+  words: [2, 2],
+  run: async ({ words: [topic = "", value = ""] }, { client, signal, print }) => {
+    const subscribers = await client.publish(topic, parseValue(value), { signal });
+    const rest = subscribers === 0 ? ", and a topic stores no messages" : "";
+    print(`sent to ${subscribers} ${subscribers === 1 ? "subscriber" : "subscribers"}${rest}`);
+    return { topic, subscribers };
+  },
+};
+
+export const TOPIC_COMMANDS: readonly ReplCommand[] = [subscribe, publish];
