@@ -50,7 +50,7 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "backends/": ["valibot"],
   "adapters/bullmq": ["bullmq", "node:events"],
   "adapters/": ["node:events", "valibot"],
-  "tools/cli/": ["chalk", "commander", "fast-string-width", "fast-wrap-ansi", "valibot", "node:*"],
+  "tools/cli/": ["chalk", "commander", "fast-string-width", "valibot", "node:*"],
 };
 
 /** Code that depends on the environment: clocks, timers, random numbers, the process, and the Node.js class Buffer. */

@@ -29,15 +29,7 @@ const ENTRIES = Object.fromEntries(
  * The dependencies that are bundled into the package, as far as it uses them. A bundle loads faster, and an old Node
  * can't `require` some of them.
  */
-const CONTAINED = [
-  "chalk",
-  "nanoid",
-  "sorted-btree",
-  "valibot",
-  "fast-string-width",
-  "fast-string-truncated-width",
-  "fast-wrap-ansi",
-];
+const CONTAINED = ["chalk", "nanoid", "sorted-btree", "valibot", "fast-string-width", "fast-string-truncated-width"];
 const external = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }).filter(
   (name) => !CONTAINED.includes(name),
 );

@@ -1,7 +1,6 @@
 /** Fits text and tables into the width of a terminal. Widths count columns: a wide character has two, a colour none. */
 
 import widthOf from "fast-string-width";
-import { wrapAnsi } from "fast-wrap-ansi";
 import { colours } from "./text.ts";
 
 /** The width of a pipe or a file. */
@@ -13,39 +12,74 @@ export const widthOfStream = ({ columns }: { readonly columns?: number | undefin
 /** Wraps each line that is too wide at its words, and keeps its indentation. */
 export function wrap(text: string, width: number): string {
   if (width === UNLIMITED) return text;
-  const wrapLine = (line: string): string => {
-    const indent = line.length - line.trimStart().length;
-    return wrapAfter(line.slice(0, indent), line.slice(indent), width);
-  };
-  return text.split("\n").map(wrapLine).join("\n");
+  return text
+    .split("\n")
+    .map((line) => wrapAfter("", line, width))
+    .join("\n");
 }
 
 /** Wraps a text for the standard error. */
 export const wrapError = (text: string): string => wrap(text, widthOfStream(process.stderr));
 
-/** Returns `start`, followed by a line of text. The text wraps below itself, unless that would make it too narrow. */
+const NARROW_INDENT = "    ";
+
+/** Returns `start`, followed by a line of text that wraps below itself. If `start` is too wide for that, the text begins below it. */
 export function wrapAfter(start: string, text: string, width: number): string {
   if (width === UNLIMITED || widthOf(start + text) <= width) return start + text;
-  const indent = widthOf(start);
-  if (indent > width / 2) return wrapWords(start + text, width);
-  return start + wrapWords(text, width - indent).replaceAll("\n", `\n${" ".repeat(indent)}`);
+  const startWidth = widthOf(start);
+  if (startWidth > width / 2) {
+    const first = start.trim() === "" ? [] : wrapWords(start.trimEnd(), width);
+    return [...first, wrapAfter(width < 2 * NARROW_INDENT.length ? "" : NARROW_INDENT, text, width)].join("\n");
+  }
+  const spaces = Math.min(Math.max(0, text.search(/[^ ]/)), Math.floor(width / 2) - startWidth);
+  const indent = startWidth + spaces;
+  return start + text.slice(0, spaces) + wrapWords(text.slice(spaces), width - indent).join(`\n${" ".repeat(indent)}`);
 }
 
-const NO_BREAK_SPACE = "\u00a0";
-
-/** Keeps a short text in quotes on one line, because it is usually a command to copy. */
-function wrapWords(line: string, width: number): string {
-  const joined = line.replace(/"[^"]*"/g, (quoted) =>
-    quoted.length > width / 2 ? quoted : quoted.replaceAll(" ", NO_BREAK_SPACE),
-  );
-  return wrapAnsi(joined, width, { hard: true }).replaceAll(NO_BREAK_SPACE, " ");
+/**
+ * Breaks a line into lines. A break replaces at most one space, and nothing else changes, because the line can be a value.
+ * A short text in quotes counts as one word, because it is usually a command to copy.
+ */
+function wrapWords(text: string, width: number): string[] {
+  const spaceAndWord = new RegExp(`(?: |^)(?:"[^"]{0,${Math.floor(width / 2)}}")?[^ ]*`, "g");
+  const lines = [""];
+  let free = width;
+  for (const { 0: word, index } of text.matchAll(spaceAndWord)) {
+    free -= widthOf(word);
+    if (free >= 0) {
+      lines[lines.length - 1] += word;
+      continue;
+    }
+    if (index === 0) lines.pop();
+    for (const piece of breakWord(index === 0 ? word : word.slice(1), width)) lines.push(piece);
+    free = width - widthOf(lines.at(-1) ?? "");
+  }
+  return lines;
 }
 
-/** Ends a line with "…" if it is too wide. */
+const COLOUR = /\p{Cc}\[[\d;]*m/gu;
+/** A colour, or a character with its accents. */
+const UNBREAKABLE = new RegExp(`${COLOUR.source}|.\\p{M}*`, "gsu");
+
+/** Yields the pieces of a word, each as wide as possible. */
+function* breakWord(word: string, width: number): Generator<string> {
+  let [start, used] = [0, 0];
+  for (const { 0: part, index } of word.matchAll(UNBREAKABLE)) {
+    const partWidth = widthOf(part);
+    if (used > 0 && used + partWidth > width) {
+      yield word.slice(start, index);
+      [start, used] = [index, 0];
+    }
+    used += partWidth;
+  }
+  yield word.slice(start);
+}
+
+/** Ends a line with "…" if it is too wide. Keeps the codes that end its colours. */
 function cut(line: string, width: number): string {
   if (widthOf(line) <= width) return line;
-  const start = line.slice(0, 10 * width); // A value can have a megabyte, of which only the start is needed.
-  return `${wrapAnsi(start, width - 1, { hard: true, wordWrap: false, trim: false }).split("\n")[0]}…`;
+  const [start = ""] = breakWord(line, width - 1);
+  return `${start}…${line.slice(start.length).match(COLOUR)?.join("") ?? ""}`;
 }
 
 /** Cells can have colours and several lines. */

@@ -28,16 +28,32 @@ test("text wraps at words, keeps its indentation, and breaks only a word that is
   ]);
 });
 
+test("wrapping changes a value only by its line breaks", () => {
+  const value = `${"e\u0301".repeat(12)}\u00a0x`;
+  assert.equal(linesOf(wrap(value, 10)), ["e\u0301".repeat(10), "e\u0301e\u0301\u00a0x"]);
+  const spaces = `a${" ".repeat(500_000)}b`;
+  assert.ok(wrap(spaces, 80).replaceAll("\n", " ") === spaces);
+});
+
+test("a shortened cell ends its colour", () => {
+  const { text } = fitTable({ columns: ["id", "reason"], rows: [["1", red("x".repeat(30))]] }, 24);
+  assert.is(text.split("\n")[1], `1   ${red(`${"x".repeat(19)}…`)}`);
+});
+
 test("a command in quotes stays on one line", () => {
   assert.equal(linesOf(wrap('n3 is down: type "restart n3".', 26)), ["n3 is down: type", '"restart n3".']);
 });
 
-test("a message wraps below itself, unless its start takes most of the line", () => {
+test("a message wraps below itself, or begins on the next line if its start takes most of the line", () => {
   assert.equal(linesOf(wrapAfter("12:00 n1 ", "lost the connection", 20)), [
     "12:00 n1 lost the",
     "         connection",
   ]);
-  assert.equal(linesOf(wrapAfter("12:00 n1 ", "lost the connection", 15)), ["12:00 n1 lost", "the connection"]);
+  assert.equal(linesOf(wrapAfter("12:00 n1 ", "lost the connection", 15)), [
+    "12:00 n1",
+    "    lost the",
+    "    connection",
+  ]);
 });
 
 test("a table aligns cells with colours, with wide characters, and with several lines", () => {
