@@ -101,6 +101,15 @@ slowTest(
   },
 );
 
+slowTest("`restart` does not start a node that was removed", async (terminal) => {
+  await firstPrompt(terminal);
+  terminal.type("remove-node n3\r");
+  await terminal.see(/n3 has ended with exit code 1/);
+  terminal.type("restart\r");
+  await terminal.see(lineWith("nothing to restart"));
+  assert.not.match(terminal.screen, "--join");
+});
+
 slowTest("the REPL finds the next leader while the directory is down", async (terminal) => {
   await firstPrompt(terminal);
   terminal.type("kill dir\t");

@@ -195,6 +195,7 @@ export class Supervisor {
       });
       child.once("close", (exitCode, signal) => {
         process.child = null;
+        if (failure?.code === "REMOVED") this.#processes.delete(name); // It can't start again with its data.
         if (signal === "SIGINT") this.#wasInterrupted = true;
         const expected = process.isStopping || signal === "SIGINT";
         this.#emit({ type: "child-exited", child: name, exitCode, signal, expected });
