@@ -128,8 +128,11 @@ function toleranceText(reports: readonly NodeReport[]): string {
   return `Failure tolerance: ${count}. The cluster keeps working if ${count === 1 ? "one voter fails" : `${count} voters fail`}.`;
 }
 
+/** A column that shows a problem is not minor. The row of a dead node says enough about the links to that node. */
 function statusTable(reports: readonly NodeReport[], { demo }: ReplContext): TextTable {
-  const quotas = reports.flatMap((report) => ("error" in report ? [] : [describeQuotas(report)]));
+  const statuses = reports.flatMap((report) => ("error" in report ? [] : [report]));
+  const quotas = statuses.map(describeQuotas);
+  const isPartitioned = statuses.some(({ links }) => statuses.some(({ id }) => links[id] === false));
   const unusedQuotas = (["disk", "memory"] as const)
     .filter((name) => quotas.every((ofNode) => ofNode[name].state === "has-capacity"))
     .map((name) => `${name} quota`);
@@ -147,7 +150,14 @@ function statusTable(reports: readonly NodeReport[], { demo }: ReplContext): Tex
       "version",
     ],
     rows: reports.map((report) => statusRow(report, demo?.isPaused(report.id ?? "") === true)),
-    minorColumns: ["version", ...unusedQuotas, "loop delay", "connections", "applied", "committed"],
+    minorColumns: [
+      "version",
+      ...unusedQuotas,
+      "loop delay",
+      ...(isPartitioned ? [] : ["connections"]),
+      "applied",
+      "committed",
+    ],
   };
 }
 

@@ -450,6 +450,12 @@ test("in 80 columns, status shows the log position, and explains a dead node in 
   }
 });
 
+test("a narrow status keeps the connections if two running nodes can't reach each other", async () => {
+  const run = start("status", [REPORTS[0], { ...REPORTS[0], id: "n2" }], undefined, { width: 50 });
+  await run.result;
+  assert.match(run.printed[1] ?? "", /^n1 +leader .* n2 down, n3$/);
+});
+
 test("in 80 columns, status keeps the column of a quota that is nearly used", async () => {
   const run = start("status", [{ ...REPORTS[0], diskBytes: 2 ** 34 }], undefined, { width: 80 });
   await run.result;
