@@ -7,16 +7,19 @@ import type { Supervisor } from "../processes/supervisor.ts";
 import { type ReplCommand, type ReplContext, splitLine, untilCtrlC, waitForAbort } from "../repl/command.ts";
 import { CLIENT_COMMANDS, runCommand } from "../repl/commands.ts";
 import { toJson } from "../repl/listing.ts";
-import { completeQueue } from "../repl/queue-listings.ts";
+import { completeQueue, readQueue } from "../repl/queue-listings.ts";
 import { logsCommand } from "./logs.ts";
 import { FAULTS } from "./remedies.ts";
 
 /** @param dataDir the folder that contains the data directories of the nodes */
-export const demoCommands = (supervisor: Supervisor, dataDir: string): ReplCommand[] => [
-  work,
-  ...failureCommands(supervisor),
-  logsCommand(dataDir),
-];
+export function demoCommands(supervisor: Supervisor, dataDir: string): ReplCommand[] {
+  const runNext: RunNext = (words, context) => runCommand([...CLIENT_COMMANDS, ...commands], words, context);
+  const commands = [work, ...failureCommands(supervisor, runNext), logsCommand(dataDir)];
+  return commands;
+}
+
+/** Runs the command of `--then`. */
+type RunNext = (words: readonly string[], context: ReplContext) => Promise<unknown>;
 
 /** The longest wait for the cluster to store the last result, for example while it has no majority. */
 const WORKER_CLOSE_MS = 2_000;
@@ -34,6 +37,7 @@ const work: ReplCommand = {
   run: ({ words: [queue = ""] }, context) =>
     untilCtrlC(context, async (signal) => {
       const { client, print, emit } = context;
+      await readQueue(queue, { ...context, signal }); // Fails for an invalid name or without a leader, unlike a worker.
       const failed = new AbortController();
       const worker = client.queue(queue).work(() => {}, {
         onCompleted: ({ id, data }) => {
@@ -51,7 +55,7 @@ const work: ReplCommand = {
     }),
 };
 
-function failureCommands(supervisor: Supervisor): ReplCommand[] {
+function failureCommands(supervisor: Supervisor, runNext: RunNext): ReplCommand[] {
   const cause = (name: "kill" | "pause" | "isolate", help: string, done: (id: string) => string): ReplCommand => ({
     name,
     topic: "demo",
@@ -65,7 +69,7 @@ function failureCommands(supervisor: Supervisor): ReplCommand[] {
       const process = target === "leader" ? await findLeader(context) : target;
       await supervisor[name](process);
       context.print(done(process));
-      if (next.length > 0) await runCommand(CLIENT_COMMANDS, next, context);
+      if (next.length > 0) await runNext(next, context);
       return { process };
     },
   });

@@ -43,14 +43,18 @@ export const logsCommand = (dataDir: string): ReplCommand => ({
   words: [0, 0],
   options: { ...LIMIT_OPTION, ...FULL_OPTION },
   run: async (args, context) => {
-    const { client, disk, nodes } = context;
+    const { client, disk, nodes, demo } = context;
     const limit = args.options.has("--limit") ? limitOf(args) : DEFAULT_ROWS;
     const reports = await client.cluster.status();
     const logs = await Promise.all(nodes.map((id) => readLog(disk, path.join(dataDir, id), id, reports)));
     const lastIndex = Math.max(...logs.map((log) => log.lastIndex));
     const length = Math.min(limit, lastIndex);
     const indexes = Array.from({ length }, (_, i) => lastIndex - length + 1 + i);
-    const columns = ["index", ...logs.map(({ id, role }) => `${colourOf(id)(id)}\n${role}`), "entry"];
+    const columns = [
+      "index",
+      ...logs.map(({ id, role }) => `${colourOf(id)(id)}\n${demo?.isPaused(id) ? "paused" : role}`),
+      "entry",
+    ];
     const rows = indexes.map((index) => [
       String(index),
       ...logs.map((log) => termText(log, index, logs)),

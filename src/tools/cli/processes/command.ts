@@ -16,6 +16,7 @@ const MAX_HELP_WIDTH = 120;
 export const createCommand = (typed: string): Command =>
   new Command(typed)
     .helpOption("-h, --help", "show this help")
+    .configureHelp({ minWidthToWrap: 10 })
     .configureOutput({
       getOutHelpWidth: () => Math.min(process.stdout.columns ?? MAX_HELP_WIDTH, MAX_HELP_WIDTH),
       outputError: (text) => fail(invalidArgument(mistakeText(text))),

@@ -86,7 +86,8 @@ export async function waitForAbort(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await once(signal, "abort");
 }
 
-export const isQuit = ([name]: readonly string[]): boolean => name === "quit" || name === "exit";
+export const isQuit = ([name, option]: readonly string[]): boolean =>
+  (name === "quit" || name === "exit") && option !== "--help";
 
 export const findCommand = <Command extends CommandHelp>(commands: readonly Command[], name: string) =>
   commands.find((known) => known.name === name || known.aliases?.includes(name));

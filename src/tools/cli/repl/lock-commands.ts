@@ -160,7 +160,8 @@ export const lock: ReplCommand = {
       await waitForAbort(linkAbort(new AbortController(), signal, held.signal));
       if (!signal.aborted) throw held.signal.reason;
       await held.release();
-      report(`released the lock ${name}`, { state: "released" });
+      const rest = client.leader === null ? ". The cluster frees it when it has a leader again" : "";
+      report(`released the lock ${name}${rest}`, { state: "released" });
     }),
 };
 

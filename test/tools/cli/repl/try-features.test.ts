@@ -59,6 +59,16 @@ test("lock fails when it can't renew the lock, and does not wait silently for a 
     assert.is(await start("lock y").ended, "NO_LEADER");
   }));
 
+test("lock says so if the cluster can't free the lock yet, and work rejects an invalid name", () =>
+  withRepl(async ({ start }, _connect, cluster) => {
+    assert.is(await start('work ""').ended, "INVALID_ARGUMENT");
+    const holding = start("lock x");
+    await settle();
+    await cluster.stop("n1");
+    assert.is(await holding.stop(), "ok");
+    assert.is(holding.printed.at(-1), "released the lock x. The cluster frees it when it has a leader again");
+  }));
+
 test("subscribe prints each message on one line until Ctrl-C, and publish counts the subscribers", () =>
   withRepl(async ({ client, run, start }) => {
     const news = start("subscribe news");
