@@ -244,7 +244,7 @@ test.skipIf(HAS_PIPES)("without a socket, the lock of another container can't be
 const LIMITED_DENO = [
   path.join(import.meta.dirname, "..", "..", "..", "node_modules", "deno", "deno"),
   "run",
-  "--no-repl",
+  "--no-prompt",
   ...["net", "read", "write", "env", "sys"].map((right) => `--allow-${right}`),
 ];
 
