@@ -1,6 +1,6 @@
 /** The demo in a real terminal of 80 by 24. `onTerminal` checks that no line is wider than the terminal. */
 
-// @long
+// @slow @long
 
 import * as assert from "uvu/assert";
 import { type Client, defineActor, UnrecoverableError } from "../../src/client.ts";
