@@ -1,7 +1,6 @@
 /** The commands that only the demo has: they cause failures and end them, or complete the jobs of a queue. */
 
 import { onOneLine } from "../../../platform/codec/escape.ts";
-import { linkAbort } from "../../../platform/runtime/async/abort.ts";
 import { colours, valueText } from "../output/text.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
 import { type ReplCommand, type ReplContext, splitLine, untilCtrlC, waitForAbort } from "../repl/command.ts";
@@ -49,7 +48,7 @@ const work: ReplCommand = {
         },
       });
       print(colours.dim(onOneLine(`waiting for the jobs of ${queue}`)));
-      await waitForAbort(linkAbort(new AbortController(), signal, failed.signal));
+      await waitForAbort(signal, failed.signal);
       await worker.close({ timeoutMs: WORKER_CLOSE_MS });
       if (!signal.aborted) throw failed.signal.reason;
     }),

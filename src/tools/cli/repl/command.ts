@@ -1,9 +1,9 @@
 /** The type of the REPL's commands, and the parsing of a typed line. */
 
-import { once } from "node:events";
 import type { Client } from "../../../client.ts";
 import { hasCode, invalidArgument } from "../../../platform/errors.ts";
 import { nearestName } from "../../../platform/options.ts";
+import { linkAbort, onAbort } from "../../../platform/runtime/async/abort.ts";
 import type { Clock, Disk } from "../../../platform/runtime/environment.ts";
 
 export type HelpTopic = "keys" | "queues" | "jobs" | "locks" | "topics" | "actors" | "cluster" | "demo" | "repl";
@@ -82,9 +82,9 @@ export async function untilCtrlC(context: ReplContext, run: (signal: AbortSignal
   }
 }
 
-export async function waitForAbort(signal: AbortSignal): Promise<void> {
-  if (!signal.aborted) await once(signal, "abort");
-}
+/** Resolves when one of the signals is aborted. */
+export const waitForAbort = (...signals: readonly AbortSignal[]): Promise<void> =>
+  new Promise((resolve) => onAbort(linkAbort(new AbortController(), ...signals), resolve));
 
 export const isQuit = ([name, option]: readonly string[]): boolean =>
   (name === "quit" || name === "exit") && option !== "--help";

@@ -3,7 +3,6 @@
 import { locks, type OwnerDescription } from "../../../features/lock/machine.ts";
 import type { Table } from "../../../live-page/protocol.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
-import { linkAbort } from "../../../platform/runtime/async/abort.ts";
 import { type Arguments, type ReplCommand, type ReplContext, untilCtrlC, waitForAbort } from "./command.ts";
 import {
   agoText,
@@ -157,7 +156,7 @@ export const lock: ReplCommand = {
       held ??= await client.lock(name, { signal });
       const { fencingToken } = held;
       report(`holding the lock ${name}, with the fencing token ${fencingToken}`, { state: "held", fencingToken });
-      await waitForAbort(linkAbort(new AbortController(), signal, held.signal));
+      await waitForAbort(signal, held.signal);
       if (!signal.aborted) throw held.signal.reason;
       await held.release();
       const rest = client.leader === null ? ". The cluster frees it when it has a leader again" : "";
