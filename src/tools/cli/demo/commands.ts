@@ -1,5 +1,6 @@
 /** The commands that only the demo has: they cause failures and end them, or complete the jobs of a queue. */
 
+import { SHORT_TIMEOUT_MS } from "../../../client/call.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { colours, valueText } from "../output/text.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
@@ -19,9 +20,6 @@ export function demoCommands(supervisor: Supervisor, dataDir: string): ReplComma
 
 /** Runs the command of `--then`. */
 type RunNext = (words: readonly string[], context: ReplContext) => Promise<unknown>;
-
-/** The longest wait for the cluster to store the last result, for example while it has no majority. */
-const WORKER_CLOSE_MS = 2_000;
 
 /** Only the demo has this command, because it would destroy real jobs. */
 const work: ReplCommand = {
@@ -49,7 +47,7 @@ const work: ReplCommand = {
       });
       print(colours.dim(onOneLine(`waiting for the jobs of ${queue}`)));
       await waitForAbort(signal, failed.signal);
-      await worker.close({ timeoutMs: WORKER_CLOSE_MS });
+      await worker.close({ timeoutMs: SHORT_TIMEOUT_MS }); // Without a majority, its last job would never end.
       if (!signal.aborted) throw failed.signal.reason;
     }),
 };
