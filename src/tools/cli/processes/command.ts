@@ -63,7 +63,7 @@ export function fail(error: unknown): never {
   failWrapped(error, (line) => line);
 }
 
-/** Like `fail`, but wraps the line. The caller passes the function, so that a node does not load its libraries. */
+/** Like `fail`, but wraps the line. The caller passes the function, so that a node does not load the code for widths. */
 export function failWrapped(error: unknown, wrap: (line: string) => string): never {
   const isExpected = error instanceof ConclaveError || !(error instanceof Error) || "syscall" in error;
   process.stderr.write(`${isExpected ? wrap(errorText(error)) : `${errorText(error)}\n${error.stack}`}\n`);
