@@ -65,11 +65,13 @@ export class Terminal {
     this.#child.stdin?.write(text);
   }
 
-  /** Types a command, and returns the lines that appear until the next prompt. */
+  /** Types a command, and returns the lines that appear until the next prompt. Log lines can appear at any time, and are left out. */
   async run(line: string): Promise<string[]> {
     this.type(`${line}\r`);
     const [, output = ""] = await this.see(/… (.*?)conclave> /s);
-    return printedLines(`… ${output}`).slice(0, -1);
+    return printedLines(`… ${output}`)
+      .slice(0, -1)
+      .filter((line) => !/^\d\d:\d\d:\d\d\.\d{3} /.test(line));
   }
 
   /** Changes the width, as a user who drags the window. */
