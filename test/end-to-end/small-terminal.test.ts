@@ -7,6 +7,7 @@ import { type Client, defineActor, UnrecoverableError } from "../../src/client.t
 import { LISTINGS } from "../../src/tools/cli/repl/commands.ts";
 import { STEADY_CHILD } from "../support/steady-clock.ts";
 import { suite } from "../support/suite.ts";
+import { Cluster } from "./cluster.ts";
 import { closeTerminals, columnsOf, hasTerminal, onTerminal, openTerminal, printedLines } from "./terminal.ts";
 
 const tests = suite("end-to-end: small terminal");
@@ -124,5 +125,14 @@ test.slow("a visitor runs a job, moves a lock between two terminals, and loses a
     { FORCE_COLOR: "0", ...STEADY_CHILD },
   ),
 );
+
+test.slow("--help of the client fits the screen", async () => {
+  const terminal = openTerminal(await Cluster.prepare(1), ["client.ts", "--help"]);
+  assert.is(await terminal.ended, 0);
+  const help = terminal.screen.slice(terminal.screen.indexOf("Usage:")).trimEnd();
+  assert.match(help, /put KEY VALUE.*Topics: /s);
+  assert.ok(printedLines(help).length <= 24, help);
+  terminal.assertFits();
+});
 
 tests.run();
