@@ -4,9 +4,9 @@
 //   this command    src/tools/cli/start.ts, which starts the processes
 //   Raft            src/raft, whose index.ts maps the files to the sections of the paper
 //   a node          src/server/node.ts, which gives Raft its disk, its network and its state machine
-//   the directory   src/server/directory/directory.ts, which tells clients which node leads
+//   the directory   src/directory/directory.ts, which tells clients which node leads
 //   the client      src/client, where leader-search.ts finds the leader
-//   the mailboxes   src/transport/mailbox, through which all of them send messages
+//   the mailboxes   src/transport/actor-system, through which all of them send messages
 //   the REPL        src/tools/cli/repl, with `kill`, `pause` and `isolate` in src/tools/cli/demo/commands.ts
 //
 // Plain JavaScript, so that every Node can read it. run.ts finds a Node that runs TypeScript.

@@ -1,7 +1,7 @@
 // Starts the directory of cluster.config.json, which tells clients which node leads. The code is here:
 //
 //   this command    src/tools/cli/directory.ts
-//   the directory   src/server/directory/directory.ts
+//   the directory   src/directory/directory.ts
 //
 // Plain JavaScript, so that every Node can read it. run.ts finds a Node that runs TypeScript.
 require("./run.ts");

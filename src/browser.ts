@@ -19,21 +19,21 @@
  * ```
  */
 
-import { checkArguments, PageClient } from "./pages/client/client.ts";
-import type { PageEnvironment } from "./pages/client/connection.ts";
-import { invalidArgument } from "./platform/errors.ts";
-import { standardClock, standardRandom } from "./platform/runtime/clock.ts";
-import { listenToPage, pageNetwork, toSocketUrl } from "./platform/runtime/network/page-network.ts";
-import { ownFields } from "./platform/security/own-fields.ts";
+import { standardClock, standardRandom } from "./base/async/clock.ts";
+import { invalidArgument } from "./base/errors.ts";
+import { ownFields } from "./base/own-fields.ts";
+import { checkArguments, PageClient } from "./browser/client.ts";
+import type { PageEnvironment } from "./browser/connection.ts";
+import { listenToPage, pageNetwork, toSocketUrl } from "./browser/network.ts";
 
+export { ConclaveError, type ErrorCode, hasCode } from "./base/errors.ts";
+export type { PageActor, PageClient, PageListOptions } from "./browser/client.ts";
+export type { PageState } from "./browser/connection.ts";
+export type { PageSubscribeOptions, Sender, VolatileOptions } from "./browser/subscription.ts";
 export type { CallOptions, SignalOptions } from "./client/options.ts";
 export type { Change, KeyValueEntry, KeyValuePage } from "./features/key-value/responses.ts";
 export type { Subscription } from "./features/topics/client.ts";
 export { Rejection } from "./machine/typed/definition.ts";
-export type { PageActor, PageClient, PageListOptions } from "./pages/client/client.ts";
-export type { PageState } from "./pages/client/connection.ts";
-export type { PageSubscribeOptions, Sender, VolatileOptions } from "./pages/client/subscription.ts";
-export { ConclaveError, type ErrorCode, hasCode } from "./platform/errors.ts";
 
 /** The options of `connect` in a page. */
 export interface PageOptions {

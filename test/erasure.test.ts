@@ -1,10 +1,10 @@
 /** Deleted data ends: in backups at once, in the histories of changes by age, and in the files by a restore. */
 
 import * as assert from "uvu/assert";
+import { standardClock } from "../src/base/async/clock.ts";
 import { type Change, type Client, defineActor, saveBackup } from "../src/index.ts";
-import { standardClock } from "../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../src/platform/runtime/disk/memory-disk.ts";
 import { type TestCluster, testCluster } from "../src/tools/testing/index.ts";
+import { MemoryDisk } from "../src/tools/testing/memory-disk.ts";
 import { codeOf } from "./support/network.ts";
 import { peersOf, withNodes } from "./support/nodes.ts";
 import { virtualSuite } from "./support/suite.ts";

@@ -10,14 +10,19 @@ import { suite } from "./support/suite.ts";
 /** The folders and files of src/. Each imports only from itself and from those above it in this list. */
 const ORDER = [
   "raft",
-  "platform",
+  "base",
+  "config",
+  "security",
   "storage",
   "transport",
   "machine",
   "server",
+  "directory",
   "client",
   "features",
-  "pages",
+  "os",
+  "gateway",
+  "browser",
   "live-page",
   "browser.ts",
   "client.ts",
@@ -29,15 +34,24 @@ const ORDER = [
   "tools",
 ];
 
+/** The only files that import from a folder below their own, with that folder. */
+const AGAINST_ORDER: Readonly<Record<string, string>> = {
+  "base/environment.ts": "security/", // Only types.
+  "features/queue/worker/threads/pool.ts": "os/thread/", // Starts the threads of jobs.
+  "features/queue/worker/threads/conclave-job.ts": "os/thread/", // Runs in such a thread.
+};
+
 /** The packages that the files may import, by the beginning of their paths. */
 const PACKAGES: Readonly<Record<string, readonly string[]>> = {
-  "platform/runtime/": ["nanoid", "sorted-btree", "#ws", "node:*"],
-  "platform/codec/sha256.ts": ["node:crypto"],
-  "platform/config/": ["valibot", "node:*"],
-  "platform/security/": ["valibot", "node:*"],
+  "os/": ["nanoid", "#ws", "node:*"],
+  "base/async/clock.ts": ["nanoid"],
+  "base/collections/tree.ts": ["sorted-btree"],
+  "base/codec/sha256.ts": ["node:crypto"],
+  "config/": ["valibot", "node:*"],
+  "security/": ["valibot", "node:*"],
   "storage/": ["valibot", "node:zlib"],
   "transport/": ["valibot"],
-  "platform/codec/payload-checksum.ts": ["node:zlib"],
+  "base/codec/payload-checksum.ts": ["node:zlib"],
   "machine/digest.ts": ["node:crypto"],
   "live-page/build-page.ts": ["node:*", "rolldown"],
   "live-page/browser/template.ts": ["lit-html", "lit-html/directives/keyed.js"],
@@ -64,8 +78,15 @@ const ENVIRONMENT = [
   /\bBuffer\b/,
   /\bAbortSignal\.timeout\b/,
 ];
-/** The folders that may contain such code. All others get it through the interfaces of platform/runtime/. */
-const ENVIRONMENT_FOLDERS = ["platform/security/", "platform/runtime/", "platform/config/", "live-page/", "tools/cli/"];
+/** The folders that may contain such code. All others get it through the interfaces of base/environment.ts. */
+const ENVIRONMENT_FOLDERS = [
+  "base/async/clock.ts",
+  "base/collections/seeded-map.ts", // A secret seed for hashes, which influences no result.
+  "security/",
+  "os/",
+  "live-page/",
+  "tools/cli/",
+];
 
 const SRC = path.join(import.meta.dirname, "..", "src");
 const SIMULATOR = "../test/simulator/";
@@ -122,10 +143,10 @@ const BLOCKING = /\b(?!(?:trace|hkdf|generateKeyPair|query|request)Sync\b)\w+Syn
 /** The files that may block, each with the beginnings of the paths that may import it. */
 const BLOCKING_FILES: Readonly<Record<string, readonly string[]>> = {
   "join/thread/exit.ts": ["join/thread/start.ts"], // Only while the process exits.
-  "platform/runtime/disk/direct-disk.ts": ["tools/cli/", "join/thread/serve.ts"],
-  "platform/runtime/process/package-versions.ts": ["adapters/"], // Reads `node_modules` at the start, like `require`.
+  "os/disk/direct-disk.ts": ["tools/cli/", "join/thread/serve.ts"],
+  "os/process/package-versions.ts": ["adapters/"], // Reads `node_modules` at the start, like `require`.
   // test/join/stalled-disk.test.ts checks that `join` and `connect` use its other function.
-  "platform/security/secret-files.ts": ["platform/security/", "join/environment.ts"],
+  "security/secret-files.ts": ["security/", "join/environment.ts"],
 };
 
 /**
@@ -149,16 +170,32 @@ test("each folder imports only from itself and from folders above it in ORDER", 
   for (const file of files) {
     const position = ORDER.indexOf(folderOf(file));
     assert.not.equal(position, -1, `src/${folderOf(file)} is missing in ORDER`);
+    const exception = AGAINST_ORDER[file];
     for (const { target } of importsOf(file)) {
       if (!target.endsWith(".ts")) assert.ok(isAllowedPackage(file, target), `${file} imports ${target}`);
-      else
+      else if (exception === undefined || !target.startsWith(exception))
         assert.ok(ORDER.indexOf(folderOf(target)) <= position, `${file} imports ${target}, which is below it in ORDER`);
     }
   }
 });
 
-/** The folders above `features`, except for `platform`, which has the error codes and limits of the whole package. */
-const CORE = ["raft/", "storage/", "transport/", "machine/", "server/", "client/"];
+/** The folders above `features`, except for `base`, `config` and `security`, which serve the whole package. */
+const CORE = ["raft/", "storage/", "transport/", "machine/", "server/", "directory/", "client/"];
+/** The modules that reach the disk, the network, other processes or threads. */
+const REAL_IO = /^(os\/|#ws$|node:(fs|net|tls|dns|dgram|https?|http2|os|child_process|cluster|worker_threads)\b)/;
+
+test("the core loads no real disk, network, process or thread, not even through config or security", () => {
+  const loaded = new Map<string, string>();
+  for (const file of files.filter((name) => isIn(name, [...CORE, "features/"]))) loaded.set(file, "the test");
+  for (const [file, from] of loaded) {
+    assert.not.match(file, REAL_IO, `${from} imports ${file}: pass it in the Environment instead`);
+    if (!files.includes(file) || file in AGAINST_ORDER) continue;
+    for (const { target, isTypeOnly } of importsOf(file)) {
+      if (!isTypeOnly && !loaded.has(target)) loaded.set(target, file);
+    }
+  }
+});
+
 /** Words of features in names, and the names of the built-in machines. */
 const FEATURE_NAME = /job|worker|presence|publish|(topics|waits)_?(actor|protocol)|queue_?machine/i;
 const MACHINE_NAME = /"(actors|locks|queues|schedules)"/;
@@ -189,7 +226,7 @@ test("a feature reaches the node only as a soft state", () => {
 test("the REPL imports only types of nodes, directories, actors and clients", () => {
   for (const file of files.filter((name) => isIn(name, ["tools/cli/repl/", "tools/cli/output/"]))) {
     for (const { target, isTypeOnly } of importsOf(file)) {
-      const isServer = isIn(target, ["server/", "transport/mailbox/", "client/"]);
+      const isServer = isIn(target, ["server/", "directory/", "transport/actor-system/", "client/"]);
       assert.ok(!isServer || isTypeOnly, `${file} imports more than types from ${target}`);
     }
   }
@@ -206,7 +243,7 @@ test("the client of programs imports no server code, directly or indirectly", ()
   const closure = loadedWith("client.ts");
   assert.ok(closure.size > 20, "indirect imports are found");
   for (const [file, from] of closure) {
-    assert.not(isIn(file, ["raft/", "storage/", "server/", "tools/", "platform/config/"]), `${from} -> ${file}`);
+    assert.not(isIn(file, ["raft/", "config/", "storage/", "server/", "directory/", "tools/"]), `${from} -> ${file}`);
   }
 });
 
@@ -216,18 +253,29 @@ test("the Raft core imports nothing from other folders or packages", () => {
 
 /** The code outside of `machine` and `features` that replicated machines may import. It only computes. */
 const PURE_IMPORTS = [
-  ...["platform/units.ts", "platform/runtime/collections/counts.ts", "platform/security/token-limits.ts"],
-  ...["platform/brand.ts", "platform/errors.ts", "platform/limits.ts", "platform/options.ts", "platform/stack.ts"],
-  ...["platform/codec/", "platform/runtime/collections/tree.ts", "platform/security/rights.ts"],
-  ...["raft/", "transport/protocol/", "transport/link/hello.ts", "valibot"],
+  "raft/",
+  "base/api/options.ts",
+  "base/brand.ts",
+  "base/codec/",
+  "base/collections/counts.ts",
+  "base/collections/tree.ts",
+  "base/errors.ts",
+  "base/limits.ts",
+  "base/stack.ts",
+  "base/units.ts",
+  "security/rights.ts",
+  "security/token-limits.ts",
+  "transport/link/hello.ts",
+  "transport/protocol/",
+  "valibot",
 ];
 /** Further imports of single files. None of them can influence the state. */
 const MACHINE_EXCEPTIONS: Readonly<Record<string, string>> = {
   "machine/digest.ts": "node:crypto",
-  "machine/deadlines.ts": "platform/runtime/collections/seeded-map.ts",
-  "machine/revocation-list.ts": "platform/runtime/collections/seeded-map.ts",
-  "machine/typed/tables.ts": "platform/runtime/collections/seeded-map.ts",
-  "machine/command-runner.ts": "platform/runtime/process/tracing.ts",
+  "machine/deadlines.ts": "base/collections/seeded-map.ts",
+  "machine/revocation-list.ts": "base/collections/seeded-map.ts",
+  "machine/typed/tables.ts": "base/collections/seeded-map.ts",
+  "machine/command-runner.ts": "base/tracing.ts",
   "features/key-value/checks.ts": "client/options.ts",
 };
 
@@ -239,7 +287,7 @@ const SIDES = [
 
 test("replicated machines import no clock, no I/O, and no code of clients or executors", () => {
   const replicated = new Set(files.filter((file) => /(^|\/)machine(\/|s?\.ts$)/.test(file)));
-  assert.ok(replicated.has("features/actors/machine/pages.ts") && replicated.has("features/lock/machine.ts"));
+  assert.ok(replicated.has("features/actors/machine/row-pages.ts") && replicated.has("features/lock/machine.ts"));
   for (const file of replicated) {
     for (const { target, isTypeOnly } of importsOf(file)) {
       if (!isIn(target, ["machine/", "features/"])) {
@@ -265,14 +313,14 @@ test("only some folders use clocks, timers, random numbers and the process direc
   for (const file of allFiles.filter((name) => !isIn(name, ENVIRONMENT_FOLDERS))) {
     for (const word of ENVIRONMENT) {
       // Uses Buffer if it exists, because it decodes text three times as fast.
-      if (file === "platform/codec/bytes.ts" && word.source.includes("Buffer")) continue;
+      if (file === "base/codec/bytes.ts" && word.source.includes("Buffer")) continue;
       // Socket.IO passes binary data as a Buffer.
       if (file === "adapters/socket.io/messages.ts" && word.source.includes("Buffer")) continue;
       // These handle dates as values.
-      const isValue = file === "platform/codec/plain-value.ts" || file === "adapters/express-rate-limit.ts";
+      const isValue = file === "base/codec/plain-value.ts" || file === "adapters/express-rate-limit.ts";
       if (isValue && word.source.includes("Date")) continue;
       const found = word.exec(codeOf(file));
-      assert.is(found, null, `${file} uses ${found?.[0]}: use the interfaces of runtime/ instead`);
+      assert.is(found, null, `${file} uses ${found?.[0]}: use the interfaces of base/environment.ts instead`);
     }
   }
 });

@@ -3,7 +3,7 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import { Option } from "commander";
-import { invalidArgument } from "../../src/platform/errors.ts";
+import { invalidArgument } from "../../src/base/errors.ts";
 import { createCommand, integer } from "../../src/tools/cli/processes/command.ts";
 import { measureBacklog } from "./backlog/measure.ts";
 import { type BacklogResults, type BacklogRow, backlogText, resultsOf } from "./backlog/results.ts";

@@ -8,7 +8,7 @@ import { rm } from "node:fs/promises";
 import * as os from "node:os";
 import * as path from "node:path";
 import type { Client } from "../../src/client.ts";
-import { readConfig } from "../../src/platform/config/index.ts";
+import { readConfig } from "../../src/config/index.ts";
 import { connectToCluster } from "../../src/tools/cli/processes/connect.ts";
 import { Ceiling, type CeilingOptions } from "./ceiling.ts";
 import { BenchCluster } from "./cluster.ts";

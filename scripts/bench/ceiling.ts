@@ -8,7 +8,7 @@ import { existsSync, mkdirSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import * as path from "node:path";
 import * as v from "valibot";
-import { invalidArgument } from "../../src/platform/errors.ts";
+import { invalidArgument } from "../../src/base/errors.ts";
 import { runtimeArguments } from "../../src/tools/cli/processes/child.ts";
 import { type Failure, failed } from "./failure.ts";
 import type { Figures } from "./job.ts";

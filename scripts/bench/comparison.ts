@@ -3,7 +3,7 @@
 import { readFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
-import { ShortLivedMap } from "../../src/platform/runtime/collections/short-lived.ts";
+import { ShortLivedMap } from "../../src/base/collections/short-lived.ts";
 import { createCommand, integer } from "../../src/tools/cli/processes/command.ts";
 import { failed } from "./failure.ts";
 import type { Figures } from "./job.ts";

@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import type { TlsFiles } from "../../src/index.ts";
-import { HttpClient } from "../../src/platform/runtime/network/http.ts";
+import { HttpClient } from "../../src/os/network/http.ts";
 import { freePorts } from "./ports.ts";
 
 /** Why tests with etcd are skipped, or null. */

@@ -1,6 +1,6 @@
 /** `npm run bench`: runs the comparison that the first argument names, or else the main benchmark. */
 
-import { invalidArgument } from "../../src/platform/errors.ts";
+import { invalidArgument } from "../../src/base/errors.ts";
 import { fail } from "../../src/tools/cli/processes/command.ts";
 import { installPackages } from "../../test/packages/install.ts";
 import { COMPARISONS } from "./names.ts";

@@ -4,7 +4,7 @@ import { existsSync, statSync } from "node:fs";
 import { statfs } from "node:fs/promises";
 import * as path from "node:path";
 import { type Command, InvalidArgumentError } from "commander";
-import { invalidArgument } from "../../src/platform/errors.ts";
+import { invalidArgument } from "../../src/base/errors.ts";
 import { integer } from "../../src/tools/cli/processes/command.ts";
 import { MIN_VALUE_BYTES } from "./ledger.ts";
 import { COMPARISONS } from "./names.ts";

@@ -4,7 +4,7 @@ import { execFileSync, spawnSync } from "node:child_process";
 import { rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
-import { invalidArgument } from "../../src/platform/errors.ts";
+import { invalidArgument } from "../../src/base/errors.ts";
 import { errorText } from "../../src/tools/cli/output/text.ts";
 import { exitCodeOf, fail, onStop } from "../../src/tools/cli/processes/command.ts";
 import { Failure, interrupted } from "./failure.ts";

@@ -7,8 +7,8 @@ import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import * as path from "node:path";
 import { fileURLToPath } from "node:url";
+import { invalidArgument } from "../../src/base/errors.ts";
 import { join } from "../../src/index.ts";
-import { invalidArgument } from "../../src/platform/errors.ts";
 import { createCommand, fail, integer } from "../../src/tools/cli/processes/command.ts";
 import { judge, nameOf, type Report, type Run } from "./verdict.ts";
 

@@ -39,7 +39,7 @@ const BROWSERS = ["safari16", "chrome109", "firefox109"];
 
 /** The files that are published as they are, and their places in dist/. */
 const COPIED = {
-  "src/platform/config/cluster.config.schema.json": "config/cluster.config.schema.json",
+  "src/config/cluster.config.schema.json": "config/cluster.config.schema.json",
   "src/tools/cli/init": "cli/init",
   "src/tools/cli/monitoring": "cli/monitoring",
 };

@@ -15,7 +15,7 @@ import {
 } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
-import { invalidArgument } from "../../src/platform/errors.ts";
+import { invalidArgument } from "../../src/base/errors.ts";
 import { createCommand, fail } from "../../src/tools/cli/processes/command.ts";
 import { EXPORTS } from "./entries.ts";
 

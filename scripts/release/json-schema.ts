@@ -1,13 +1,13 @@
 /**
  * The JSON schema of the configuration, which editors use for completion and checks. It is generated from
- * src/platform/config/schema.ts: `npm run schema` writes the file, and a test fails if it is out of date.
+ * src/config/schema.ts: `npm run schema` writes the file, and a test fails if it is out of date.
  */
 
 import { writeFile } from "node:fs/promises";
 import { toJsonSchema } from "@valibot/to-json-schema";
-import { configSchema } from "../../src/platform/config/schema.ts";
+import { configSchema } from "../../src/config/schema.ts";
 
-export const JSON_SCHEMA_FILE = new URL("../../src/platform/config/cluster.config.schema.json", import.meta.url);
+export const JSON_SCHEMA_FILE = new URL("../../src/config/cluster.config.schema.json", import.meta.url);
 
 /** Returns the text of the schema file. JSON schema cannot express the rules of `findProblem`. */
 export function jsonSchemaText(): string {

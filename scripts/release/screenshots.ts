@@ -7,7 +7,7 @@ import { setTimeout } from "node:timers/promises";
 import { stripVTControlCharacters } from "node:util";
 import { chromium, type Page } from "playwright-core";
 import { join } from "../../src/index.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { serveLivePage } from "../../src/tools/cli/page/server.ts";
 import { command, Running } from "../../test/end-to-end/cluster.ts";
 import { closeTerminals } from "../../test/end-to-end/terminal.ts";

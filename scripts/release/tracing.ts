@@ -7,7 +7,7 @@
 
 import * as path from "node:path";
 import type { RenderedChunk } from "rolldown";
-import type { ThreadFile } from "../../src/platform/runtime/thread/files.ts";
+import type { ThreadFile } from "../../src/os/thread/files.ts";
 
 /** The name in dist/ of each thread's file. `findThreadFile` looks for the files there. */
 const THREADS: Readonly<Record<ThreadFile, string>> = {

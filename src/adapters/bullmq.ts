@@ -16,9 +16,9 @@
  */
 
 import type { BackendFactory, RedisQueueBackend } from "bullmq";
+import { checkOptions } from "../base/api/options.ts";
+import { bindContext } from "../base/async/async-context.ts";
 import type { Client } from "../features/client.ts";
-import { checkOptions } from "../platform/options.ts";
-import { bindContext } from "../platform/runtime/async/async-context.ts";
 import { Backend } from "./bullmq/backend.ts";
 import { checkClient, DeferredBackend, SharedClient } from "./bullmq/deferred.ts";
 import { withVersionCheck } from "./bullmq/version.ts";

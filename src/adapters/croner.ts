@@ -15,6 +15,9 @@
  */
 
 import type { EtcdClient } from "../backends/etcd/client.ts";
+import { checkOptions } from "../base/api/options.ts";
+import { toDate } from "../base/async/clock.ts";
+import { invalidArgument } from "../base/errors.ts";
 import type { Client } from "../client.ts";
 import {
   canHaveMissed,
@@ -24,10 +27,7 @@ import {
   type ScheduledRun,
 } from "../features/schedule/client.ts";
 import { DAY_MS, inTimeZone } from "../features/schedule/time-zone.ts";
-import { invalidArgument } from "../platform/errors.ts";
-import { checkOptions } from "../platform/options.ts";
-import { toDate } from "../platform/runtime/clock.ts";
-import { unsupportedVersion } from "../platform/runtime/process/package-versions.ts";
+import { unsupportedVersion } from "../os/process/package-versions.ts";
 
 export type { OneProcessOptions, ScheduledRun } from "../features/schedule/client.ts";
 

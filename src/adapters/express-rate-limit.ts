@@ -11,12 +11,12 @@
  */
 
 import type { EtcdClient } from "../backends/etcd/client.ts";
+import { nameCallers } from "../base/api/async-stacks.ts";
+import { checkOptions } from "../base/api/options.ts";
+import { standardClock } from "../base/async/clock.ts";
 import type { Client } from "../client.ts";
 import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
-import { nameCallers } from "../platform/caller.ts";
-import { checkOptions } from "../platform/options.ts";
-import { standardClock } from "../platform/runtime/clock.ts";
 
 /** The number of requests in the current window, and the end of the window. */
 interface ClientRateLimitInfo {

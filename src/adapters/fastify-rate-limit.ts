@@ -14,11 +14,11 @@
  */
 
 import type { EtcdClient } from "../backends/etcd/client.ts";
+import { checkOptions } from "../base/api/options.ts";
 import type { Client } from "../client.ts";
 import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
-import { checkOptions } from "../platform/options.ts";
-import { checkVersion } from "../platform/runtime/process/package-versions.ts";
+import { checkVersion } from "../os/process/package-versions.ts";
 
 type Callback = (error: Error | null, result?: { readonly current: number; readonly ttl: number }) => void;
 

@@ -11,15 +11,15 @@
  */
 
 import type { EtcdClient } from "../backends/etcd/client.ts";
+import { nameCallers } from "../base/api/async-stacks.ts";
+import { checkOptions } from "../base/api/options.ts";
+import { type ConclaveError, invalidArgument } from "../base/errors.ts";
 import type { Client } from "../client.ts";
 import type { KeySpace } from "../features/key-value/client.ts";
 import { MAX_TRANSACTION_LENGTH } from "../features/key-value/commands.ts";
 import { CACHES, prefixOf } from "../features/key-value/spaces.ts";
 import type { TransactionOperation } from "../features/key-value/transactions.ts";
 import { FIRST_PAGE_LIMIT, nextPageLimit } from "../features/shared/watch-state.ts";
-import { nameCallers } from "../platform/caller.ts";
-import { type ConclaveError, invalidArgument } from "../platform/errors.ts";
-import { checkOptions } from "../platform/options.ts";
 
 /** The options of `keyvStore`. */
 export interface KeyvStoreOptions {

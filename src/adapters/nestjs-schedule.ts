@@ -16,6 +16,10 @@
  */
 
 import type { EtcdClient } from "../backends/etcd/client.ts";
+import { checkOptions } from "../base/api/options.ts";
+import { sleep } from "../base/async/abort.ts";
+import { standardClock, toDate } from "../base/async/clock.ts";
+import { invalidArgument } from "../base/errors.ts";
 import type { Client } from "../client.ts";
 import {
   canHaveMissed,
@@ -27,11 +31,7 @@ import {
   type ScheduledRun,
 } from "../features/schedule/client.ts";
 import { isName } from "../features/shared/checks.ts";
-import { invalidArgument } from "../platform/errors.ts";
-import { checkOptions } from "../platform/options.ts";
-import { sleep } from "../platform/runtime/async/abort.ts";
-import { standardClock, toDate } from "../platform/runtime/clock.ts";
-import { checkVersion, unsupportedVersion } from "../platform/runtime/process/package-versions.ts";
+import { checkVersion, unsupportedVersion } from "../os/process/package-versions.ts";
 
 export type { OneProcessOptions, ScheduledRun } from "../features/schedule/client.ts";
 

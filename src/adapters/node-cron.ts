@@ -16,6 +16,10 @@
  */
 
 import type { EtcdClient } from "../backends/etcd/client.ts";
+import { checkOptions } from "../base/api/options.ts";
+import { bindCallbacks } from "../base/async/async-context.ts";
+import { toDate } from "../base/async/clock.ts";
+import { invalidArgument } from "../base/errors.ts";
 import type { Client } from "../client.ts";
 import {
   findLatest,
@@ -24,11 +28,7 @@ import {
   ScheduledJob,
   type ScheduledRun,
 } from "../features/schedule/client.ts";
-import { invalidArgument } from "../platform/errors.ts";
-import { checkOptions } from "../platform/options.ts";
-import { bindCallbacks } from "../platform/runtime/async/async-context.ts";
-import { toDate } from "../platform/runtime/clock.ts";
-import { checkVersion, unsupportedVersion } from "../platform/runtime/process/package-versions.ts";
+import { checkVersion, unsupportedVersion } from "../os/process/package-versions.ts";
 
 export type { OneProcessOptions } from "../features/schedule/client.ts";
 

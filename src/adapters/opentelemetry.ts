@@ -10,10 +10,10 @@
  * ```
  */
 
+import { ConclaveError, messageOf } from "../base/errors.ts";
+import { type TraceContexts, type TracingChannel, tracing } from "../base/tracing.ts";
 import { actors } from "../features/actors/machine/machine.ts";
 import { Rejection } from "../machine/typed/definition.ts";
-import { ConclaveError, messageOf } from "../platform/errors.ts";
-import { type TraceContexts, type TracingChannel, tracing } from "../platform/runtime/process/tracing.ts";
 
 interface Context {
   getValue(key: symbol): unknown;

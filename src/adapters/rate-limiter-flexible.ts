@@ -13,11 +13,11 @@
  */
 
 import type { EtcdClient } from "../backends/etcd/client.ts";
+import { checkOptions } from "../base/api/options.ts";
 import type { Client } from "../client.ts";
 import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
-import { checkOptions } from "../platform/options.ts";
-import { checkVersion } from "../platform/runtime/process/package-versions.ts";
+import { checkVersion } from "../os/process/package-versions.ts";
 
 /** The results of a Redis transaction, each with an error: a count, and its time to live in milliseconds. */
 type Results = readonly (readonly [null, number | null])[];

@@ -14,17 +14,17 @@
  */
 
 import { EventEmitter } from "node:events";
+import { checkOptions, type OptionTypes } from "../base/api/options.ts";
+import { sleep } from "../base/async/abort.ts";
+import { standardClock, standardRandom } from "../base/async/clock.ts";
+import { retryUntilAvailable } from "../base/async/retry.ts";
+import { brandClass } from "../base/brand.ts";
+import { hasCode, invalidArgument, messageOf } from "../base/errors.ts";
 import type { Client } from "../client.ts";
 import type { LockBackend } from "../features/lock/backend.ts";
 import { lockKey } from "../features/lock/client.ts";
 import type { LockOwner } from "../features/lock/machine.ts";
 import { ExpiringSignal } from "../features/shared/expiring-signal.ts";
-import { brandClass } from "../platform/brand.ts";
-import { hasCode, invalidArgument, messageOf } from "../platform/errors.ts";
-import { checkOptions, type OptionTypes } from "../platform/options.ts";
-import { retryUntilAvailable } from "../platform/retry.ts";
-import { sleep } from "../platform/runtime/async/abort.ts";
-import { standardClock, standardRandom } from "../platform/runtime/clock.ts";
 
 /** `using` extends a lock no more often than this, whatever its threshold. */
 const MIN_EXTEND_EVERY_MS = 50;

@@ -13,9 +13,9 @@
  * ```
  */
 
+import { checkOptions } from "../base/api/options.ts";
 import { DEFAULT_TIMEOUT_MS } from "../client/call.ts";
 import type { Client } from "../client.ts";
-import { checkOptions } from "../platform/options.ts";
 import { extendAdapter, findLocalAdapter, type Namespace } from "./socket.io/cluster-adapter.ts";
 import { ServerGroup, type ServerGroupOptions } from "./socket.io/server-group.ts";
 

@@ -3,10 +3,10 @@
  * again. If the node fails, the download starts over with a snapshot of another node.
  */
 
-import { ByteWriter } from "../platform/codec/bytes.ts";
-import { hasCode } from "../platform/errors.ts";
-import { Backoff, isNodeFault, isRetryable } from "../platform/retry.ts";
-import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import { Backoff, isNodeFault, isRetryable } from "../base/async/retry.ts";
+import { ByteWriter } from "../base/codec/bytes.ts";
+import type { ClientEnvironment } from "../base/environment.ts";
+import { hasCode } from "../base/errors.ts";
 import type { ResponseTo } from "../transport/protocol/node.ts";
 import { ReadAhead, type SnapshotPart } from "../transport/protocol/snapshot-parts.ts";
 import { invalidResponse } from "./errors.ts";

@@ -1,10 +1,10 @@
 /** Tracks the pending calls of a client. A call ends exactly once: with a result, at its deadline, or by an abort. */
 
-import { ConclaveError, invalidArgument } from "../platform/errors.ts";
-import { onAbort } from "../platform/runtime/async/abort.ts";
-import { Alarm } from "../platform/runtime/async/alarm.ts";
-import { List, type ListNode } from "../platform/runtime/collections/short-lived.ts";
-import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import { onAbort } from "../base/async/abort.ts";
+import { Alarm } from "../base/async/alarm.ts";
+import { List, type ListNode } from "../base/collections/short-lived.ts";
+import type { ClientEnvironment } from "../base/environment.ts";
+import { ConclaveError, invalidArgument } from "../base/errors.ts";
 import { abortedError, closedError } from "./errors.ts";
 
 /** The default timeout of the program's calls. It outlasts a takeover, because few programs catch the error. */

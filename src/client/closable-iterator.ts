@@ -1,8 +1,8 @@
 /** Async iterators whose `return` takes effect at once, even while `next` waits. */
 
-import { withCaller } from "../platform/caller.ts";
-import { ConclaveError } from "../platform/errors.ts";
-import { linkAbort } from "../platform/runtime/async/abort.ts";
+import { withCaller } from "../base/api/async-stacks.ts";
+import { linkAbort } from "../base/async/abort.ts";
+import { ConclaveError } from "../base/errors.ts";
 
 const RETURNED = new ConclaveError("ABORTED", "The consumer ended the iteration.");
 

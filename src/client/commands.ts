@@ -4,12 +4,12 @@
  * are sent to the next leader.
  */
 
+import { isRetryable } from "../base/async/retry.ts";
+import type { ClientEnvironment } from "../base/environment.ts";
+import { ConclaveError, hasCode, messageOf } from "../base/errors.ts";
+import { MAX_CLIENT_WINDOW } from "../base/limits.ts";
+import type { TraceContexts } from "../base/tracing.ts";
 import { Rejection } from "../machine/typed/definition.ts";
-import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
-import { MAX_CLIENT_WINDOW } from "../platform/limits.ts";
-import { isRetryable } from "../platform/retry.ts";
-import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import type { TraceContexts } from "../platform/runtime/process/tracing.ts";
 import { type CommandBatch, encodeBatch, isTraceparent, sessionSecretOf } from "../transport/protocol/entry.ts";
 import type { Outcome } from "../transport/protocol/outcome.ts";
 import { isForRootMachine } from "../transport/protocol/target.ts";

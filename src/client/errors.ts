@@ -1,6 +1,5 @@
 /** The errors that calls of a client fail with. */
 
-import { commandIn, describeCommand } from "../machine/failure-reports.ts";
 import {
   ConclaveError,
   DISK_QUOTA_REMEDY,
@@ -10,7 +9,8 @@ import {
   KEPT_JOBS_REMEDY,
   messageOf,
   QUOTA_REMEDY,
-} from "../platform/errors.ts";
+} from "../base/errors.ts";
+import { commandIn, describeCommand } from "../machine/failure-reports.ts";
 import { isTransferring } from "../transport/link/index.ts";
 import { CUSTOM_MACHINE } from "../transport/protocol/machine-calls.ts";
 import { describeOwner, type QuotaOwner } from "../transport/protocol/outcome.ts";

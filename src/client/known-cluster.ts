@@ -5,8 +5,8 @@
  * its sessions and locks end with a clear error.
  */
 
+import { type ActorSystem, normalUrl, type Peer } from "../transport/actor-system/index.ts";
 import { CloseCode, type Hello, type LinkRejection } from "../transport/link/index.ts";
-import { type ActorSystem, normalUrl, type Peer } from "../transport/mailbox/index.ts";
 import { isSuccessor } from "../transport/protocol/cluster-id.ts";
 
 const OTHER_CLUSTER: LinkRejection = {

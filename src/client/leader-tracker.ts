@@ -3,11 +3,11 @@
  * requests use.
  */
 
-import { ConclaveError } from "../platform/errors.ts";
-import { Alarm } from "../platform/runtime/async/alarm.ts";
-import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import { Alarm } from "../base/async/alarm.ts";
+import type { ClientEnvironment } from "../base/environment.ts";
+import { ConclaveError } from "../base/errors.ts";
+import { type ActorContext, type ActorRef, normalUrl, type Peer } from "../transport/actor-system/index.ts";
 import type { Closing, Routes } from "../transport/link/index.ts";
-import { type ActorContext, type ActorRef, normalUrl, type Peer } from "../transport/mailbox/index.ts";
 import { DIRECTORY_ACTOR, type DirectoryResponse, directoryProtocol } from "../transport/protocol/directory.ts";
 import type { LeaderView } from "../transport/protocol/leader.ts";
 import {

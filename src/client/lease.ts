@@ -12,11 +12,11 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
-import { exposeSignal, linkAbort } from "../platform/runtime/async/abort.ts";
-import { ShortLivedSet } from "../platform/runtime/collections/short-lived.ts";
-import type { ClientEnvironment, Timer } from "../platform/runtime/environment.ts";
-import { MAX_BLOCK_MS, warn } from "../platform/runtime/process/warning.ts";
+import { exposeSignal, linkAbort } from "../base/async/abort.ts";
+import { ShortLivedSet } from "../base/collections/short-lived.ts";
+import type { ClientEnvironment, Timer } from "../base/environment.ts";
+import { ConclaveError, hasCode, messageOf } from "../base/errors.ts";
+import { MAX_BLOCK_MS, warn } from "../base/warning.ts";
 import type { Lease } from "./options.ts";
 
 /** The fraction by which the client's clock may run slower than the leader's clock. */

@@ -3,11 +3,11 @@
  * however many locks or keys it holds.
  */
 
-import { ByteReader } from "../platform/codec/bytes.ts";
-import { busy, ConclaveError, hasCode, invalidArgument } from "../platform/errors.ts";
-import { Backoff, isRetryable } from "../platform/retry.ts";
-import { isAborted, linkAbort } from "../platform/runtime/async/abort.ts";
-import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import { isAborted, linkAbort } from "../base/async/abort.ts";
+import { Backoff, isRetryable } from "../base/async/retry.ts";
+import { ByteReader } from "../base/codec/bytes.ts";
+import type { ClientEnvironment } from "../base/environment.ts";
+import { busy, ConclaveError, hasCode, invalidArgument } from "../base/errors.ts";
 import {
   decodeLeaseResult,
   encodeLeaseCommand,

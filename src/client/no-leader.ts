@@ -1,8 +1,8 @@
 /** Explains why a client has reached no leader, and decides whether its secret is the reason. */
 
-import { ConclaveError } from "../platform/errors.ts";
-import { warn } from "../platform/runtime/process/warning.ts";
-import { isRejectionCode, REJECTION_CODES, REVOKED, type RejectionCode } from "../platform/security/security.ts";
+import { ConclaveError } from "../base/errors.ts";
+import { warn } from "../base/warning.ts";
+import { isRejectionCode, REJECTION_CODES, REVOKED, type RejectionCode } from "../security/security.ts";
 import type { Search, Source } from "./leader-search.ts";
 
 /** The maximum number of addresses that an error lists. */

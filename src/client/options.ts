@@ -2,9 +2,9 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import type { OptionTypes } from "../platform/options.ts";
-import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import type { TlsFiles } from "../platform/security/encryption.ts";
+import type { OptionTypes } from "../base/api/options.ts";
+import type { ClientEnvironment } from "../base/environment.ts";
+import type { TlsFiles } from "../security/encryption.ts";
 import type { Consistency } from "../transport/protocol/node.ts";
 
 /** Options of `connect`. At least one URL in `nodes` or `directories` is needed. */

@@ -3,8 +3,8 @@
  * they can always be retried.
  */
 
-import { hasCode } from "../platform/errors.ts";
-import { MAX_CLIENT_READS } from "../platform/limits.ts";
+import { hasCode } from "../base/errors.ts";
+import { MAX_CLIENT_READS } from "../base/limits.ts";
 import { decodeList, encodeList } from "../transport/protocol/entry.ts";
 import { type Consistency, MAX_QUERIES } from "../transport/protocol/node.ts";
 import { type CallStart, Calls, type CallsOptions } from "./call.ts";

@@ -7,14 +7,14 @@
  * requests. If an attempt fails, its requests go into a new attempt. A *round* tries each possible node once.
  */
 
-import { ConclaveError, hasCode, retryAfterMs } from "../platform/errors.ts";
-import { MAX_CLIENT_BATCH_BYTES, MAX_CLIENT_WINDOW_BYTES } from "../platform/limits.ts";
-import { Backoff, isNodeFault, isRetryable, mayHaveEffect } from "../platform/retry.ts";
-import { Alarm } from "../platform/runtime/async/alarm.ts";
-import { runSoon } from "../platform/runtime/clock.ts";
-import { List, type ListNode } from "../platform/runtime/collections/short-lived.ts";
-import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import type { AskOptions } from "../transport/mailbox/index.ts";
+import { Alarm } from "../base/async/alarm.ts";
+import { runSoon } from "../base/async/clock.ts";
+import { Backoff, isNodeFault, isRetryable, mayHaveEffect } from "../base/async/retry.ts";
+import { List, type ListNode } from "../base/collections/short-lived.ts";
+import type { ClientEnvironment } from "../base/environment.ts";
+import { ConclaveError, hasCode, retryAfterMs } from "../base/errors.ts";
+import { MAX_CLIENT_BATCH_BYTES, MAX_CLIENT_WINDOW_BYTES } from "../base/limits.ts";
+import type { AskOptions } from "../transport/actor-system/index.ts";
 import { type NodeRequest, RESPONSE_TYPES, type ResponseTo } from "../transport/protocol/node.ts";
 import { type CallStart, OpenCall } from "./call.ts";
 import { describeTransfer, invalidResponse, timeoutError, toConclaveError, unknownOutcome } from "./errors.ts";

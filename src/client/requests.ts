@@ -2,9 +2,9 @@
  * Sends single requests to the nodes, and creates the queues for requests that must stay in order or share messages.
  */
 
-import type { ConclaveError } from "../platform/errors.ts";
-import { List } from "../platform/runtime/collections/short-lived.ts";
-import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import { List } from "../base/collections/short-lived.ts";
+import type { ClientEnvironment } from "../base/environment.ts";
+import type { ConclaveError } from "../base/errors.ts";
 import type { NodeRequest, ResponseTo } from "../transport/protocol/node.ts";
 import { type CallStart, Calls, type CallsOptions } from "./call.ts";
 import type { ConnectedLeader, LeaderTracker } from "./leader-tracker.ts";

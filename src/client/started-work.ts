@@ -1,10 +1,10 @@
 /** Tracks the functions of the program that a client has started, such as jobs, so that `close` can let them finish. */
 
-import { ConclaveError, invalidArgument } from "../platform/errors.ts";
-import { withResolvers } from "../platform/runtime/async/resolvers.ts";
-import { ShortLivedSet } from "../platform/runtime/collections/short-lived.ts";
-import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import { warn } from "../platform/runtime/process/warning.ts";
+import { withResolvers } from "../base/async/resolvers.ts";
+import { ShortLivedSet } from "../base/collections/short-lived.ts";
+import type { ClientEnvironment } from "../base/environment.ts";
+import { ConclaveError, invalidArgument } from "../base/errors.ts";
+import { warn } from "../base/warning.ts";
 import { closedError } from "./errors.ts";
 import { waitAtMost } from "./lease.ts";
 

@@ -10,14 +10,14 @@
  * keep a busy consumer from losing its watch that way, the client goes on polling into a bounded buffer.
  */
 
-import { copyOfBytes } from "../platform/codec/bytes.ts";
-import { hasCode } from "../platform/errors.ts";
-import { retryUntilAvailable } from "../platform/retry.ts";
-import { linkAbort, onAbort } from "../platform/runtime/async/abort.ts";
-import { type Resolvers, withResolvers } from "../platform/runtime/async/resolvers.ts";
-import { SeededMap } from "../platform/runtime/collections/seeded-map.ts";
-import { ShortLivedMap } from "../platform/runtime/collections/short-lived.ts";
-import type { ClientEnvironment, Timer } from "../platform/runtime/environment.ts";
+import { linkAbort, onAbort } from "../base/async/abort.ts";
+import { type Resolvers, withResolvers } from "../base/async/resolvers.ts";
+import { retryUntilAvailable } from "../base/async/retry.ts";
+import { copyOfBytes } from "../base/codec/bytes.ts";
+import { SeededMap } from "../base/collections/seeded-map.ts";
+import { ShortLivedMap } from "../base/collections/short-lived.ts";
+import type { ClientEnvironment, Timer } from "../base/environment.ts";
+import { hasCode } from "../base/errors.ts";
 import type { ChangesPage } from "../transport/protocol/changes-page.ts";
 import { closableIterator } from "./closable-iterator.ts";
 import type { Commands } from "./commands.ts";

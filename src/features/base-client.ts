@@ -2,13 +2,13 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { nameCallers } from "../base/api/async-stacks.ts";
+import { checkOptions, rejectInvalid } from "../base/api/options.ts";
+import type { ClientEnvironment } from "../base/environment.ts";
 import { closableIterator } from "../client/closable-iterator.ts";
 import type { Leases } from "../client/leases.ts";
 import { LEASE_OPTIONS, type Lease, type LeaseOptions, SIGNAL_OPTIONS, type SignalOptions } from "../client/options.ts";
 import { StartedWork } from "../client/started-work.ts";
-import { nameCallers } from "../platform/caller.ts";
-import { checkOptions, rejectInvalid } from "../platform/options.ts";
-import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { KeySpace, KeyValueStore } from "./key-value/client.ts";
 import { KeyValueMethods } from "./key-value/methods.ts";
 import { ONCE, RATE_LIMITS } from "./key-value/spaces.ts";

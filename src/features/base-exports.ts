@@ -1,5 +1,6 @@
 /** The errors and types of the methods that clients of all backends have. */
 
+export { ConclaveError, ERROR_CODES, type ErrorCode, hasCode } from "../base/errors.ts";
 export type {
   CallOptions,
   Lease,
@@ -10,7 +11,6 @@ export type {
   WatchOptions,
 } from "../client/options.ts";
 export { Rejection } from "../machine/typed/definition.ts";
-export { ConclaveError, ERROR_CODES, type ErrorCode, hasCode } from "../platform/errors.ts";
 export type { Consistency } from "../transport/protocol/node.ts";
 export type { Counter } from "./counter/client.ts";
 export type { PutOptions } from "./key-value/client.ts";

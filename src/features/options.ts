@@ -1,10 +1,10 @@
 /** The options of `connect`, and of the tokens that a client creates. */
 
+import type { OptionTypes } from "../base/api/options.ts";
+import { invalidArgument } from "../base/errors.ts";
 import type { ConnectOptions as ClientOptions } from "../client/options.ts";
-import { invalidArgument } from "../platform/errors.ts";
-import type { OptionTypes } from "../platform/options.ts";
-import { TLS_OPTIONS } from "../platform/security/encryption.ts";
-import type { Grant } from "../platform/security/rights.ts";
+import { TLS_OPTIONS } from "../security/encryption.ts";
+import type { Grant } from "../security/rights.ts";
 import { ACTOR_OPTIONS, type AnyActor } from "./actors/definition.ts";
 
 /** Options of `connect`. */

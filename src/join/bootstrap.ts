@@ -1,17 +1,17 @@
 /** Bootstraps a cluster whose nodes run within programs. */
 
+import { nameCaller } from "../base/api/async-stacks.ts";
+import { checkOptions, type OptionTypes } from "../base/api/options.ts";
+import type { Environment } from "../base/environment.ts";
+import { invalidArgument } from "../base/errors.ts";
 import { machineOf } from "../features/machines.ts";
-import { nameCaller } from "../platform/caller.ts";
-import { invalidArgument } from "../platform/errors.ts";
-import { checkOptions, type OptionTypes } from "../platform/options.ts";
-import type { Environment } from "../platform/runtime/environment.ts";
-import { resolver as realResolver } from "../platform/runtime/network/resolver.ts";
-import { realEnvironment } from "../platform/runtime/real-environment.ts";
-import { loadSecurityFiles } from "../platform/security/create-security.ts";
+import { resolver as realResolver } from "../os/network/resolver.ts";
+import { realEnvironment } from "../os/real-environment.ts";
+import { loadSecurityFiles } from "../security/create-security.ts";
 import { startClusterOfReplicas } from "../server/discovery/bootstrap.ts";
 import { parseDiscover } from "../server/discovery/search.ts";
 import { bootstrapNode } from "../server/index.ts";
-import { harmless } from "../transport/mailbox/index.ts";
+import { harmless } from "../transport/actor-system/index.ts";
 import { resolveDataDir } from "./data-dir.ts";
 import { securityOf } from "./environment.ts";
 import { configOf, FIXED_HOSTS_OPTIONS, type FixedHostsOptions } from "./options.ts";

@@ -2,8 +2,8 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import type { ConclaveError } from "../base/errors.ts";
 import type { Client, NodeStatus } from "../client.ts";
-import type { ConclaveError } from "../platform/errors.ts";
 
 /**
  * The node of this process. On one host and with `storage`, the node might be running in another process, until this

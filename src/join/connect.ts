@@ -1,11 +1,11 @@
 /** Unlike the `connect` of "conclave/client", the `connect` of "conclave" also accepts `dataDir` and `storage`. */
 
+import { nameCaller } from "../base/api/async-stacks.ts";
+import { checkOptions } from "../base/api/options.ts";
+import { bindCallbacks, withoutContext } from "../base/async/async-context.ts";
+import { invalidArgument } from "../base/errors.ts";
 import { type Client, connect as connectToAddresses } from "../client.ts";
 import { CONNECT_OPTIONS, type ConnectOptions, rejectAccessToken } from "../features/options.ts";
-import { nameCaller } from "../platform/caller.ts";
-import { invalidArgument } from "../platform/errors.ts";
-import { checkOptions } from "../platform/options.ts";
-import { bindCallbacks, withoutContext } from "../platform/runtime/async/async-context.ts";
 import { isNextBuild, joinNothing } from "./next-build.ts";
 import { connectToOneHost } from "./one-host/join.ts";
 import type { FollowOptions } from "./options.ts";

@@ -2,8 +2,8 @@
 
 import { realpath } from "node:fs/promises";
 import * as path from "node:path";
-import { exists } from "../platform/runtime/process/host.ts";
-import { readOptionalVariable } from "../platform/runtime/process/permissions.ts";
+import { exists } from "../os/process/host.ts";
+import { readOptionalVariable } from "../os/process/permissions.ts";
 
 export const DEFAULT_DATA_DIR = ".conclave";
 

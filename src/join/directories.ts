@@ -1,9 +1,9 @@
 /** Starts the directories (the name servers for clients) that a configuration lists. */
 
-import { type Config, hostOf, portOf } from "../platform/config/index.ts";
-import { deriveLimits } from "../platform/limits.ts";
-import type { Environment } from "../platform/runtime/environment.ts";
-import { type DirectoryOptions, type RunningDirectory, startDirectory } from "../server/directory/start.ts";
+import type { Environment } from "../base/environment.ts";
+import { deriveLimits } from "../base/limits.ts";
+import { type Config, hostOf, portOf } from "../config/index.ts";
+import { type DirectoryOptions, type RunningDirectory, startDirectory } from "../directory/start.ts";
 
 /** @throws ConclaveError as `startDirectory` */
 export function startConfiguredDirectory(

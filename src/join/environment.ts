@@ -1,13 +1,13 @@
 /** The environment of a node that `join` starts, with the secrets and certificates that its options name. */
 
-import { ConclaveError, invalidArgument } from "../platform/errors.ts";
-import type { Environment } from "../platform/runtime/environment.ts";
-import { realEnvironment } from "../platform/runtime/real-environment.ts";
-import { createSecurity, type SecurityOptions } from "../platform/security/create-security.ts";
-import { ownField, ownFields } from "../platform/security/own-fields.ts";
-import type { SecretReader } from "../platform/security/secret-files.ts";
-import { readSecretVariables } from "../platform/security/secret-variables.ts";
-import { hasSecurityOptions } from "../platform/security/security.ts";
+import type { Environment } from "../base/environment.ts";
+import { ConclaveError, invalidArgument } from "../base/errors.ts";
+import { ownField, ownFields } from "../base/own-fields.ts";
+import { realEnvironment } from "../os/real-environment.ts";
+import { createSecurity, type SecurityOptions } from "../security/create-security.ts";
+import type { SecretReader } from "../security/secret-files.ts";
+import { readSecretVariables } from "../security/secret-variables.ts";
+import { hasSecurityOptions } from "../security/security.ts";
 
 export interface EnvironmentOptions extends SecurityOptions {
   readonly environment?: Environment;

@@ -4,18 +4,18 @@
  */
 
 import type { Server } from "node:http";
+import type { Environment } from "../base/environment.ts";
+import { ConclaveError } from "../base/errors.ts";
+import { deriveLimits } from "../base/limits.ts";
+import { ownField, ownFields } from "../base/own-fields.ts";
 import type { Client } from "../client.ts";
-import { PageGateway } from "../pages/gateway/gateway.ts";
-import { gatewayPathOf } from "../pages/gateway/server-options.ts";
-import type { Config } from "../platform/config/index.ts";
-import { ConclaveError } from "../platform/errors.ts";
-import { deriveLimits } from "../platform/limits.ts";
-import type { Environment } from "../platform/runtime/environment.ts";
-import { acceptOn, type SharedNetwork } from "../platform/runtime/network/shared-server.ts";
-import { ownField, ownFields } from "../platform/security/own-fields.ts";
-import type { Security } from "../platform/security/security.ts";
+import type { Config } from "../config/index.ts";
+import { PageGateway } from "../gateway/gateway.ts";
+import { gatewayPathOf } from "../gateway/server-options.ts";
+import { acceptOn, type SharedNetwork } from "../os/network/shared-server.ts";
+import type { Security } from "../security/security.ts";
+import { ActorSystem, harmless } from "../transport/actor-system/index.ts";
 import type { RelayRoute } from "../transport/link/index.ts";
-import { ActorSystem, harmless } from "../transport/mailbox/index.ts";
 import { securityOf } from "./environment.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import { watchNodePort } from "./node-port.ts";

@@ -2,17 +2,17 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { nameCaller, nameCallers } from "../base/api/async-stacks.ts";
+import { rejectCloseOptions } from "../base/api/options.ts";
+import { bindCallbacks, withoutContext } from "../base/async/async-context.ts";
+import { withResolvers } from "../base/async/resolvers.ts";
+import type { Environment } from "../base/environment.ts";
+import { ConclaveError, hasCode } from "../base/errors.ts";
+import { ownFields } from "../base/own-fields.ts";
+import { warn } from "../base/warning.ts";
 import { type Client, connect, type NodeStatus } from "../client.ts";
-import { nameCaller, nameCallers } from "../platform/caller.ts";
-import { type Config, portOf } from "../platform/config/index.ts";
-import { ConclaveError, hasCode } from "../platform/errors.ts";
-import { rejectCloseOptions } from "../platform/options.ts";
-import { bindCallbacks, withoutContext } from "../platform/runtime/async/async-context.ts";
-import { withResolvers } from "../platform/runtime/async/resolvers.ts";
-import type { Environment } from "../platform/runtime/environment.ts";
-import { warn } from "../platform/runtime/process/warning.ts";
-import { loadSecurityFiles } from "../platform/security/create-security.ts";
-import { ownFields } from "../platform/security/own-fields.ts";
+import { type Config, portOf } from "../config/index.ts";
+import { loadSecurityFiles } from "../security/create-security.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { startEmbeddedNode, startOnThisThread } from "./embedded-node.ts";
 import { environmentOf } from "./environment.ts";

@@ -1,9 +1,9 @@
 /** `join` during `next build`, which imports the modules of the program in several processes. */
 
+import { type Network, NO_SOCKET } from "../base/environment.ts";
 import { Client } from "../features/client.ts";
-import { type Network, NO_SOCKET } from "../platform/runtime/environment.ts";
-import { readOptionalVariable } from "../platform/runtime/process/permissions.ts";
-import { realEnvironment } from "../platform/runtime/real-environment.ts";
+import { readOptionalVariable } from "../os/process/permissions.ts";
+import { realEnvironment } from "../os/real-environment.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { FOLLOWER_STATUS, NODE_ID, NODE_URL } from "./takeover/node.ts";
 

@@ -1,11 +1,11 @@
 /** The interface of a program's node, which is the same whether or not the node runs in a worker thread. */
 
+import type { Environment, Network } from "../base/environment.ts";
+import type { ConclaveError } from "../base/errors.ts";
 import type { NodeStatus } from "../client.ts";
-import type { Config } from "../platform/config/index.ts";
-import type { ConclaveError } from "../platform/errors.ts";
-import type { Environment, Network } from "../platform/runtime/environment.ts";
-import type { Loopback } from "../platform/runtime/network/loopback.ts";
-import type { ThreadFile } from "../platform/runtime/thread/files.ts";
+import type { Config } from "../config/index.ts";
+import type { Loopback } from "../os/network/loopback.ts";
+import type { ThreadFile } from "../os/thread/files.ts";
 import type { DiscoveryOptions } from "../server/options.ts";
 import type { FixedHostsOptions, JoinHooks } from "./options.ts";
 

@@ -2,12 +2,12 @@
 
 import { errorMonitor } from "node:events";
 import type { Server } from "node:net";
-import { gatewayPathOf } from "../pages/gateway/server-options.ts";
-import { invalidArgument } from "../platform/errors.ts";
-import { addressOf } from "../platform/runtime/network/network.ts";
-import { withoutSlash } from "../platform/runtime/network/router.ts";
-import { warn } from "../platform/runtime/process/warning.ts";
-import { ownField } from "../platform/security/own-fields.ts";
+import { invalidArgument } from "../base/errors.ts";
+import { ownField } from "../base/own-fields.ts";
+import { warn } from "../base/warning.ts";
+import { gatewayPathOf } from "../gateway/server-options.ts";
+import { addressOf } from "../os/network/network.ts";
+import { withoutSlash } from "../os/network/router.ts";
 import type { FixedHostsOptions } from "./options.ts";
 
 const LEADS_TO_SERVER =

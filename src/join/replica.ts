@@ -1,14 +1,14 @@
 /** `join` for identical replicas, which find each other by a name, and choose their own ids and addresses. */
 
-import type { Config } from "../platform/config/index.ts";
-import { ConclaveError, invalidArgument } from "../platform/errors.ts";
-import { checkOptions, type OptionTypes } from "../platform/options.ts";
-import { sleep } from "../platform/runtime/async/abort.ts";
-import type { Environment, Random, Resolver } from "../platform/runtime/environment.ts";
-import { resolver as realResolver } from "../platform/runtime/network/resolver.ts";
-import { requirePermissions } from "../platform/runtime/process/permissions.ts";
-import { realEnvironment } from "../platform/runtime/real-environment.ts";
-import { redact } from "../platform/security/redact.ts";
+import { checkOptions, type OptionTypes } from "../base/api/options.ts";
+import { sleep } from "../base/async/abort.ts";
+import type { Environment, Random, Resolver } from "../base/environment.ts";
+import { ConclaveError, invalidArgument } from "../base/errors.ts";
+import { redact } from "../base/redact.ts";
+import type { Config } from "../config/index.ts";
+import { resolver as realResolver } from "../os/network/resolver.ts";
+import { requirePermissions } from "../os/process/permissions.ts";
+import { realEnvironment } from "../os/real-environment.ts";
 import {
   hostIn,
   ipVersionOf,
@@ -20,7 +20,7 @@ import {
 } from "../server/discovery/search.ts";
 import type { DiscoveryOptions } from "../server/options.ts";
 import { findIdentity } from "../storage/index.ts";
-import { isUrl } from "../transport/mailbox/index.ts";
+import { isUrl } from "../transport/actor-system/index.ts";
 import { DEFAULT_DATA_DIR, resolveDataDir } from "./data-dir.ts";
 import { checkFixedHostsOptions, configOfSettings, FIXED_HOSTS_OPTIONS, type FixedHostsOptions } from "./options.ts";
 import { REPLICA_FOLDER } from "./start.ts";
@@ -69,7 +69,7 @@ export const isReplica = <Options extends object = ReplicaOptions>(options: obje
 export interface PreparedReplica {
   readonly options: FixedHostsOptions & Pick<ReplicaOptions, "claim">;
   readonly config: Config;
-  readonly discovery: DiscoveryOptions;
+  readonly discovery: Pick<DiscoveryOptions, "urls" | "place">;
 }
 
 /** @throws ConclaveError `INVALID_ARGUMENT`, `CONFIG_INVALID`, `LISTEN_FAILED`, `DATA_CORRUPT`, `DISK_FAILED` */

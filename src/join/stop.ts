@@ -1,8 +1,8 @@
 /** Makes a replica give its vote away before its process ends. If that fails, the replica emits `vote-kept`. */
 
-import { endAtRepeatedSignal, onProcessStop } from "../platform/runtime/process/signals.ts";
-import { realEnvironment } from "../platform/runtime/real-environment.ts";
-import { harmless } from "../transport/mailbox/index.ts";
+import { endAtRepeatedSignal, onProcessStop } from "../os/process/signals.ts";
+import { realEnvironment } from "../os/real-environment.ts";
+import { harmless } from "../transport/actor-system/index.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import type { FixedHostsOptions, JoinHooks } from "./options.ts";
 import { warnOfFailures } from "./warnings.ts";

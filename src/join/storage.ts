@@ -3,9 +3,9 @@
  * deployment.
  */
 
+import { checkOptions, type OptionTypes } from "../base/api/options.ts";
+import { invalidArgument } from "../base/errors.ts";
 import type { Client } from "../client.ts";
-import { invalidArgument } from "../platform/errors.ts";
-import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { checkFixedHostsOptions, type FixedHostsOptions, type FollowOptions, rejectStateMachine } from "./options.ts";
 import { REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";

@@ -3,7 +3,7 @@
  * any node. A change is dropped when the feed is too large, or when the change is old.
  */
 
-import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
+import { ByteReader, ByteWriter } from "../base/codec/bytes.ts";
 import type { ChangesPage } from "../transport/protocol/changes-page.ts";
 import type { ChangeListener } from "./machine.ts";
 import { HISTORY_PIECE, packPieces } from "./pieces.ts";

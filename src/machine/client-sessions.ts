@@ -1,7 +1,7 @@
 /** The sessions of all clients, which are part of the replicated state. `session.ts` describes a single session. */
 
-import { emptyTree } from "../platform/runtime/collections/tree.ts";
-import type { Principal } from "../platform/security/rights.ts";
+import { emptyTree } from "../base/collections/tree.ts";
+import type { Principal } from "../security/rights.ts";
 import { type CommandBatch, processOf } from "../transport/protocol/entry.ts";
 import type { Outcome } from "../transport/protocol/outcome.ts";
 import {

@@ -4,7 +4,7 @@
  * `server/activation.ts` decides when the version rises.
  */
 
-import { ConclaveError } from "../platform/errors.ts";
+import { ConclaveError } from "../base/errors.ts";
 
 export interface ClusterVersion {
   /** The version in effect. It never decreases. */

@@ -1,8 +1,8 @@
 /** The SHA-256 hash of a snapshot, by which nodes compare their states. */
 
 import { createHash } from "node:crypto";
-import type { SnapshotPiece } from "../platform/codec/payload.ts";
-import { checksumOf } from "../platform/codec/payload-checksum.ts";
+import type { SnapshotPiece } from "../base/codec/payload.ts";
+import { checksumOf } from "../base/codec/payload-checksum.ts";
 
 export class Digest {
   readonly #hash = createHash("sha256");

@@ -3,7 +3,7 @@
  * because a client that has found a bug could otherwise flood the log with text of its own choice.
  */
 
-import { messageOf, shorten } from "../platform/errors.ts";
+import { messageOf, shorten } from "../base/errors.ts";
 import { callsAmong } from "../transport/protocol/leases.ts";
 import { targetOf } from "../transport/protocol/target.ts";
 

@@ -1,6 +1,6 @@
 /** Splits a state into the pieces of a snapshot. They are small, so that handling one piece does not block the node. */
 
-import { ByteWriter } from "../platform/codec/bytes.ts";
+import { ByteWriter } from "../base/codec/bytes.ts";
 
 /** A piece ends when it has reached this size. Its last item can exceed it. */
 export const MAX_PIECE_BYTES = 64 * 1024;

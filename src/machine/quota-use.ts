@@ -1,6 +1,6 @@
 /** Describes the use of both quotas, so that `status` and the live page show the same. */
 
-import { byteSize } from "../platform/units.ts";
+import { byteSize } from "../base/units.ts";
 import type { NodeStatus } from "../transport/protocol/node.ts";
 import type { Quotas, QuotaUse } from "../transport/protocol/recording.ts";
 import { WARNING_SHARE } from "./quota.ts";

@@ -14,7 +14,7 @@
  * All fractions of the quotas are in this file, and `guides/reference/limits.md` explains them.
  */
 
-import { DEFAULT_DISK_QUOTA_BYTES } from "../platform/limits.ts";
+import { DEFAULT_DISK_QUOTA_BYTES } from "../base/limits.ts";
 import type { QuotaOwner } from "../transport/protocol/outcome.ts";
 import type { DeferredChanges, DeferredSizes } from "./deferred-sizes.ts";
 

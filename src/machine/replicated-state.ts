@@ -4,11 +4,11 @@
  * depends only on the log, so all nodes have the same state.
  */
 
-import { isSameText } from "../platform/codec/bytes.ts";
-import type { Hole, PayloadHandle, SnapshotPiece } from "../platform/codec/payload.ts";
-import type { Metric } from "../platform/codec/prometheus.ts";
-import type { Limits } from "../platform/limits.ts";
-import { UNRESTRICTED } from "../platform/security/rights.ts";
+import { isSameText } from "../base/codec/bytes.ts";
+import type { Hole, PayloadHandle, SnapshotPiece } from "../base/codec/payload.ts";
+import type { Metric } from "../base/codec/prometheus.ts";
+import type { Limits } from "../base/limits.ts";
+import { UNRESTRICTED } from "../security/rights.ts";
 import { CLUSTER_VERSIONS } from "../transport/link/hello.ts";
 import { type CommandBatch, decodeEntryData, type EntryData, processOf, timesOf } from "../transport/protocol/entry.ts";
 import { callsAmong } from "../transport/protocol/leases.ts";

@@ -1,9 +1,9 @@
 /** The revoked secrets and tokens, which are part of the replicated state. */
 
-import type { ByteReader } from "../platform/codec/bytes.ts";
-import { SeededMap } from "../platform/runtime/collections/seeded-map.ts";
-import { emptyTree, type Tree } from "../platform/runtime/collections/tree.ts";
-import type { Revocation } from "../platform/security/rights.ts";
+import type { ByteReader } from "../base/codec/bytes.ts";
+import { SeededMap } from "../base/collections/seeded-map.ts";
+import { emptyTree, type Tree } from "../base/collections/tree.ts";
+import type { Revocation } from "../security/rights.ts";
 import type { Deadlines } from "./deadlines.ts";
 import type { ListedRevocation, RevocationReader } from "./machine.ts";
 import { packPieces } from "./pieces.ts";

@@ -1,8 +1,8 @@
 /** The session of one client: it makes a retried command take effect only once (thesis, 6.3). */
 
-import { bytesInHoles } from "../platform/codec/payload.ts";
-import type { Tree } from "../platform/runtime/collections/tree.ts";
-import type { Principal } from "../platform/security/rights.ts";
+import { bytesInHoles } from "../base/codec/payload.ts";
+import type { Tree } from "../base/collections/tree.ts";
+import type { Principal } from "../security/rights.ts";
 import type { Outcome } from "../transport/protocol/outcome.ts";
 import { clientBytesOf, maxCountOf } from "./quota.ts";
 import { BINARY_BYTES, sizeOfText } from "./size.ts";

@@ -7,8 +7,8 @@
  * the heap.
  */
 
-import { PayloadHandle } from "../platform/codec/payload.ts";
-import { isLeaf, isObject, type PlainObject } from "../platform/codec/plain-value.ts";
+import { PayloadHandle } from "../base/codec/payload.ts";
+import { isLeaf, isObject, type PlainObject } from "../base/codec/plain-value.ts";
 
 /** The size of an object or array without its content. */
 const OBJECT_BYTES = 48;

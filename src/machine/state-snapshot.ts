@@ -18,10 +18,10 @@
  * Pieces are small, however many sessions there are, so that writing or reading one does not block the node.
  */
 
-import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
-import type { Hole, PayloadHandle, SnapshotPiece } from "../platform/codec/payload.ts";
-import { nextPayload } from "../platform/codec/value-codec.ts";
-import { emptyTree } from "../platform/runtime/collections/tree.ts";
+import { ByteReader, ByteWriter } from "../base/codec/bytes.ts";
+import type { Hole, PayloadHandle, SnapshotPiece } from "../base/codec/payload.ts";
+import { nextPayload } from "../base/codec/value-codec.ts";
+import { emptyTree } from "../base/collections/tree.ts";
 import { readPrincipal, writePrincipal } from "../transport/protocol/entry.ts";
 import { type Outcome, readOutcome, writeOutcome } from "../transport/protocol/outcome.ts";
 import { type ClusterVersion, checkClusterVersion, FIRST_VERSION } from "./cluster-version.ts";

@@ -3,7 +3,7 @@
  * replicated state. `server/machine-warnings.ts` turns them into events.
  */
 
-import { QUOTA_REMEDY, shorten } from "../platform/errors.ts";
+import { QUOTA_REMEDY, shorten } from "../base/errors.ts";
 
 export type MachineWarning = JobWarning | KeyWarning;
 

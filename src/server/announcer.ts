@@ -3,11 +3,11 @@
  * leads), and registers this node with the directories.
  */
 
-import { ConclaveError } from "../platform/errors.ts";
-import { Backoff, isNodeFault } from "../platform/retry.ts";
-import type { Timer } from "../platform/runtime/environment.ts";
+import { Backoff, isNodeFault } from "../base/async/retry.ts";
+import type { Timer } from "../base/environment.ts";
+import { ConclaveError } from "../base/errors.ts";
 import { getConfigurationEntry } from "../raft/index.ts";
-import type { ActorRef, Peer } from "../transport/mailbox/index.ts";
+import type { ActorRef, Peer } from "../transport/actor-system/index.ts";
 import {
   DIRECTORY_ACTOR,
   type DirectoryMessage,

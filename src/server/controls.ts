@@ -1,10 +1,10 @@
 /** The operations on a node between its turns: its start and its stop, and the decisions about links. */
 
-import { ConclaveError, messageOf } from "../platform/errors.ts";
-import { sleep } from "../platform/runtime/async/abort.ts";
+import { sleep } from "../base/async/abort.ts";
+import { ConclaveError, messageOf } from "../base/errors.ts";
 import { getConfiguration, getVoters, hasQuorum } from "../raft/index.ts";
+import { normalUrl } from "../transport/actor-system/index.ts";
 import type { Hello, LinkRejection } from "../transport/link/index.ts";
-import { normalUrl } from "../transport/mailbox/index.ts";
 import { getLeaderView, type NodeContext } from "./context.ts";
 import { keepsVote, leaveCluster } from "./discovery/departure.ts";
 import { announceState } from "./eligibility.ts";

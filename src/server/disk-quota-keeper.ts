@@ -7,9 +7,9 @@
  * of one node does not stop the cluster.
  */
 
-import { DEFAULT_DISK_QUOTA_BYTES } from "../platform/limits.ts";
+import { DEFAULT_DISK_QUOTA_BYTES } from "../base/limits.ts";
 import { getConfiguration, hasQuorum } from "../raft/index.ts";
-import type { Peer } from "../transport/mailbox/index.ts";
+import type { Peer } from "../transport/actor-system/index.ts";
 import type { EntryData } from "../transport/protocol/entry.ts";
 import type { DiskOffer } from "../transport/protocol/node.ts";
 import type { NodeContext } from "./context.ts";

@@ -3,7 +3,7 @@
  * are not ready to take over leadership.
  */
 
-import type { Peer } from "../transport/mailbox/index.ts";
+import type { Peer } from "../transport/actor-system/index.ts";
 import type { NodeContext } from "./context.ts";
 import { ALLOWED, type ServiceState } from "./node-state.ts";
 

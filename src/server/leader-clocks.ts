@@ -12,7 +12,7 @@
  */
 
 import { type Entry, EntryKind } from "../raft/index.ts";
-import type { Peer } from "../transport/mailbox/index.ts";
+import type { Peer } from "../transport/actor-system/index.ts";
 import { type ClockReading, MAX_READINGS, timesOf } from "../transport/protocol/entry.ts";
 import type { NodeContext } from "./context.ts";
 

@@ -7,8 +7,8 @@
  * one warning, because a full cache can be intended.
  */
 
+import { Alarm } from "../base/async/alarm.ts";
 import type { MachineWarning } from "../machine/index.ts";
-import { Alarm } from "../platform/runtime/async/alarm.ts";
 import type { Entry } from "../raft/index.ts";
 import type { NodeContext } from "./context.ts";
 

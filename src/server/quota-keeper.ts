@@ -8,11 +8,11 @@
  * processes name their quotas in the same way.
  */
 
+import { MIN_QUOTA_BYTES } from "../base/limits.ts";
 import { WARNING_SHARE } from "../machine/index.ts";
-import { MIN_QUOTA_BYTES } from "../platform/limits.ts";
-import { hasRight } from "../platform/security/rights.ts";
 import { getConfiguration } from "../raft/index.ts";
-import type { Peer } from "../transport/mailbox/index.ts";
+import { hasRight } from "../security/rights.ts";
+import type { Peer } from "../transport/actor-system/index.ts";
 import type { EntryData } from "../transport/protocol/entry.ts";
 import type { Applied, QuotaOwner } from "../transport/protocol/outcome.ts";
 import type { NodeContext } from "./context.ts";

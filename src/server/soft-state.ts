@@ -6,13 +6,13 @@
  * soft state know of each other.
  */
 
+import type { Metric } from "../base/codec/prometheus.ts";
+import type { Clock } from "../base/environment.ts";
+import type { ConclaveError } from "../base/errors.ts";
+import type { Limits } from "../base/limits.ts";
 import type { ReplicatedState } from "../machine/index.ts";
-import type { Metric } from "../platform/codec/prometheus.ts";
-import type { ConclaveError } from "../platform/errors.ts";
-import type { Limits } from "../platform/limits.ts";
-import type { Clock } from "../platform/runtime/environment.ts";
-import type { Revocation } from "../platform/security/rights.ts";
-import type { ActorContext, Behaviour, Peer, Protocol } from "../transport/mailbox/index.ts";
+import type { Revocation } from "../security/rights.ts";
+import type { ActorContext, Behaviour, Peer, Protocol } from "../transport/actor-system/index.ts";
 import type { PendingRequests } from "./requests/pending-requests.ts";
 
 /** The methods that the node calls. The machines can call further methods, see `ApplyContext.softStates`. */

@@ -2,11 +2,11 @@
  * Starts a node: locks its data directory, opens its identity, and begins a new run whenever it changes its cluster.
  */
 
-import type { ConclaveError } from "../platform/errors.ts";
-import { sleep } from "../platform/runtime/async/abort.ts";
-import type { Disk, FolderLock } from "../platform/runtime/environment.ts";
+import { sleep } from "../base/async/abort.ts";
+import type { Disk, FolderLock } from "../base/environment.ts";
+import type { ConclaveError } from "../base/errors.ts";
 import { fenceDisk, IdentityFile, retryReads, toDiskError, waitForDescriptors } from "../storage/index.ts";
-import { harmless, normalUrl } from "../transport/mailbox/index.ts";
+import { harmless, normalUrl } from "../transport/actor-system/index.ts";
 import { createClusterId } from "../transport/protocol/cluster-id.ts";
 import { checkForceNewCluster, forceNewCluster } from "./membership/force-new-cluster.ts";
 import { removedError } from "./membership/membership.ts";

@@ -5,12 +5,12 @@
  * that, because only an operator can decide which state is right.
  */
 
+import type { SnapshotPiece } from "../base/codec/payload.ts";
+import type { Timer } from "../base/environment.ts";
+import { busy, messageOf } from "../base/errors.ts";
 import { Digest } from "../machine/index.ts";
-import type { SnapshotPiece } from "../platform/codec/payload.ts";
-import { busy, messageOf } from "../platform/errors.ts";
-import type { Timer } from "../platform/runtime/environment.ts";
 import { type Configuration, type Entry, EntryKind, entryBytes, getConfiguration, hasQuorum } from "../raft/index.ts";
-import type { Peer } from "../transport/mailbox/index.ts";
+import type { Peer } from "../transport/actor-system/index.ts";
 import type { NodeMessage, NodeStatus } from "../transport/protocol/node.ts";
 import type { NodeContext } from "./context.ts";
 import { MAX_SLICE_MS, PAUSE_MS } from "./snapshots/slices.ts";

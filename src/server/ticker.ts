@@ -4,7 +4,7 @@
  * deadlines there are.
  */
 
-import { Alarm } from "../platform/runtime/async/alarm.ts";
+import { Alarm } from "../base/async/alarm.ts";
 import type { Tick } from "../transport/protocol/entry.ts";
 import type { NodeContext } from "./context.ts";
 import type { LeaderClocks } from "./leader-clocks.ts";

@@ -1,7 +1,7 @@
 /** The work in the turn of a node that is not Raft: limits, revoked secrets, events and monitoring. See `node.ts`. */
 
-import type { Revocation } from "../platform/security/rights.ts";
 import type { Effects, Entry } from "../raft/index.ts";
+import type { Revocation } from "../security/rights.ts";
 import type { Applied } from "../transport/protocol/outcome.ts";
 import { getLeaderView, type NodeContext } from "./context.ts";
 import type { Maintenance } from "./maintenance.ts";

@@ -3,9 +3,9 @@
  * reads the snapshot again, leaves pieces out, and copies only the records to which the remaining pieces refer.
  */
 
-import { joinBytes } from "../platform/codec/bytes.ts";
-import type { SnapshotPiece } from "../platform/codec/payload.ts";
-import { invalidArgument } from "../platform/errors.ts";
+import { joinBytes } from "../base/codec/bytes.ts";
+import type { SnapshotPiece } from "../base/codec/payload.ts";
+import { invalidArgument } from "../base/errors.ts";
 import { dataError } from "./files.ts";
 import type { PayloadFileInfo } from "./payload-format.ts";
 import {

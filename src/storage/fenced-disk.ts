@@ -9,8 +9,8 @@
  * A node can be paused between a check and its write. `detachNewestSegment` protects the log from that write.
  */
 
-import { ConclaveError } from "../platform/errors.ts";
-import type { Disk, DiskFile, FolderLock } from "../platform/runtime/environment.ts";
+import type { Disk, DiskFile, FolderLock } from "../base/environment.ts";
+import { ConclaveError } from "../base/errors.ts";
 
 export const lostLockError = (folder: string): ConclaveError =>
   new ConclaveError(

@@ -1,8 +1,8 @@
 /** Errors of the disk and of damaged files, and files that are replaced atomically. */
 
-import { ConclaveError, hasSystemCode, messageOf } from "../platform/errors.ts";
-import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
-import { byteSize } from "../platform/units.ts";
+import type { Disk, DiskFile } from "../base/environment.ts";
+import { ConclaveError, hasSystemCode, messageOf } from "../base/errors.ts";
+import { byteSize } from "../base/units.ts";
 
 /** The disk is full, or the disk quota of the system user is used up. */
 export const isNoSpaceError = (error: unknown): boolean => hasSystemCode(error, ["ENOSPC", "EDQUOT"]);

@@ -8,7 +8,7 @@
  */
 
 import { crc32 } from "node:zlib";
-import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
+import { ByteReader, ByteWriter } from "../base/codec/bytes.ts";
 import { checkVersion, type DataFolder, readFile, replaceFile } from "./files.ts";
 
 const FILE = "handover";

@@ -11,8 +11,8 @@
 
 import { crc32 } from "node:zlib";
 import * as v from "valibot";
-import { ConclaveError, hasCode } from "../platform/errors.ts";
-import type { Disk, Environment } from "../platform/runtime/environment.ts";
+import type { Disk, Environment } from "../base/environment.ts";
+import { ConclaveError, hasCode } from "../base/errors.ts";
 import {
   checkVersion,
   DAMAGE_ADVICE,

@@ -12,7 +12,7 @@
  * | `new-cluster-ID.snap` | the first snapshot of a forced new cluster | `force-new-cluster.ts` |
  * | `diverged-0000000000000042` | empty: the state of this node differed from that of the majority at entry 42, so the node does not start | `snapshot-store.ts` |
  * | `handover` | soft state for the next process, between a stop and the next start | `handover-file.ts` |
- * | `lock`, `lock.*` | the process that uses the directory | `platform/runtime/disk/data-lock.ts` |
+ * | `lock`, `lock.*` | the process that uses the directory | `os/disk/data-lock.ts` |
  * | `*.new` | a file that is being written, or that a crash has left unfinished | |
  *
  * A backup is a file of its own: `backup-file.ts`.

@@ -1,8 +1,8 @@
 /** Checks the payload files that the snapshots of a node list, as streams. The node may be running. */
 
-import { hasCode, isError } from "../platform/errors.ts";
-import type { OnProgress } from "../platform/runtime/async/progress.ts";
-import type { Disk } from "../platform/runtime/environment.ts";
+import type { OnProgress } from "../base/async/progress.ts";
+import type { Disk } from "../base/environment.ts";
+import { hasCode, isError } from "../base/errors.ts";
 import { isNotFoundError, withFile } from "./files.ts";
 import { bytesOfFiles, type PayloadFileInfo, scanRecords } from "./payload-format.ts";
 

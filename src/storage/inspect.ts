@@ -1,8 +1,8 @@
 /** Describes the data directory of a node without changing it and without starting the node. */
 
-import { invalidArgument, messageOf } from "../platform/errors.ts";
-import type { OnProgress } from "../platform/runtime/async/progress.ts";
-import type { Disk } from "../platform/runtime/environment.ts";
+import type { OnProgress } from "../base/async/progress.ts";
+import type { Disk } from "../base/environment.ts";
+import { invalidArgument, messageOf } from "../base/errors.ts";
 import { type DataFolder, readFile, toDiskError } from "./files.ts";
 import { draftName } from "./force-new-cluster.ts";
 import { clusterSaltOf, type NodeIdentity, nodeSaltOf, readIdentity } from "./identity.ts";

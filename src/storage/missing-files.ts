@@ -4,8 +4,8 @@
  * data.
  */
 
-import { ConclaveError, hasCode } from "../platform/errors.ts";
-import type { Environment, Timer } from "../platform/runtime/environment.ts";
+import type { Environment, Timer } from "../base/environment.ts";
+import { ConclaveError, hasCode } from "../base/errors.ts";
 import { isNotFoundError, missingFileError } from "./files.ts";
 
 const CHECK_INTERVAL_MS = 2_000;

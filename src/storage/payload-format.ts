@@ -12,10 +12,10 @@
  */
 
 import { crc32 } from "node:zlib";
-import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
-import { PayloadHandle } from "../platform/codec/payload.ts";
-import { checksumOf, checksumOfBytes } from "../platform/codec/payload-checksum.ts";
-import type { DiskFile } from "../platform/runtime/environment.ts";
+import { ByteReader, ByteWriter } from "../base/codec/bytes.ts";
+import { PayloadHandle } from "../base/codec/payload.ts";
+import { checksumOf, checksumOfBytes } from "../base/codec/payload-checksum.ts";
+import type { DiskFile } from "../base/environment.ts";
 import { dataError } from "./files.ts";
 
 export const RECORD_HEADER_BYTES = 8;

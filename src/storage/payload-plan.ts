@@ -1,6 +1,6 @@
 /** Decides which payload files a snapshot replaces, and measures a snapshot without writing it. */
 
-import type { SnapshotPiece } from "../platform/codec/payload.ts";
+import type { SnapshotPiece } from "../base/codec/payload.ts";
 import { MAX_PLACE_BYTES, type PayloadFileInfo, recordBytesOf } from "./payload-format.ts";
 import { CHUNK_HEADER_BYTES } from "./snapshot-format.ts";
 

@@ -1,8 +1,8 @@
 /** Reads payloads by their handles, and checks each against the checksum in its handle. */
 
-import type { PayloadHandle } from "../platform/codec/payload.ts";
-import { isContentOf } from "../platform/codec/payload-checksum.ts";
-import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
+import type { PayloadHandle } from "../base/codec/payload.ts";
+import { isContentOf } from "../base/codec/payload-checksum.ts";
+import type { Disk, DiskFile } from "../base/environment.ts";
 import { withFile } from "./files.ts";
 import { RECORD_HEADER_BYTES } from "./payload-format.ts";
 import type { UnreadableFiles } from "./unreadable-files.ts";

@@ -3,8 +3,8 @@
  * interrupted transfer is resumed after the last intact record, even after a restart.
  */
 
-import { hasCode } from "../platform/errors.ts";
-import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
+import type { Disk, DiskFile } from "../base/environment.ts";
+import { hasCode } from "../base/errors.ts";
 import { dataError, removeIfExists } from "./files.ts";
 import { checkRecords, type PayloadFileInfo, scanRecords } from "./payload-format.ts";
 

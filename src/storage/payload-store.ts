@@ -6,9 +6,9 @@
  * there, a snapshot copies the live payloads out of files that are mostly dead, small or damaged.
  */
 
-import type { PayloadHandle } from "../platform/codec/payload.ts";
-import { type ConclaveError, hasCode, invalidArgument } from "../platform/errors.ts";
-import type { Disk } from "../platform/runtime/environment.ts";
+import type { PayloadHandle } from "../base/codec/payload.ts";
+import type { Disk } from "../base/environment.ts";
+import { type ConclaveError, hasCode, invalidArgument } from "../base/errors.ts";
 import { dataError, removeIfExists, withFile } from "./files.ts";
 import {
   bytesOfFiles,

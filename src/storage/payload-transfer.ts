@@ -7,7 +7,7 @@
  */
 
 import { crc32 } from "node:zlib";
-import { PayloadHandle, type SnapshotPiece } from "../platform/codec/payload.ts";
+import { PayloadHandle, type SnapshotPiece } from "../base/codec/payload.ts";
 import { addToTag, type PayloadFileInfo, recordBytesOf, withTag } from "./payload-format.ts";
 
 type Pieces = AsyncIterable<SnapshotPiece>;

@@ -4,9 +4,9 @@
  * references.
  */
 
-import { ByteWriter } from "../platform/codec/bytes.ts";
-import type { PayloadHandle } from "../platform/codec/payload.ts";
-import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
+import { ByteWriter } from "../base/codec/bytes.ts";
+import type { PayloadHandle } from "../base/codec/payload.ts";
+import type { Disk, DiskFile } from "../base/environment.ts";
 import { removeIfExists } from "./files.ts";
 import {
   addToTag,

@@ -1,8 +1,8 @@
 /** Writes, reads and verifies one snapshot file, as a stream, so that the whole snapshot is never in memory. */
 
-import { ByteWriter, joinBytes } from "../platform/codec/bytes.ts";
-import type { SnapshotPiece } from "../platform/codec/payload.ts";
-import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
+import { ByteWriter, joinBytes } from "../base/codec/bytes.ts";
+import type { SnapshotPiece } from "../base/codec/payload.ts";
+import type { Disk, DiskFile } from "../base/environment.ts";
 import { dataError, openForReading, toDiskError, withFile } from "./files.ts";
 import {
   decodePayloadList,

@@ -22,8 +22,8 @@
  */
 
 import { crc32 } from "node:zlib";
-import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
-import { invalidArgument } from "../platform/errors.ts";
+import { ByteReader, ByteWriter } from "../base/codec/bytes.ts";
+import { invalidArgument } from "../base/errors.ts";
 import { checkVersion } from "./files.ts";
 import { bytesOfFiles, decodePayloadList, NO_PAYLOADS, type PayloadList } from "./payload-format.ts";
 import type { EntryId } from "./wal-format.ts";

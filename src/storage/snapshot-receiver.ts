@@ -5,9 +5,9 @@
  */
 
 import { crc32 } from "node:zlib";
-import { joinBytes } from "../platform/codec/bytes.ts";
-import { ConclaveError, hasCode } from "../platform/errors.ts";
-import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
+import { joinBytes } from "../base/codec/bytes.ts";
+import type { Disk, DiskFile } from "../base/environment.ts";
+import { ConclaveError, hasCode } from "../base/errors.ts";
 import { dataError, removeIfExists, toDiskError } from "./files.ts";
 import { bytesOfFiles } from "./payload-format.ts";
 import type { PayloadReceiver } from "./payload-receiver.ts";

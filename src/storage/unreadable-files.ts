@@ -3,8 +3,8 @@
  * damaged. It stays until the same read succeeds, or until none of its payloads is needed.
  */
 
-import { hasCode } from "../platform/errors.ts";
-import type { Disk } from "../platform/runtime/environment.ts";
+import type { Disk } from "../base/environment.ts";
+import { hasCode } from "../base/errors.ts";
 import { toDiskError, withFile } from "./files.ts";
 
 /** The bytes of a file that a read has asked for. */

@@ -23,8 +23,8 @@
  */
 
 import { crc32 } from "node:zlib";
-import { ByteReader, ByteWriter, textBytes } from "../platform/codec/bytes.ts";
-import type { ConclaveError } from "../platform/errors.ts";
+import { ByteReader, ByteWriter, textBytes } from "../base/codec/bytes.ts";
+import type { ConclaveError } from "../base/errors.ts";
 import { checkVersion, DAMAGE_ADVICE, dataError } from "./files.ts";
 
 const FORMAT_VERSION = 1;

@@ -1,6 +1,6 @@
 /** Reads entries from the files of an open log, while others are appended and old segments are deleted. */
 
-import { ConclaveError } from "../platform/errors.ts";
+import { ConclaveError } from "../base/errors.ts";
 import { type DataFolder, diskFailed } from "./files.ts";
 import {
   decodeRecords,

@@ -11,7 +11,7 @@
  * is not mistaken for a torn write.
  */
 
-import type { DiskFile } from "../platform/runtime/environment.ts";
+import type { DiskFile } from "../base/environment.ts";
 import { type DataFolder, isNoSpaceError, missingFileError, replaceFile } from "./files.ts";
 import {
   decodeRecords,

@@ -8,9 +8,9 @@
  * See `wal-format.ts` for the file format, and `wal-recovery.ts` for the handling of torn writes.
  */
 
-import { Histogram } from "../platform/codec/prometheus.ts";
-import { ConclaveError, hasCode } from "../platform/errors.ts";
-import type { Clock, Disk, DiskFile } from "../platform/runtime/environment.ts";
+import { Histogram } from "../base/codec/prometheus.ts";
+import type { Clock, Disk, DiskFile } from "../base/environment.ts";
+import { ConclaveError, hasCode } from "../base/errors.ts";
 import {
   type DataFolder,
   diskFailed,

@@ -15,8 +15,8 @@ import {
 } from "@opentelemetry/sdk-trace-base";
 import * as assert from "uvu/assert";
 import { recordSpans } from "../../src/adapters/opentelemetry.ts";
+import { tracing } from "../../src/base/tracing.ts";
 import { defineActor, type Job, join, type Queue } from "../../src/index.ts";
-import { tracing } from "../../src/platform/runtime/process/tracing.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { whenAborted } from "../features/clients.ts";
 import { codeOf, eventually } from "../support/network.ts";

@@ -1,8 +1,8 @@
 /** The parts of the shared suite: a feature has tests, which run with a store of each backend. */
 
 import * as assert from "uvu/assert";
+import { hasCode } from "../../src/base/errors.ts";
 import type { Client, FixedHostsOptions } from "../../src/index.ts";
-import { hasCode } from "../../src/platform/errors.ts";
 import type { Suite } from "../support/suite.ts";
 
 export type Clients = readonly [Client, Client, Client];

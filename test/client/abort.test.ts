@@ -2,7 +2,7 @@
 
 import { getEventListeners } from "node:events";
 import * as assert from "uvu/assert";
-import { linkAbort, onAbort } from "../../src/platform/runtime/async/abort.ts";
+import { linkAbort, onAbort } from "../../src/base/async/abort.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { withFakes } from "./fakes.ts";
 

@@ -1,11 +1,11 @@
 /** Clients wait as long as a busy node asks them to, and limit their unanswered requests. */
 
 import * as assert from "uvu/assert";
+import { busy, retryAfterMs } from "../../src/base/errors.ts";
+import { MAX_CLIENT_READS, MAX_CLIENT_WINDOW_BYTES } from "../../src/base/limits.ts";
 import { ConclaveError } from "../../src/client.ts";
 import { encodePage } from "../../src/features/key-value/responses.ts";
-import { busy, retryAfterMs } from "../../src/platform/errors.ts";
-import { MAX_CLIENT_READS, MAX_CLIENT_WINDOW_BYTES } from "../../src/platform/limits.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import type { NodeResponse } from "../../src/transport/protocol/node.ts";
 import { codeOf, turns } from "../support/network.ts";

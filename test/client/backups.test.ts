@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { BackupPart } from "../../src/client/backups.ts";
-import type { Responder } from "../../src/transport/mailbox/index.ts";
+import type { Responder } from "../../src/transport/actor-system/index.ts";
 import type { NodeMessage, NodeResponse } from "../../src/transport/protocol/node.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";

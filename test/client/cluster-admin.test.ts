@@ -1,7 +1,7 @@
 /** Requests of `client.cluster` while the leader changes. */
 
 import * as assert from "uvu/assert";
-import type { Responder } from "../../src/transport/mailbox/index.ts";
+import type { Responder } from "../../src/transport/actor-system/index.ts";
 import { NO_LEADER } from "../../src/transport/protocol/leader.ts";
 import type { NodeResponse } from "../../src/transport/protocol/node.ts";
 import { Events } from "../support/network.ts";

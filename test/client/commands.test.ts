@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { type CallOptions, type Client, ConclaveError, hasCode } from "../../src/client.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { codeOf, eventually, turns } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";

@@ -3,10 +3,10 @@
 import * as assert from "uvu/assert";
 import { keyvStore } from "../../src/adapters/keyv.ts";
 import { Redlock } from "../../src/adapters/redlock.ts";
+import { standardClock } from "../../src/base/async/clock.ts";
 import { type Client, connect, defineActor } from "../../src/index.ts";
-import { standardClock } from "../../src/platform/runtime/clock.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { codeOf } from "../os/code-of.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";

@@ -1,12 +1,12 @@
 /** The error code that a caller gets for each error code that a node can respond with. */
 
 import * as assert from "uvu/assert";
+import { isErrorCode } from "../../src/base/errors.ts";
 import { type Client, connect, type ErrorCode } from "../../src/client.ts";
-import { isErrorCode } from "../../src/platform/errors.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
-import type { Responder } from "../../src/transport/mailbox/index.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
+import type { Responder } from "../../src/transport/actor-system/index.ts";
 import type { NodeResponse } from "../../src/transport/protocol/node.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { codeOf } from "../os/code-of.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { choosePorts } from "../support/virtual-time.ts";
 import { FakeNode, FakeState, scriptedError } from "./fakes.ts";

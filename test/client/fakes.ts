@@ -8,8 +8,8 @@ import { TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../../src/featu
 import { type Client, ConclaveError, type ConnectOptions, connect } from "../../src/index.ts";
 import type { FeedBounds } from "../../src/machine/change-feed.ts";
 import { ReplicatedState } from "../../src/machine/index.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
-import { ActorSystem, type Peer, type Responder } from "../../src/transport/mailbox/index.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
+import { ActorSystem, type Peer, type Responder } from "../../src/transport/actor-system/index.ts";
 import { type ClientMessage, clientProtocol } from "../../src/transport/protocol/client.ts";
 import {
   DIRECTORY_ACTOR,

@@ -1,10 +1,10 @@
 /** How a client finds the leader, with reports from directories and nodes. */
 
 import * as assert from "uvu/assert";
+import type { ClientEnvironment } from "../../src/base/environment.ts";
 import type { LinkFailure } from "../../src/client/leader-tracker.ts";
 import { type Client, ConclaveError, connect, type LeaderInfo } from "../../src/client.ts";
-import type { ClientEnvironment } from "../../src/platform/runtime/environment.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { NO_LEADER } from "../../src/transport/protocol/leader.ts";
 import { codeOf, Events, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";

@@ -1,11 +1,11 @@
 /** Reads: they share messages, and are sent again until there is a response or their deadline has passed. */
 
 import * as assert from "uvu/assert";
+import type { Socket } from "../../src/base/environment.ts";
 import { ConclaveError } from "../../src/client.ts";
 import { decodeQuery } from "../../src/features/key-value/commands.ts";
 import { encodePage } from "../../src/features/key-value/responses.ts";
-import type { Socket } from "../../src/platform/runtime/environment.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import { NO_LEADER } from "../../src/transport/protocol/leader.ts";
 import { codeOf, eventually, serve } from "../support/network.ts";

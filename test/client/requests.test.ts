@@ -3,11 +3,11 @@
 // @every-runtime
 
 import * as assert from "uvu/assert";
+import type { SocketHandlers } from "../../src/base/environment.ts";
 import { type Client, type ConnectOptions, defineActor } from "../../src/client.ts";
-import type { SocketHandlers } from "../../src/platform/runtime/environment.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
-import type { Responder } from "../../src/transport/mailbox/index.ts";
+import type { Responder } from "../../src/transport/actor-system/index.ts";
 import type { NodeResponse } from "../../src/transport/protocol/node.ts";
 import { codeOf, Events } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";

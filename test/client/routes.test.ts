@@ -1,9 +1,9 @@
 /** Clients that reach only one URL of the cluster: programs behind a load balancer or a tunnel. */
 
 import * as assert from "uvu/assert";
+import { type Network, NO_SOCKET, type Socket } from "../../src/base/environment.ts";
 import { type Client, type ConclaveError, type ConnectOptions, connect, defineActor } from "../../src/index.ts";
-import { type Network, NO_SOCKET, type Socket } from "../../src/platform/runtime/environment.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { type Nodes, peersOf, urlOf, withNodes } from "../support/nodes.ts";
 import { SECRET } from "../support/secrets.ts";

@@ -2,8 +2,8 @@
 
 import { tracingChannel } from "node:diagnostics_channel";
 import * as assert from "uvu/assert";
+import { tracing } from "../../src/base/tracing.ts";
 import type { ConclaveError, TraceContexts } from "../../src/client.ts";
-import { tracing } from "../../src/platform/runtime/process/tracing.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { failing, scriptedError, times, withFakes } from "./fakes.ts";

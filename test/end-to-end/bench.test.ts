@@ -8,7 +8,7 @@ import * as os from "node:os";
 import * as path from "node:path";
 import { setTimeout } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import { readConfig } from "../../src/platform/config/index.ts";
+import { readConfig } from "../../src/config/index.ts";
 import { connectToCluster } from "../../src/tools/cli/processes/connect.ts";
 import { suite } from "../support/suite.ts";
 import { Running, scriptCommand } from "./cluster.ts";

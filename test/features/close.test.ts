@@ -1,10 +1,10 @@
 /** `close` lets the functions that a client has started finish, and only then gives back its jobs and locks. */
 
 import * as assert from "uvu/assert";
+import { standardClock } from "../../src/base/async/clock.ts";
+import { withResolvers } from "../../src/base/async/resolvers.ts";
 import { ScheduledJob, type ScheduledJobOptions } from "../../src/features/schedule/client.ts";
 import { type Client, defineActor, type Job } from "../../src/index.ts";
-import { withResolvers } from "../../src/platform/runtime/async/resolvers.ts";
-import { standardClock } from "../../src/platform/runtime/clock.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";

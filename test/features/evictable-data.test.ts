@@ -4,9 +4,9 @@
 
 import * as assert from "uvu/assert";
 import { keyvStore } from "../../src/adapters/keyv.ts";
+import { hasCode } from "../../src/base/errors.ts";
 import type { Client, Job, NodeEvent, Queue } from "../../src/index.ts";
 import { describeWarning, type MachineWarning } from "../../src/machine/warnings.ts";
-import { hasCode } from "../../src/platform/errors.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";

@@ -6,12 +6,12 @@
 import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { keyvStore } from "../../src/adapters/keyv.ts";
+import { ByteWriter } from "../../src/base/codec/bytes.ts";
+import { encodeValue } from "../../src/base/codec/value-codec.ts";
 import { readCall } from "../../src/features/actors/executor/remote-calls.ts";
 import { createSecret, defineActor, hasCode, type Job } from "../../src/index.ts";
-import { ByteWriter } from "../../src/platform/codec/bytes.ts";
-import { encodeValue } from "../../src/platform/codec/value-codec.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
-import { variants } from "../../src/transport/mailbox/index.ts";
+import { variants } from "../../src/transport/actor-system/index.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("features: lone surrogates");

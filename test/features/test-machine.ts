@@ -1,14 +1,14 @@
 /** Runs one machine without a cluster, with a clock that the test advances. */
 
 import { Readable } from "node:stream";
+import type { PayloadHandle } from "../../src/base/codec/payload.ts";
+import { decodeValue } from "../../src/base/codec/value-codec.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { WAITS_ACTOR } from "../../src/features/queue/waits/idle-workers.ts";
 import { predictTake } from "../../src/features/queue/waits/leader.ts";
 import { type ApplyContext, type Attachments, Machines, type Timers } from "../../src/machine/index.ts";
 import { type Quota, UNLIMITED } from "../../src/machine/quota.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
-import type { PayloadHandle } from "../../src/platform/codec/payload.ts";
-import { decodeValue } from "../../src/platform/codec/value-codec.ts";
 import { CLUSTER_VERSIONS } from "../../src/transport/link/index.ts";
 import {
   type CallResult,

@@ -1,12 +1,12 @@
 /** `maxValueBytes` is the one limit on the size of keys' values, messages, jobs, steps and loads. */
 
 import * as assert from "uvu/assert";
+import { messageOf } from "../../src/base/errors.ts";
+import { MAX_VALUE_BYTES } from "../../src/base/limits.ts";
 import { type Client, defineActor, join } from "../../src/index.ts";
-import { messageOf } from "../../src/platform/errors.ts";
-import { MAX_VALUE_BYTES } from "../../src/platform/limits.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
-import { startSite } from "../pages/site.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { startSite } from "../gateway/site.ts";
+import { codeOf } from "../os/code-of.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { collectWarnings } from "../support/warnings.ts";
 

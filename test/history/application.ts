@@ -14,8 +14,8 @@ import {
   type Queue,
   saveBackup,
 } from "../../src/index.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { inVirtualTime } from "../support/virtual-time.ts";
 import { BACKUP, DATA_DIR } from "./files.ts";
 import { Journal } from "./journal.ts";

@@ -1,12 +1,12 @@
 /** Lists everything that a log can contain, and finds out which of it a log uses. */
 
+import { encodeText } from "../../src/base/codec/bytes.ts";
 import { custom } from "../../src/features/custom/machine.ts";
 import type { Command } from "../../src/features/key-value/commands.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
-import { encodeText } from "../../src/platform/codec/bytes.ts";
-import type { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { EntryKind } from "../../src/raft/index.ts";
 import type { WalEntry } from "../../src/storage/index.ts";
+import type { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { decodeEntryData, type EntryData } from "../../src/transport/protocol/entry.ts";
 import { decodeLeaseCommand, isLeaseCommand, type LeaseCommand } from "../../src/transport/protocol/leases.ts";
 import { describeCall } from "../../src/transport/protocol/target.ts";

@@ -14,7 +14,7 @@ import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { brotliCompressSync, brotliDecompressSync } from "node:zlib";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 
 const VERSIONS = fileURLToPath(new URL("versions", import.meta.url));
 const SUFFIX = ".br";

@@ -8,7 +8,7 @@
 import { existsSync, readFileSync } from "node:fs";
 import { dirname } from "node:path";
 import * as assert from "uvu/assert";
-import { messageOf } from "../../src/platform/errors.ts";
+import { messageOf } from "../../src/base/errors.ts";
 import { CLUSTER_VERSIONS } from "../../src/transport/link/hello.ts";
 import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";

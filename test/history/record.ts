@@ -1,8 +1,8 @@
 /** `npm run history` records the stored history of the highest cluster version, unless that version is released. */
 
 import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { encodeText } from "../../src/platform/codec/bytes.ts";
-import { warningOutput } from "../../src/platform/runtime/process/warning.ts";
+import { encodeText } from "../../src/base/codec/bytes.ts";
+import { warningOutput } from "../../src/base/warning.ts";
 import { CLUSTER_VERSIONS } from "../../src/transport/link/hello.ts";
 import { APPLICATION, recordApplication } from "./application.ts";
 import { ALL_COMMANDS, describeLog } from "./commands.ts";

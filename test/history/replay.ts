@@ -1,15 +1,15 @@
 /** Reads a data directory with the storage code of a node, applies its log, and compares the digests of each entry. */
 
+import { ByteWriter, decodeText, encodeText } from "../../src/base/codec/bytes.ts";
+import type { SnapshotPiece } from "../../src/base/codec/payload.ts";
 import { machineOf } from "../../src/features/machines.ts";
 import { Digest, type RawMachine, ReplicatedState } from "../../src/machine/index.ts";
-import { ByteWriter, decodeText, encodeText } from "../../src/platform/codec/bytes.ts";
-import type { SnapshotPiece } from "../../src/platform/codec/payload.ts";
-import type { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { EntryKind } from "../../src/raft/index.ts";
 import { clusterSaltOf, nodeSaltOf, readIdentity } from "../../src/storage/identity.ts";
 import { SnapshotStore, type WalEntry } from "../../src/storage/index.ts";
 import { snapshotIndexes } from "../../src/storage/snapshot-store.ts";
 import { recoverLog } from "../../src/storage/wal-recovery.ts";
+import type { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { writeOutcomes } from "../../src/transport/protocol/outcome.ts";
 import { PlainLog } from "../storage/plain-log.ts";
 import { DATA_DIR, DIGESTS } from "./files.ts";

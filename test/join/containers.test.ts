@@ -106,7 +106,7 @@ full("Bun does not take a paused container for dead, although the queue of its s
   const check = path.join(root, "check.mjs");
   fs.writeFileSync(
     check,
-    `import { findOwner } from ${JSON.stringify(path.join(PROJECT, "src/platform/runtime/disk/data-lock.ts"))};
+    `import { findOwner } from ${JSON.stringify(path.join(PROJECT, "src/os/disk/data-lock.ts"))};
     let checks = 0;
     while (checks < 5_000 && (await findOwner(process.argv[2] + "/one-host")) !== null) checks++;
     console.log(JSON.stringify({ checks }));`,

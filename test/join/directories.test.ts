@@ -2,9 +2,9 @@
 
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
+import { parseConfig } from "../../src/config/index.ts";
 import { closeAll, startDirectories } from "../../src/join/directories.ts";
-import { parseConfig } from "../../src/platform/config/index.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { codeOf } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
 

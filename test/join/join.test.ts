@@ -5,7 +5,7 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { type ConclaveError, connect, join, Rejection } from "../../src/index.ts";
 import { defineChanges, defineMachine } from "../../src/machine/index.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { codeOf, Events } from "../support/network.ts";
 import { withNodes } from "../support/nodes.ts";
 import { Numbers } from "../support/numbers.ts";

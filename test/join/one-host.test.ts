@@ -10,7 +10,9 @@ import * as path from "node:path";
 import { setImmediate } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
+import type { Network } from "../../src/base/environment.ts";
 import { Client } from "../../src/features/client.ts";
+import { PageGateway } from "../../src/gateway/gateway.ts";
 import {
   type ClusterNode,
   ConclaveError,
@@ -22,17 +24,15 @@ import {
 } from "../../src/index.ts";
 import { offerSecret, requestSecret } from "../../src/join/one-host/secret-exchange.ts";
 import { Takeover } from "../../src/join/takeover/takeover.ts";
-import { PageGateway } from "../../src/pages/gateway/gateway.ts";
-import { findOwner, lockFolder } from "../../src/platform/runtime/disk/data-lock.ts";
-import { claimOwnership } from "../../src/platform/runtime/disk/data-lock-owner.ts";
-import type { Network } from "../../src/platform/runtime/environment.ts";
-import { connectToPortOrSocket, toSocketUrl } from "../../src/platform/runtime/network/unix-socket.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
-import { createSecret, hasSecretPrefix } from "../../src/platform/security/secret.ts";
+import { findOwner, lockFolder } from "../../src/os/disk/data-lock.ts";
+import { claimOwnership } from "../../src/os/disk/data-lock-owner.ts";
+import { connectToPortOrSocket, toSocketUrl } from "../../src/os/network/unix-socket.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
+import { createSecret, hasSecretPrefix } from "../../src/security/secret.ts";
 import { connectByOptions } from "../../src/tools/cli/processes/connect.ts";
 import { command, POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { fromSources } from "../package/from-sources.ts";
-import { connectTo } from "../support/pages.ts";
+import { connectTo } from "../support/browsers.ts";
 import { IS_WINDOWS, NO_SIGNALS } from "../support/platform.ts";
 import { afterTest, suite } from "../support/suite.ts";
 

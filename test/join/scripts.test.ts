@@ -4,7 +4,7 @@ import * as fs from "node:fs";
 import * as path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import { findOwner } from "../../src/platform/runtime/disk/data-lock.ts";
+import { findOwner } from "../../src/os/disk/data-lock.ts";
 import { command, POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { fromSources } from "../package/from-sources.ts";
 import { NO_SIGNALS } from "../support/platform.ts";

@@ -1,12 +1,12 @@
 /** Clusters with secrets: who may connect, and what each secret allows. Real sockets and TLS. */
 
 import * as assert from "uvu/assert";
+import { PageGateway } from "../../src/gateway/gateway.ts";
 import { createSecret, type NodeEvent } from "../../src/index.ts";
-import { PageGateway } from "../../src/pages/gateway/gateway.ts";
-import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
+import { deriveSecret, parseSecret } from "../../src/security/secret.ts";
+import { connectTo } from "../support/browsers.ts";
 import { codeOf } from "../support/network.ts";
 import { withNodes } from "../support/nodes.ts";
-import { connectTo } from "../support/pages.ts";
 import { codeAfterRejection, outcomeOf, SECRET, secretFor, tokenFor } from "../support/secrets.ts";
 import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";

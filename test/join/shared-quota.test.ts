@@ -1,8 +1,8 @@
 /** The quota of a node that processes with different amounts of memory share. */
 
 import * as assert from "uvu/assert";
+import type { Environment } from "../../src/base/environment.ts";
 import { type Client, type ClusterNode, type ConclaveError, connect } from "../../src/index.ts";
-import type { Environment } from "../../src/platform/runtime/environment.ts";
 import { MemoryDatabase } from "../backends/postgres/simulation/database.ts";
 import { Replica, type ReplicaOptions } from "../backends/postgres/simulation/replica.ts";
 import { virtualSuite } from "../support/suite.ts";

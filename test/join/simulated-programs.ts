@@ -1,7 +1,7 @@
 /** Programs that call `join` or `connect` with default options, each in a process of the simulator's engine. */
 
 import { type Client, type ClusterNode, connect, defineActor, join, type NodeEvent } from "../../src/index.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { SimulatedNetwork } from "../simulator/engine/network.ts";
 import { Prng } from "../simulator/engine/prng.ts";
 import { Process } from "../simulator/engine/process.ts";

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { joinWithHooks } from "../../src/join/join.ts";
-import type { StopActions } from "../../src/platform/runtime/process/signals.ts";
+import type { StopActions } from "../../src/os/process/signals.ts";
 import { addressOf, getVoters, Replicas, until } from "../server/discovery/replicas.ts";
 import { withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";

@@ -3,8 +3,8 @@
 // @own-process: it replaces the output of warnings.
 
 import * as assert from "uvu/assert";
+import { warningOutput } from "../../src/base/warning.ts";
 import { warnOfFailures } from "../../src/join/warnings.ts";
-import { warningOutput } from "../../src/platform/runtime/process/warning.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("join: warnings");

@@ -3,11 +3,11 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
+import { MAX_LEASES } from "../../src/base/limits.ts";
 import { RETRY_MS } from "../../src/machine/deadlines.ts";
 import { type ApplyContext, ReplicatedState } from "../../src/machine/index.ts";
 import { MAX_FIRED_PER_ENTRY } from "../../src/machine/leases.ts";
-import { MAX_LEASES } from "../../src/platform/limits.ts";
-import { type Principal, UNRESTRICTED } from "../../src/platform/security/rights.ts";
+import { type Principal, UNRESTRICTED } from "../../src/security/rights.ts";
 import { type EntryData, encodeEntryData, stampTimes } from "../../src/transport/protocol/entry.ts";
 import { decodeLeaseResult, encodeLeaseCommand, type LeaseCommand } from "../../src/transport/protocol/leases.ts";
 import type { Applied } from "../../src/transport/protocol/outcome.ts";

@@ -7,10 +7,10 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { hasCode } from "../../src/base/errors.ts";
 import { encodeCommand } from "../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { type RawMachine, ReplicatedState } from "../../src/machine/index.ts";
-import { hasCode } from "../../src/platform/errors.ts";
 import { CLUSTER_VERSIONS } from "../../src/transport/link/index.ts";
 import { encodeEntryData } from "../../src/transport/protocol/entry.ts";
 import type { Applied, Outcome } from "../../src/transport/protocol/outcome.ts";

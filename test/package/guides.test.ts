@@ -15,7 +15,7 @@ import { EtcdCluster, NO_ETCD } from "../../scripts/bench/etcd-cluster.ts";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { connect as connectPage } from "../../src/browser.ts";
 import { createSecret, defineActor, join } from "../../src/index.ts";
-import type { TlsFiles } from "../../src/platform/security/encryption.ts";
+import type { TlsFiles } from "../../src/security/encryption.ts";
 import { POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { PostgresServer } from "../support/postgres.ts";

@@ -1,7 +1,7 @@
 /** Repeats every step of the servers in a test from its captured inputs, and compares the states. */
 
 import { isDeepStrictEqual } from "node:util";
-import { decodeValue, encodeValue } from "../../src/platform/codec/value-codec.ts";
+import { decodeValue, encodeValue } from "../../src/base/codec/value-codec.ts";
 import { type Raft, type RaftInput, step } from "../../src/raft/index.ts";
 import {
   type CapturedInput,

@@ -8,7 +8,7 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { saveBackup } from "../../src/index.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { clusterSaltOf } from "../../src/storage/identity.ts";
 import { encodeBackupHeader, IdentityFile, SnapshotStore, Wal } from "../../src/storage/index.ts";
 import { scriptCommand } from "../end-to-end/cluster.ts";

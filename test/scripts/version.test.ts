@@ -6,7 +6,7 @@ import { cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import manifest from "../../package.json" with { type: "json" };
-import { messageOf } from "../../src/platform/errors.ts";
+import { messageOf } from "../../src/base/errors.ts";
 import { VERSION } from "../../src/server/version.ts";
 import { releaseFileOf } from "../history/files.ts";
 import { createProject, PROJECT, removeAll, run } from "../package/packed.ts";

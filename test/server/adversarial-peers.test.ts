@@ -10,10 +10,10 @@
 
 import * as process from "node:process";
 import * as assert from "uvu/assert";
+import { joinBytes } from "../../src/base/codec/bytes.ts";
+import type { Listener } from "../../src/base/environment.ts";
 import { type ConnectOptions, connect as connectClient } from "../../src/client.ts";
-import { joinBytes } from "../../src/platform/codec/bytes.ts";
-import type { Listener } from "../../src/platform/runtime/environment.ts";
-import { network } from "../../src/platform/runtime/network/network.ts";
+import { network } from "../../src/os/network/network.ts";
 import { logIndex, term } from "../../src/raft/index.ts";
 import { FIRST_FREE_KIND, LinkKind, parseFrames } from "../../src/transport/link/frame.ts";
 import { CloseCode } from "../../src/transport/link/index.ts";

@@ -1,10 +1,10 @@
 /** Messages of a node to the directories, and the events about their responses. */
 
 import * as assert from "uvu/assert";
-import { ConclaveError } from "../../src/platform/errors.ts";
+import { ConclaveError } from "../../src/base/errors.ts";
 import { createConfiguration, logIndex } from "../../src/raft/index.ts";
 import { Announcer } from "../../src/server/announcer.ts";
-import type { ActorRef } from "../../src/transport/mailbox/index.ts";
+import type { ActorRef } from "../../src/transport/actor-system/index.ts";
 import type { DirectoryMessage } from "../../src/transport/protocol/directory.ts";
 import { turns } from "../support/network.ts";
 import { suite } from "../support/suite.ts";

@@ -10,7 +10,7 @@
 
 import * as process from "node:process";
 import * as assert from "uvu/assert";
-import { messageOf } from "../../src/platform/errors.ts";
+import { messageOf } from "../../src/base/errors.ts";
 import {
   createConfiguration,
   createRaft,

@@ -1,9 +1,9 @@
 /** A node limits what waits in its memory, and no client can take the whole capacity. */
 
 import * as assert from "uvu/assert";
+import { ConclaveError, hasCode, retryAfterMs } from "../../src/base/errors.ts";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
-import { ConclaveError, hasCode, retryAfterMs } from "../../src/platform/errors.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import type { Raft } from "../../src/raft/index.ts";
 import { encodeEntryData, encodeList } from "../../src/transport/protocol/entry.ts";
 import { codeOf } from "../support/network.ts";

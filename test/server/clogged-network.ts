@@ -1,7 +1,7 @@
 /** A network on which one peer stops reading, so that messages to it stay in the send buffer. */
 
-import type { AcceptedSocket, Network, SocketHandlers } from "../../src/platform/runtime/environment.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import type { AcceptedSocket, Network, SocketHandlers } from "../../src/base/environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { parseFrames } from "../../src/transport/link/frame.ts";
 import { decodeHello } from "../../src/transport/link/hello.ts";
 

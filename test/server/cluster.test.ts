@@ -3,10 +3,10 @@
 // @every-runtime
 
 import * as assert from "uvu/assert";
+import { outcomeOf } from "../../src/base/async/retry.ts";
+import type { ClientEnvironment, Disk, DiskFile, Network, Socket } from "../../src/base/environment.ts";
 import { hasCode } from "../../src/index.ts";
-import { outcomeOf } from "../../src/platform/retry.ts";
-import type { ClientEnvironment, Disk, DiskFile, Network, Socket } from "../../src/platform/runtime/environment.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { encodeEntryData, encodeList } from "../../src/transport/protocol/entry.ts";
 import { stubMachine } from "../support/machines.ts";
 import { codeOf, eventually } from "../support/network.ts";

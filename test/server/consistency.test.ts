@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { logIndex, type Message, term } from "../../src/raft/index.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import type { Consistency } from "../../src/transport/protocol/node.ts";

@@ -1,11 +1,9 @@
 /** A context for tests of a single part of a node: its clock is set by hand, and nothing else is real. */
 
+import { createAbortableTimers } from "../../src/base/async/abort.ts";
+import { standardRandom } from "../../src/base/async/clock.ts";
+import { DEFAULT_LIMITS, type Limits } from "../../src/base/limits.ts";
 import { type RawMachine, ReplicatedState } from "../../src/machine/index.ts";
-import { DEFAULT_LIMITS, type Limits } from "../../src/platform/limits.ts";
-import { createAbortableTimers } from "../../src/platform/runtime/async/abort.ts";
-import { standardRandom } from "../../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
-import { UNRESTRICTED } from "../../src/platform/security/rights.ts";
 import {
   type Configuration,
   type ConfigurationEntry,
@@ -17,6 +15,7 @@ import {
   type RaftInput,
   term,
 } from "../../src/raft/index.ts";
+import { UNRESTRICTED } from "../../src/security/rights.ts";
 import type { NodeContext } from "../../src/server/context.ts";
 import type { NodeEvent } from "../../src/server/events.ts";
 import { Peers } from "../../src/server/membership/peers.ts";
@@ -24,7 +23,8 @@ import { Recorder } from "../../src/server/monitoring/recorder.ts";
 import { NodeState } from "../../src/server/node-state.ts";
 import type { SnapshotStore, Wal } from "../../src/storage/index.ts";
 import { PayloadStore } from "../../src/storage/payload-store.ts";
-import type { ActorRef, Peer } from "../../src/transport/mailbox/index.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import type { ActorRef, Peer } from "../../src/transport/actor-system/index.ts";
 import type { NodeMessage, NodeResponse } from "../../src/transport/protocol/node.ts";
 import { stubMachine } from "../support/machines.ts";
 import { ManualClock } from "../support/network.ts";

@@ -1,12 +1,12 @@
 /** Timers are on time across elections, restarts and downtime, and waiting for them writes nothing. */
 
 import * as assert from "uvu/assert";
+import type { Limits } from "../../src/base/limits.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import type { Client } from "../../src/index.ts";
 import { MAX_FIRED_PER_KIND } from "../../src/machine/deadlines.ts";
 import { defineMachine, Machines } from "../../src/machine/index.ts";
-import type { Limits } from "../../src/platform/limits.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { eventually } from "../support/network.ts";
 import { type Nodes, withNodes } from "../support/nodes.ts";
 import { Numbers } from "../support/numbers.ts";

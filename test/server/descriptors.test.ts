@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { Client } from "../../src/index.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { codeOf } from "../os/code-of.ts";
 import { withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";

@@ -4,8 +4,8 @@
 
 import * as assert from "uvu/assert";
 import { type Queue, saveBackup } from "../../src/index.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { eventually } from "../support/network.ts";
 import { type Nodes, urlOf, withNodes } from "../support/nodes.ts";
 import { suite } from "../support/suite.ts";

@@ -6,7 +6,7 @@ import { encodeQuery } from "../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import type { Client, NodeEvent } from "../../src/index.ts";
 import { Machines } from "../../src/machine/index.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { createParts } from "../../src/server/parts.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import type { NodeMessage } from "../../src/transport/protocol/node.ts";

@@ -1,7 +1,7 @@
 /** A member that the test controls. It exchanges Raft messages with the real node n1, and has no log. */
 
 import { logIndex, type Message } from "../../src/raft/index.ts";
-import type { ActorRef, ActorSystem } from "../../src/transport/mailbox/index.ts";
+import type { ActorRef, ActorSystem } from "../../src/transport/actor-system/index.ts";
 import type { NodeMessage, NodeResponse } from "../../src/transport/protocol/node.ts";
 import { NODE_ACTOR, nodeProtocol } from "../../src/transport/protocol/node.ts";
 import { decodeMessage, encodeMessage } from "../../src/transport/protocol/raft-codec.ts";

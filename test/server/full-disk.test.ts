@@ -3,9 +3,9 @@
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import type { Client } from "../../src/index.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import { codeOf } from "../os/code-of.ts";
 import { type Nodes, type ServerOptions, withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 

@@ -1,7 +1,7 @@
 /** A disk whose flushes a test can suspend. */
 
-import type { Disk, DiskFile } from "../../src/platform/runtime/environment.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import type { Disk, DiskFile } from "../../src/base/environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 
 export class HangingDisk {
   /** The number of bytes written since the last call of `hang`. */

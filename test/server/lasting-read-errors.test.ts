@@ -10,11 +10,11 @@
 // @slow @full-tier
 
 import * as assert from "uvu/assert";
+import type { Environment } from "../../src/base/environment.ts";
 import { type Client, type ClusterNode, connect, join, saveBackup } from "../../src/index.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
-import type { Environment } from "../../src/platform/runtime/environment.ts";
-import { MemoryNetwork } from "../../src/platform/runtime/network/memory-network.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { MemoryNetwork } from "../../src/os/network/memory-network.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { MemoryDatabase } from "../backends/postgres/simulation/database.ts";
 import { KillableProcess } from "../storage/kills/process.ts";
 import { inMemoryTables, type TestStorage } from "../storage/kills/storages.ts";

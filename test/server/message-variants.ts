@@ -1,6 +1,6 @@
 /** Changed copies of recorded messages, for tests of what a node does with invalid ones. */
 
-import { ByteWriter, joinBytes } from "../../src/platform/codec/bytes.ts";
+import { ByteWriter, joinBytes } from "../../src/base/codec/bytes.ts";
 import { parseFrames } from "../../src/transport/link/frame.ts";
 import type { Prng } from "../simulator/engine/prng.ts";
 import { frameOf } from "../support/peers.ts";

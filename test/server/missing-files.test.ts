@@ -1,7 +1,7 @@
 /** A node stops if another program deletes its files. */
 
 import * as assert from "uvu/assert";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { codeOf } from "../os/code-of.ts";
 import { withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";

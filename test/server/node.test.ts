@@ -1,18 +1,18 @@
 /** The node actor with a real log. The test delivers each message, and nothing is sent. */
 
 import * as assert from "uvu/assert";
+import { DEFAULT_LIMITS } from "../../src/base/limits.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { ReplicatedState } from "../../src/machine/index.ts";
-import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { createConfiguration, createRaft, logIndex, term } from "../../src/raft/index.ts";
 import type { NodeDelivery, WakeUp } from "../../src/server/delivery-handler.ts";
 import { Recorder } from "../../src/server/monitoring/recorder.ts";
 import { NodeActor } from "../../src/server/node.ts";
 import { Recovery } from "../../src/server/recovery.ts";
 import { SnapshotStore, Wal } from "../../src/storage/index.ts";
-import type { ActorContext, Peer } from "../../src/transport/mailbox/index.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import type { ActorContext, Peer } from "../../src/transport/actor-system/index.ts";
 import { encodeMessage } from "../../src/transport/protocol/raft-codec.ts";
 import { suite } from "../support/suite.ts";
 import { createContext, createPeer } from "./context.ts";

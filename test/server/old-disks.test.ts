@@ -4,8 +4,8 @@
 
 import * as assert from "uvu/assert";
 import { type FixedHostsOptions, hasCode } from "../../src/index.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import { codeOf } from "../os/code-of.ts";
 import { eventually } from "../support/network.ts";
 import { type Nodes, peersOf, urlOf, withNodes } from "../support/nodes.ts";
 import { suite } from "../support/suite.ts";

@@ -3,13 +3,13 @@
 // @slow
 
 import * as assert from "uvu/assert";
+import { DEFAULT_LIMITS } from "../../src/base/limits.ts";
+import { startDirectory } from "../../src/directory/start.ts";
 import { bootstrap, hasCode, type NodeEvent } from "../../src/index.ts";
-import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
-import { startDirectory } from "../../src/server/directory/start.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { readIdentity } from "../../src/storage/index.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import { codeOf } from "../os/code-of.ts";
 import { eventually } from "../support/network.ts";
 import { type Nodes, peersOf, urlOf, withNodes } from "../support/nodes.ts";
 import { suite } from "../support/suite.ts";

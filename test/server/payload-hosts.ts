@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import type { Client, FixedHostsOptions, Queue } from "../../src/index.ts";
-import type { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
+import type { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { type Nodes, urlOf } from "../support/nodes.ts";
 import { sleep } from "../support/virtual-time.ts";
 

@@ -1,9 +1,9 @@
 /** Clusters whose jobs have their payloads on disk: restarts, new members, damage, and the bounds. */
 
 import * as assert from "uvu/assert";
+import type { DiskSpace } from "../../src/base/environment.ts";
 import { type ConclaveError, hasCode, type Queue, saveBackup } from "../../src/index.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
-import type { DiskSpace } from "../../src/platform/runtime/environment.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { withNodes } from "../support/nodes.ts";
 import { suite } from "../support/suite.ts";

@@ -1,9 +1,9 @@
 /** Messages between one real node, the other members, clients, and processes that are not members. */
 
 import * as assert from "uvu/assert";
+import type { Disk } from "../../src/base/environment.ts";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
-import type { Disk } from "../../src/platform/runtime/environment.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { EntryKind, logIndex, term } from "../../src/raft/index.ts";
 import { HEADER_BYTES } from "../../src/transport/link/frame.ts";
 import { encodeEntryData, encodeList } from "../../src/transport/protocol/entry.ts";

@@ -1,8 +1,8 @@
 /** The quotas that clients offer in their hellos. */
 
 import * as assert from "uvu/assert";
-import { MIN_QUOTA_BYTES } from "../../src/platform/limits.ts";
-import { type Right, UNRESTRICTED } from "../../src/platform/security/rights.ts";
+import { MIN_QUOTA_BYTES } from "../../src/base/limits.ts";
+import { type Right, UNRESTRICTED } from "../../src/security/rights.ts";
 import { QuotaKeeper } from "../../src/server/quota-keeper.ts";
 import { suite } from "../support/suite.ts";
 import { createContext, createPeer } from "./context.ts";

@@ -15,8 +15,8 @@ import {
 } from "../../src/index.ts";
 import { defineMachine } from "../../src/machine/index.ts";
 import { NO_NAME, Tables } from "../../src/machine/typed/tables.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import type { WithMachines } from "../support/machines.ts";
 import { eventually } from "../support/network.ts";
 import { type Nodes, peersOf, urlOf, withNodes } from "../support/nodes.ts";

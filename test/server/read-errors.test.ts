@@ -4,8 +4,8 @@
 
 import * as assert from "uvu/assert";
 import { type Client, saveBackup } from "../../src/index.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../support/network.ts";
 import { withNodes } from "../support/nodes.ts";
 import { failReads } from "../support/read-errors.ts";

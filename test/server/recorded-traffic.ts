@@ -1,13 +1,13 @@
 /** The messages between the processes of a simulated cluster. They are the same in every run. */
 
+import type { Environment, Network } from "../../src/base/environment.ts";
+import { DEFAULT_LIMITS } from "../../src/base/limits.ts";
+import { startDirectory } from "../../src/directory/start.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { SOFT_STATES } from "../../src/features/soft-states.ts";
 import { connect } from "../../src/index.ts";
 import { Machines } from "../../src/machine/index.ts";
-import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
-import type { Environment, Network } from "../../src/platform/runtime/environment.ts";
-import { startDirectory } from "../../src/server/directory/start.ts";
 import { startNode } from "../../src/server/index.ts";
 import { SimulatedNetwork } from "../simulator/engine/network.ts";
 import { Prng } from "../simulator/engine/prng.ts";

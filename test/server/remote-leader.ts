@@ -5,9 +5,9 @@
  *     node remote-leader.ts CLUSTER URL-OF-N1 URL-OF-N2 URL-OF-N3 BYTES
  */
 
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { type Entry, EntryKind, logIndex, type Message, term } from "../../src/raft/index.ts";
-import { ActorSystem, type Peer } from "../../src/transport/mailbox/index.ts";
+import { ActorSystem, type Peer } from "../../src/transport/actor-system/index.ts";
 import { NODE_ACTOR, nodeProtocol } from "../../src/transport/protocol/node.ts";
 import { decodeMessage, encodeMessage } from "../../src/transport/protocol/raft-codec.ts";
 

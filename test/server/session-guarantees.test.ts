@@ -1,8 +1,8 @@
 /** Stale reads on a node that lags behind show everything that their client has seen before. */
 
 import * as assert from "uvu/assert";
-import { hasCode } from "../../src/platform/errors.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { hasCode } from "../../src/base/errors.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import { codeOf, eventually, turns } from "../support/network.ts";
 import { type Nodes, withNodes } from "../support/nodes.ts";

@@ -3,8 +3,8 @@
 // @slow
 
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";

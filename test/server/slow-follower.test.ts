@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
 import type { Raft } from "../../src/raft/index.ts";
 import { type Nodes, withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";

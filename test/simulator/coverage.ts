@@ -1,6 +1,6 @@
 /** Counts the situations that a run went through: a run without elections or truncated logs proves little. */
 
-import type { DirectoryEvent } from "../../src/server/directory/directory.ts";
+import type { DirectoryEvent } from "../../src/directory/directory.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
 
 /** The counters at the start of a run. */

@@ -1,7 +1,7 @@
 /** The errors that are acceptable for a call while faults occur. */
 
-import { hasCode } from "../../src/platform/errors.ts";
-import { isRetryable } from "../../src/platform/retry.ts";
+import { isRetryable } from "../../src/base/async/retry.ts";
+import { hasCode } from "../../src/base/errors.ts";
 
 /**
  * Returns true if the error means that the cluster was not available. The excluded codes are internal: the client has

@@ -1,7 +1,7 @@
 /** Simulates a cluster with its clients and faults, all determined by a seed, and checks the invariants. */
 
+import { invalidArgument } from "../../src/base/errors.ts";
 import { loadCroner } from "../../src/features/schedule/cron.ts";
-import { invalidArgument } from "../../src/platform/errors.ts";
 import { getLeader } from "../../src/raft/index.ts";
 import { LivenessChecker } from "./checkers/liveness-checker.ts";
 import { RaftChecker } from "./checkers/raft-checker.ts";

@@ -2,9 +2,9 @@
  * The interface of a workload: the state machines of a simulated cluster, what its clients do, and how this is checked.
  */
 
+import type { Limits } from "../../src/base/limits.ts";
 import type { CallOptions, Client } from "../../src/client.ts";
 import type { RawMachine } from "../../src/machine/index.ts";
-import type { Limits } from "../../src/platform/limits.ts";
 import type { Timeline } from "./checkers/timeline.ts";
 import type { Entrance } from "./cluster/entrances.ts";
 import type { Count } from "./coverage.ts";

@@ -1,12 +1,12 @@
 /** The format of backups: the name of the cluster, followed by a snapshot. */
 
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { encodeBackupHeader, readBackup, verifyBackup } from "../../src/storage/backup-file.ts";
 import { clusterSaltOf } from "../../src/storage/identity.ts";
 import { SnapshotStore } from "../../src/storage/index.ts";
 import { addChunk, ChunkKind, encodeHeader, INITIAL_PROGRESS } from "../../src/storage/snapshot-format.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import { codeOf } from "../os/code-of.ts";
 import { suite } from "../support/suite.ts";
 import { FOLDER } from "./plain-log.ts";
 import { collect, damageOf, headerOf, piecesOf, snapshotPath } from "./plain-snapshot.ts";

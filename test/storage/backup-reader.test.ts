@@ -2,8 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { PayloadHandle, type SnapshotPiece } from "../../src/platform/codec/payload.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import { PayloadHandle, type SnapshotPiece } from "../../src/base/codec/payload.ts";
 import { clusterSaltOf } from "../../src/storage/identity.ts";
 import {
   type BackupReader,
@@ -15,6 +14,7 @@ import {
   verifyBackup,
 } from "../../src/storage/index.ts";
 import { recordBytesOf } from "../../src/storage/payload-format.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { runs, suite } from "../support/suite.ts";
 import { FOLDER } from "./plain-log.ts";
 import { headerOf } from "./plain-snapshot.ts";

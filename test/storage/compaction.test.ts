@@ -2,8 +2,8 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { type Batch, IdentityFile, inspect, SnapshotStore, Wal } from "../../src/storage/index.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { runs, suite } from "../support/suite.ts";
 import { batch, entry, FOLDER, logOf, PlainLog, walOptions } from "./plain-log.ts";
 import { collect, headerOf, text } from "./plain-snapshot.ts";

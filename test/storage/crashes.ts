@@ -1,6 +1,6 @@
 /** The states in which a crash can leave a disk. */
 
-import type { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import type { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 
 /** Yields the result of `disk.crash` for every useful combination of its options. */
 export function* everyCrash(disk: MemoryDisk): Generator<MemoryDisk> {

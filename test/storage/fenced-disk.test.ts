@@ -1,9 +1,9 @@
 /** Two processes use one log, because another program has deleted the lock of the first. */
 
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { fenceDisk, Wal } from "../../src/storage/index.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import { codeOf } from "../os/code-of.ts";
 import { suite } from "../support/suite.ts";
 import { batch, entry, FOLDER, linesOn, logOf, PlainLog, walOptions } from "./plain-log.ts";
 

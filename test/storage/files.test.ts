@@ -1,9 +1,9 @@
 /** Files that are replaced atomically have the old content or the new one, whatever happens. */
 
 import * as assert from "uvu/assert";
-import { type DiskOperation, MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { readFile, replaceFile, toDiskError } from "../../src/storage/files.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { type DiskOperation, MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import { codeOf } from "../os/code-of.ts";
 import { suite } from "../support/suite.ts";
 import { everyCrash } from "./crashes.ts";
 import { FOLDER } from "./plain-log.ts";

@@ -1,9 +1,9 @@
 /** Payload files: what snapshots write and list, what survives a crash, and when a file is deleted. */
 
 import * as assert from "uvu/assert";
-import { PayloadHandle } from "../../src/platform/codec/payload.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import { PayloadHandle } from "../../src/base/codec/payload.ts";
 import { type SnapshotReceiver, SnapshotStore, totalBytesOf } from "../../src/storage/index.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { codeOf, turns } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
 import { FOLDER } from "./plain-log.ts";

@@ -1,6 +1,5 @@
 /** A simple log in memory, with which tests compare the durable one. */
 
-import type { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import {
   type Batch,
   type EntryId,
@@ -10,6 +9,7 @@ import {
   type WalEntry,
   type WalOptions,
 } from "../../src/storage/index.ts";
+import type { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 
 export const FOLDER = "data";
 export const SALT = 0x5a17;

@@ -1,9 +1,9 @@
 /** Snapshots for tests. */
 
-import type { SnapshotPiece } from "../../src/platform/codec/payload.ts";
-import { ConclaveError, hasCode } from "../../src/platform/errors.ts";
-import type { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import type { SnapshotPiece } from "../../src/base/codec/payload.ts";
+import { ConclaveError, hasCode } from "../../src/base/errors.ts";
 import { type SnapshotHeader, SnapshotStore } from "../../src/storage/index.ts";
+import type { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { FOLDER } from "./plain-log.ts";
 
 export const CLUSTER_SALT = 0xc1a5;

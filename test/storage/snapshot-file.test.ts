@@ -5,9 +5,8 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { ByteWriter } from "../../src/platform/codec/bytes.ts";
-import { disk as realDisk } from "../../src/platform/runtime/disk/disk.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import { ByteWriter } from "../../src/base/codec/bytes.ts";
+import { disk as realDisk } from "../../src/os/disk/disk.ts";
 import { readSnapshot, SnapshotStore, verifySnapshot } from "../../src/storage/index.ts";
 import {
   addChunk,
@@ -17,7 +16,8 @@ import {
   INITIAL_PROGRESS,
   writeChunk,
 } from "../../src/storage/snapshot-format.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import { codeOf } from "../os/code-of.ts";
 import { runs, suite } from "../support/suite.ts";
 import { FOLDER, turn } from "./plain-log.ts";
 import { CLUSTER_SALT, collect, damageOf, headerOf, openStore, piecesOf, snapshotPath } from "./plain-snapshot.ts";

@@ -2,9 +2,9 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { IncomingSnapshot, SnapshotInfo, SnapshotReceiver, SnapshotStore } from "../../src/storage/index.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import { codeOf } from "../os/code-of.ts";
 import { runs, suite } from "../support/suite.ts";
 import { everyCrash } from "./crashes.ts";
 import { FOLDER, turn } from "./plain-log.ts";

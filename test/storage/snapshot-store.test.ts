@@ -1,9 +1,9 @@
 /** The snapshots of a node: each is complete or does not exist, whatever crash or error interrupts a change. */
 
 import * as assert from "uvu/assert";
-import { type DiskOperation, MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { SnapshotStore } from "../../src/storage/index.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { type DiskOperation, MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import { codeOf } from "../os/code-of.ts";
 import { suite } from "../support/suite.ts";
 import { everyCrash } from "./crashes.ts";
 import { FOLDER } from "./plain-log.ts";

@@ -2,9 +2,9 @@
 
 import { crc32 } from "node:zlib";
 import * as assert from "uvu/assert";
-import { hasCode } from "../../src/platform/errors.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import { hasCode } from "../../src/base/errors.ts";
 import { encodeBackupHeader, IdentityFile, inspect, verifyBackup } from "../../src/storage/index.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { suite } from "../support/suite.ts";
 import { batchOf, FOLDER, openLog, SALT } from "./plain-log.ts";
 import { CLUSTER_SALT, headerOf, openStore, piecesOf, snapshotPath } from "./plain-snapshot.ts";

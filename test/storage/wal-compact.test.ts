@@ -4,11 +4,11 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { hasCode } from "../../src/platform/errors.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import { hasCode } from "../../src/base/errors.ts";
 import { type Batch, Wal } from "../../src/storage/index.ts";
 import { decodeSegmentHeader, encodeSegmentHeader, type SegmentHeader } from "../../src/storage/wal-format.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import { codeOf } from "../os/code-of.ts";
 import { runs, suite } from "../support/suite.ts";
 import { everyCrash } from "./crashes.ts";
 import { batch, batchOf, entry, FOLDER, logOf, openLog, SALT, turn, walOptions } from "./plain-log.ts";

@@ -4,10 +4,10 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { Batch, WalOptions } from "../../src/storage/index.ts";
 import { encodeFrame, encodeSegmentHeader } from "../../src/storage/wal-format.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import { codeOf } from "../os/code-of.ts";
 import { runs, suite } from "../support/suite.ts";
 import { everyCrash } from "./crashes.ts";
 import { batch, batchOf, entry, FOLDER, linesOn, logOf, openLog, SALT } from "./plain-log.ts";

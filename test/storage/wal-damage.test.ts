@@ -3,11 +3,11 @@
 // @slow
 
 import * as assert from "uvu/assert";
-import { hasCode } from "../../src/platform/errors.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import { hasCode } from "../../src/base/errors.ts";
 import { Wal } from "../../src/storage/index.ts";
 import { decodeSegmentHeader, FRAME_HEADER_BYTES } from "../../src/storage/wal-format.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import { codeOf } from "../os/code-of.ts";
 import { suite } from "../support/suite.ts";
 import { batchOf, FOLDER, linesOn, logOf, openLog, PlainLog, SALT, walOptions } from "./plain-log.ts";
 

@@ -3,9 +3,9 @@
 // @bun-in-full @deno-in-full
 
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { Batch, Wal, WalEntry } from "../../src/storage/index.ts";
-import { codeOf } from "../platform/runtime/code-of.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import { codeOf } from "../os/code-of.ts";
 import { suite } from "../support/suite.ts";
 import { batch, entry, FOLDER, logOf, openLog, type PlainLog } from "./plain-log.ts";
 

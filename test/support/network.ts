@@ -1,8 +1,7 @@
 /** For tests that involve a network: recorded events, a clock and a network that the test controls, and raw sockets. */
 
 import * as net from "node:net";
-import { ConclaveError, type ErrorCode, messageOf } from "../../src/platform/errors.ts";
-import { standardClock } from "../../src/platform/runtime/clock.ts";
+import { standardClock } from "../../src/base/async/clock.ts";
 import type {
   AcceptedSocket,
   Clock,
@@ -12,8 +11,9 @@ import type {
   Socket,
   SocketHandlers,
   Timer,
-} from "../../src/platform/runtime/environment.ts";
-import { network } from "../../src/platform/runtime/network/network.ts";
+} from "../../src/base/environment.ts";
+import { ConclaveError, type ErrorCode, messageOf } from "../../src/base/errors.ts";
+import { network } from "../../src/os/network/network.ts";
 import { afterTest } from "./suite.ts";
 import { sleep } from "./virtual-time.ts";
 

@@ -8,9 +8,14 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
+import type { Environment } from "../../src/base/environment.ts";
+import { DEFAULT_LIMITS, type Limits } from "../../src/base/limits.ts";
 import type { PageClient, PageOptions } from "../../src/browser.ts";
+import type { DirectoryEvent } from "../../src/directory/directory.ts";
+import { type RunningDirectory, startDirectory } from "../../src/directory/start.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { SOFT_STATES } from "../../src/features/soft-states.ts";
+import { PageGateway } from "../../src/gateway/gateway.ts";
 import {
   type Client,
   type ClusterNode,
@@ -21,21 +26,21 @@ import {
   type NodeEvent,
   type ReplicaOptions,
 } from "../../src/index.ts";
-import { PageGateway } from "../../src/pages/gateway/gateway.ts";
-import { DEFAULT_LIMITS, type Limits } from "../../src/platform/limits.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
-import type { Environment } from "../../src/platform/runtime/environment.ts";
-import type { MemoryNetwork } from "../../src/platform/runtime/network/memory-network.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
-import { createSecurity } from "../../src/platform/security/create-security.ts";
-import type { DirectoryEvent } from "../../src/server/directory/directory.ts";
-import { type RunningDirectory, startDirectory } from "../../src/server/directory/start.ts";
+import type { MemoryNetwork } from "../../src/os/network/memory-network.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
+import { createSecurity } from "../../src/security/create-security.ts";
 import { type Member, type NodeOptions, type RunningNode, startNode, type Timing } from "../../src/server/index.ts";
-import { type ActorEvent, type ActorRef, ActorSystem, type SystemOptions } from "../../src/transport/mailbox/index.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import {
+  type ActorEvent,
+  type ActorRef,
+  ActorSystem,
+  type SystemOptions,
+} from "../../src/transport/actor-system/index.ts";
 import { NODE_ACTOR, type NodeMessage, type NodeResponse, nodeProtocol } from "../../src/transport/protocol/node.ts";
+import { connectTo } from "./browsers.ts";
 import { joinWithMachines, type WithMachines } from "./machines.ts";
 import { Events, eventually } from "./network.ts";
-import { connectTo } from "./pages.ts";
 import { skipStalls } from "./steady-clock.ts";
 import { afterTest } from "./suite.ts";
 import { choosePorts, virtualHost } from "./virtual-time.ts";

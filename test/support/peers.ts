@@ -1,8 +1,8 @@
 /** For tests of links: owners that record their events, and peers that can send invalid messages. */
 
-import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
-import type { Clock } from "../../src/platform/runtime/environment.ts";
-import { network } from "../../src/platform/runtime/network/network.ts";
+import { standardClock, standardRandom } from "../../src/base/async/clock.ts";
+import type { Clock } from "../../src/base/environment.ts";
+import { network } from "../../src/os/network/network.ts";
 import {
   beginFrame,
   endFrame,

@@ -1,6 +1,6 @@
 /** Snapshots that are read piece by piece. */
 
-import type { SnapshotPiece } from "../../src/platform/codec/payload.ts";
+import type { SnapshotPiece } from "../../src/base/codec/payload.ts";
 
 /**
  * Yields the pieces, and overwrites each piece before it yields the next, as a reused buffer would. A state machine

@@ -1,6 +1,6 @@
 /** Lets reads of a disk fail, while its bytes stay intact. */
 
-import type { Disk } from "../../src/platform/runtime/environment.ts";
+import type { Disk } from "../../src/base/environment.ts";
 
 /** The message of each injected error has this text. */
 export const INJECTED_READ_ERROR = "injected read error";

@@ -1,17 +1,17 @@
 /** The secrets and tokens of a test cluster, and links over which tests attack its nodes. */
 
+import { ByteWriter } from "../../src/base/codec/bytes.ts";
+import type { Network, Socket } from "../../src/base/environment.ts";
+import type { ErrorCode } from "../../src/base/errors.ts";
 import { type Allow, type Client, createSecret } from "../../src/index.ts";
-import { ByteWriter } from "../../src/platform/codec/bytes.ts";
-import type { ErrorCode } from "../../src/platform/errors.ts";
-import type { Network, Socket } from "../../src/platform/runtime/environment.ts";
-import { network } from "../../src/platform/runtime/network/network.ts";
-import { createSecurity } from "../../src/platform/security/create-security.ts";
-import type { Grant, SecretGrant } from "../../src/platform/security/rights.ts";
-import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
-import { SecretAuthenticator } from "../../src/platform/security/secret-authenticator.ts";
-import { SECURITY_DEFAULTS, type Security } from "../../src/platform/security/security.ts";
+import { network } from "../../src/os/network/network.ts";
+import { createSecurity } from "../../src/security/create-security.ts";
+import type { Grant, SecretGrant } from "../../src/security/rights.ts";
+import { deriveSecret, parseSecret } from "../../src/security/secret.ts";
+import { SecretAuthenticator } from "../../src/security/secret-authenticator.ts";
+import { SECURITY_DEFAULTS, type Security } from "../../src/security/security.ts";
+import { writeEnvelope } from "../../src/transport/actor-system/protocol.ts";
 import { DEFAULT_LINK_LIMITS, type Hello, Link } from "../../src/transport/link/index.ts";
-import { writeEnvelope } from "../../src/transport/mailbox/protocol.ts";
 import { codeOf, eventually } from "./network.ts";
 import { frameOf, type LinkEnd, linkEnd, opened } from "./peers.ts";
 import { Kind } from "./systems.ts";

@@ -1,7 +1,7 @@
 /** The clock of tests in real time. */
 
 import * as assert from "uvu/assert";
-import { standardClock } from "../../src/platform/runtime/clock.ts";
+import { standardClock } from "../../src/base/async/clock.ts";
 import { block } from "./steady-clock.ts";
 import { suite } from "./suite.ts";
 import { sleep } from "./virtual-time.ts";

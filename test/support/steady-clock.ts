@@ -7,8 +7,8 @@
  */
 
 import { clearInterval, setInterval } from "node:timers";
-import { standardClock } from "../../src/platform/runtime/clock.ts";
-import type { Clock } from "../../src/platform/runtime/environment.ts";
+import { standardClock } from "../../src/base/async/clock.ts";
+import type { Clock } from "../../src/base/environment.ts";
 
 const TICK_MS = 25;
 /** The part of a stall that the clock counts. It is less than an election timeout. */

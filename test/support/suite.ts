@@ -1,8 +1,8 @@
 /** Test suites on top of uvu: a test that hangs fails after a time limit, and slow tests can be left out. */
 
 import { type Context, suite as uvuSuite } from "uvu";
-import { forgetWarnings } from "../../src/platform/runtime/process/warning.ts";
-import { threads } from "../../src/platform/runtime/thread/start.ts";
+import { forgetWarnings } from "../../src/base/warning.ts";
+import { threads } from "../../src/os/thread/start.ts";
 import { skipStalls } from "./steady-clock.ts";
 import type { TestKind } from "./test-files.ts";
 import { inVirtualTime, type VirtualHost } from "./virtual-time.ts";

@@ -1,11 +1,11 @@
 /** For tests of actors: several actor systems in one process, in real or virtual time. */
 
 import * as v from "valibot";
-import { ByteWriter } from "../../src/platform/codec/bytes.ts";
-import { ConclaveError } from "../../src/platform/errors.ts";
-import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
-import type { ClientEnvironment, Network } from "../../src/platform/runtime/environment.ts";
-import { network } from "../../src/platform/runtime/network/network.ts";
+import { standardClock, standardRandom } from "../../src/base/async/clock.ts";
+import { ByteWriter } from "../../src/base/codec/bytes.ts";
+import type { ClientEnvironment, Network } from "../../src/base/environment.ts";
+import { ConclaveError } from "../../src/base/errors.ts";
+import { network } from "../../src/os/network/network.ts";
 import {
   type ActorContext,
   type ActorEvent,
@@ -17,7 +17,7 @@ import {
   type Protocol,
   packed,
   type SystemOptions,
-} from "../../src/transport/mailbox/index.ts";
+} from "../../src/transport/actor-system/index.ts";
 import { Events } from "./network.ts";
 import { choosePorts } from "./virtual-time.ts";
 

@@ -9,15 +9,15 @@
 
 import { fileURLToPath } from "node:url";
 import { freePorts } from "../../scripts/bench/ports.ts";
+import { standardClock, standardRandom } from "../../src/base/async/clock.ts";
+import type { Clock, Disk, ListenOptions, Network, Random, Timer } from "../../src/base/environment.ts";
 import { loadCroner } from "../../src/features/schedule/cron.ts";
-import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
-import { disk } from "../../src/platform/runtime/disk/disk.ts";
-import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
-import type { Clock, Disk, ListenOptions, Network, Random, Timer } from "../../src/platform/runtime/environment.ts";
-import { MemoryNetwork } from "../../src/platform/runtime/network/memory-network.ts";
-import { network } from "../../src/platform/runtime/network/network.ts";
-import { resolver } from "../../src/platform/runtime/network/resolver.ts";
-import { hostClock } from "../../src/platform/runtime/process/host-clock.ts";
+import { disk } from "../../src/os/disk/disk.ts";
+import { MemoryNetwork } from "../../src/os/network/memory-network.ts";
+import { network } from "../../src/os/network/network.ts";
+import { resolver } from "../../src/os/network/resolver.ts";
+import { hostClock } from "../../src/os/process/host-clock.ts";
+import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { Prng } from "../simulator/engine/prng.ts";
 import { Scheduler } from "../simulator/engine/scheduler.ts";
 

@@ -1,6 +1,6 @@
 /** The warnings of this process. */
 
-import { warningOutput } from "../../src/platform/runtime/process/warning.ts";
+import { warningOutput } from "../../src/base/warning.ts";
 import { afterTest } from "./suite.ts";
 
 /** Collects the warnings about a queue until the end of the test, and prints none. */

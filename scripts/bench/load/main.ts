@@ -1,9 +1,9 @@
 /** A load process: does one job in a cluster through the public client, and checks every result. */
 
 import { createInterface } from "node:readline";
+import { ConclaveError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client.ts";
-import { type Config, readConfig } from "../../../src/platform/config/index.ts";
-import { ConclaveError } from "../../../src/platform/errors.ts";
+import { type Config, readConfig } from "../../../src/config/index.ts";
 import { exitCodeOf, onStop } from "../../../src/tools/cli/processes/command.ts";
 import { connectToCluster } from "../../../src/tools/cli/processes/connect.ts";
 import { Failure } from "../failure.ts";

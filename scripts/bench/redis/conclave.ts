@@ -1,7 +1,7 @@
 /** Conclave with three nodes, each a process with its data on disk. */
 
 import type { Client } from "../../../src/client.ts";
-import { readConfig } from "../../../src/platform/config/index.ts";
+import { readConfig } from "../../../src/config/index.ts";
 import { connectToCluster } from "../../../src/tools/cli/processes/connect.ts";
 import { BenchCluster } from "../cluster.ts";
 import { untilCaughtUp, untilLeader } from "../leader-changes.ts";

@@ -6,9 +6,9 @@
  * call has another token, or does not come, the jobs go back to their places, and only time is lost.
  */
 
+import type { Timer } from "../../base/environment.ts";
 import type { JobInResponse } from "../../features/queue/machine/take.ts";
 import type { OfConsumer } from "../../features/queue/protocol.ts";
-import type { Timer } from "../../platform/runtime/environment.ts";
 import type { QueueLink } from "./connection.ts";
 
 /** BullMQ asks for the next job at once, unless it first has to add the next job of a scheduler. */

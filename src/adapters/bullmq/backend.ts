@@ -14,6 +14,12 @@ import type {
   RetryJobOpts,
   StreamReadRaw,
 } from "bullmq";
+import { nameCallers } from "../../base/api/async-stacks.ts";
+import { isAborted, linkAbort, onAbort, sleep } from "../../base/async/abort.ts";
+import { programTimeMs } from "../../base/async/clock.ts";
+import { delayAfter, mayHaveEffect } from "../../base/async/retry.ts";
+import { encodeValue } from "../../base/codec/value-codec.ts";
+import { hasCode } from "../../base/errors.ts";
 import { URGENT_COMMAND } from "../../client/call.ts";
 import type { Client } from "../../features/client.ts";
 import { isLackOfCapacity, MAX_DELAY_MS, sendWhenItFits } from "../../features/queue/capacity.ts";
@@ -24,12 +30,6 @@ import type { Failure, OfConsumer, OfTakenJob, Report } from "../../features/que
 import { batchAcks } from "../../features/queue/worker/completions.ts";
 import { toReason } from "../../features/queue/worker/failures.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
-import { nameCallers } from "../../platform/caller.ts";
-import { encodeValue } from "../../platform/codec/value-codec.ts";
-import { hasCode } from "../../platform/errors.ts";
-import { delayAfter, mayHaveEffect } from "../../platform/retry.ts";
-import { isAborted, linkAbort, onAbort, sleep } from "../../platform/runtime/async/abort.ts";
-import { programTimeMs } from "../../platform/runtime/clock.ts";
 import type { Options } from "./base.ts";
 import type { Machine } from "./connection.ts";
 import { bullError } from "./errors.ts";

@@ -2,8 +2,8 @@
 
 import { EventEmitter } from "node:events";
 import type { QueueBaseOptions, WorkerOptions } from "bullmq";
-import { encodeText } from "../../platform/codec/bytes.ts";
-import { encodeBase64 } from "../../platform/runtime/network/http.ts";
+import { encodeText } from "../../base/codec/bytes.ts";
+import { encodeBase64 } from "../../os/network/http.ts";
 import { DEFAULT_PREFIX } from "./translate.ts";
 
 /** The options of an object of BullMQ, and those of `createBackend`. */

@@ -1,5 +1,8 @@
 /** The first layer of the backend: its life cycle, and its ways to call the cluster. */
 
+import { programTimeMs } from "../../base/async/clock.ts";
+import { isRetryable, retryUntilAvailable } from "../../base/async/retry.ts";
+import { hasCode, messageOf } from "../../base/errors.ts";
 import { OWN_REQUEST, shortIf } from "../../client/call.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { Client } from "../../features/client.ts";
@@ -16,9 +19,6 @@ import type { JobRecordView } from "../../features/queue/machine/bullmq/commands
 import type { queues } from "../../features/queue/machine/machine.ts";
 import { waitForPayloads } from "../../features/queue/unavailable.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
-import { hasCode, messageOf } from "../../platform/errors.ts";
-import { isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
-import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { BackendBase, type Options } from "./base.ts";
 import { claimDatabase, SHARES_JOBS } from "./databases.ts";
 import { createRedisClient } from "./redis-client.ts";

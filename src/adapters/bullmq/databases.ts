@@ -1,7 +1,7 @@
 /** Finds queues that were separate in Redis only because they were on different servers, or in different databases. */
 
+import { isObject } from "../../base/codec/plain-value.ts";
 import type { QueueClientOptions } from "../../features/queue/context.ts";
-import { isObject } from "../../platform/codec/plain-value.ts";
 
 /** The message names no connection, because a URL can contain a password. */
 export const SHARES_JOBS =

@@ -3,12 +3,12 @@
  * is not. Calls wait in their order until the client is there, and then go to a `Backend`.
  */
 
+import { withCaller } from "../../base/api/async-stacks.ts";
+import { isAborted, sleep } from "../../base/async/abort.ts";
+import { standardClock } from "../../base/async/clock.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../../base/errors.ts";
+import { warn } from "../../base/warning.ts";
 import type { Client } from "../../features/client.ts";
-import { withCaller } from "../../platform/caller.ts";
-import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
-import { isAborted, sleep } from "../../platform/runtime/async/abort.ts";
-import { standardClock } from "../../platform/runtime/clock.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
 import { Backend } from "./backend.ts";
 import { BackendBase, type Options } from "./base.ts";
 

@@ -1,6 +1,6 @@
 /** The errors of the backend. Where BullMQ has an error of its own, programs rely on its message and its `code`. */
 
-import { ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError } from "../../base/errors.ts";
 
 /** The values of BullMQ's `ErrorCode`. Importing them would load a second copy of BullMQ into some programs. */
 export const CODES = {

@@ -1,10 +1,10 @@
 /** Turns the changes of a queue into the entries of BullMQ's stream of events. An entry's id is `revision-index`. */
 
+import { ConclaveError, messageOf } from "../../base/errors.ts";
 import { OWN_REQUEST } from "../../client/call.ts";
 import { decodeJson, resultNotStored } from "../../features/queue/data.ts";
 import { type FeedItem, followEvents, readRevision } from "../../features/queue/feed.ts";
 import type { Notice, Transition } from "../../features/queue/transitions.ts";
-import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import type { QueueLink } from "./connection.ts";
 
 /** An event as a flat list of the names and values of its fields. */

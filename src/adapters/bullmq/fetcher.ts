@@ -4,6 +4,10 @@
  */
 
 import type { JobJson, RateLimiterOptions } from "bullmq";
+import { sleep } from "../../base/async/abort.ts";
+import { programTimeMs } from "../../base/async/clock.ts";
+import { isMissingPayload } from "../../base/codec/payload.ts";
+import { messageOf } from "../../base/errors.ts";
 import { OWN_REQUEST } from "../../client/call.ts";
 import { finishOperation } from "../../features/queue/caller/batches.ts";
 import { MAX_TAKE_COUNT } from "../../features/queue/machine/arguments.ts";
@@ -16,10 +20,6 @@ import { toReason } from "../../features/queue/worker/failures.ts";
 import { prepareStart, type UnstartedJob } from "../../features/queue/worker/take.ts";
 import { type Supply, TakeRequests } from "../../features/queue/worker/take-requests.ts";
 import type { RateLimit } from "../../features/rate-limit/machine.ts";
-import { isMissingPayload } from "../../platform/codec/payload.ts";
-import { messageOf } from "../../platform/errors.ts";
-import { sleep } from "../../platform/runtime/async/abort.ts";
-import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { MAX_TTL_MS, MIN_TTL_MS } from "../../transport/protocol/leases.ts";
 import { JobsAhead, type ReceivedJob } from "./ahead.ts";
 import type { Options } from "./base.ts";

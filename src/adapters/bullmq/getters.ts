@@ -1,6 +1,7 @@
 /** The layer of the backend that reads jobs, counts and the settings of a queue. */
 
 import type { DependenciesOpts, IQueueBackend, JobJson, JobState, JobType } from "bullmq";
+import { programTimeMs } from "../../base/async/clock.ts";
 import { JOBS, STARTS } from "../../features/queue/caller/call-order.ts";
 import { isJobId, MAX_BULK_SIZE, MAX_LOG_LINES } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
@@ -8,7 +9,6 @@ import { isNewestFirst, type Selection } from "../../features/queue/machine/sele
 import { type Child, JOB_STATES, kindOfChild } from "../../features/queue/records.ts";
 import { MAX_EVENT_VALUE_BYTES } from "../../features/queue/transitions.ts";
 import { isName } from "../../features/shared/checks.ts";
-import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { BackendConnection, type ReadSubject, subjectsOfJob } from "./connection.ts";
 import { notSupported } from "./errors.ts";
 import { type GivenId, toJobJson, toJobKey, toRange, toReturnValue } from "./translate.ts";

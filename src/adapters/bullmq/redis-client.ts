@@ -3,8 +3,8 @@
  * bull-board becomes blank if its "Redis details" fail.
  */
 
+import { programTimeMs } from "../../base/async/clock.ts";
 import type { Client } from "../../features/client.ts";
-import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { notSupported } from "./errors.ts";
 
 /** Returns the figures of the leader in the format of Redis's `INFO`. The uptime is the time since its election. */

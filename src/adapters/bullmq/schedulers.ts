@@ -4,12 +4,12 @@
  */
 
 import type { JobsOptions, RepeatableOptions } from "bullmq";
+import { programTimeMs } from "../../base/async/clock.ts";
+import { MAX_VALUE_BYTES } from "../../base/limits.ts";
 import { STARTS } from "../../features/queue/caller/call-order.ts";
 import { encodeJsonData, limitData } from "../../features/queue/data.ts";
 import type { SchedulerJobRequest } from "../../features/queue/machine/bullmq/job-schedulers.ts";
 import { isName } from "../../features/shared/checks.ts";
-import { MAX_VALUE_BYTES } from "../../platform/limits.ts";
-import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { CallWindow, type Machine } from "./connection.ts";
 import { bullError } from "./errors.ts";
 import { Producer } from "./producer.ts";

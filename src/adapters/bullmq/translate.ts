@@ -4,6 +4,8 @@
  */
 
 import type { KeepJobs as BullKeepJobs, JobJson, JobsOptions, ParentKeys } from "bullmq";
+import { programTimeMs } from "../../base/async/clock.ts";
+import { shorten } from "../../base/errors.ts";
 import { MAX_STACKS_LENGTH, STACK_SEPARATOR } from "../../features/queue/bounds.ts";
 import { toStack } from "../../features/queue/caller/reader.ts";
 import { decodeJson, encodeJsonData, limitData, readData, type SizeLimit } from "../../features/queue/data.ts";
@@ -19,8 +21,6 @@ import {
   type ParentLink,
   withoutUndefined,
 } from "../../features/queue/records.ts";
-import { shorten } from "../../platform/errors.ts";
-import { programTimeMs } from "../../platform/runtime/clock.ts";
 
 export const DEFAULT_PREFIX = "bull";
 

@@ -1,9 +1,9 @@
 /** Checks that the backend can serve the program's version of BullMQ. */
 
 import type { BackendFactory } from "bullmq";
-import { ConclaveError } from "../../platform/errors.ts";
-import { checkVersion, isAtLeast, unsupportedVersion } from "../../platform/runtime/process/package-versions.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
+import { ConclaveError } from "../../base/errors.ts";
+import { warn } from "../../base/warning.ts";
+import { checkVersion, isAtLeast, unsupportedVersion } from "../../os/process/package-versions.ts";
 
 /** Earlier versions have no backends. */
 const MAJOR = 6;

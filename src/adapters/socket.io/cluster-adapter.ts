@@ -1,7 +1,7 @@
 /** The adapter of one namespace. It extends Socket.IO's own, which knows only the sockets of its server. */
 
-import { bindCallbacks } from "../../platform/runtime/async/async-context.ts";
-import { unsupportedVersion } from "../../platform/runtime/process/package-versions.ts";
+import { bindCallbacks } from "../../base/async/async-context.ts";
+import { unsupportedVersion } from "../../os/process/package-versions.ts";
 import type { RestoredSession } from "./history.ts";
 import { isSmall, type Request, type Room, type RoomChanges, type Session, type Target } from "./messages.ts";
 import type { Replies, ResponseHandlers, ServerGroup } from "./server-group.ts";

@@ -10,7 +10,7 @@
  * rooms, and a client gets no event that it could not have received live.
  */
 
-import type { Clock } from "../../platform/runtime/environment.ts";
+import type { Clock } from "../../base/environment.ts";
 import type { Room, Session, Target } from "./messages.ts";
 
 /** An event for the clients of a namespace. */

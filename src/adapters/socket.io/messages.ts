@@ -4,7 +4,7 @@
  */
 
 import * as v from "valibot";
-import { standardRandom } from "../../platform/runtime/clock.ts";
+import { standardRandom } from "../../base/async/clock.ts";
 
 export type Room = string;
 

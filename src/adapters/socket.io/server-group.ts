@@ -1,11 +1,11 @@
 /** Connects one Socket.IO server to the servers of other processes. */
 
+import { standardClock, standardRandom } from "../../base/async/clock.ts";
+import { Backoff, isRetryable } from "../../base/async/retry.ts";
+import type { Timer } from "../../base/environment.ts";
+import { ConclaveError, hasCode, messageOf } from "../../base/errors.ts";
+import { warn } from "../../base/warning.ts";
 import type { Client, Presence } from "../../client.ts";
-import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
-import { Backoff, isRetryable } from "../../platform/retry.ts";
-import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
-import type { Timer } from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
 import { History, type HistoryOptions, type RestoredSession } from "./history.ts";
 import {
   decode,

@@ -3,15 +3,15 @@
  * outcome.
  */
 
+import { isAborted, linkAbort, onAbort, sleep } from "../../base/async/abort.ts";
+import { Alarm } from "../../base/async/alarm.ts";
+import { Backoff } from "../../base/async/retry.ts";
+import type { ClientEnvironment } from "../../base/environment.ts";
+import { ConclaveError, type ErrorCode, hasCode, invalidArgument, messageOf } from "../../base/errors.ts";
 import { checkTimeout } from "../../client/call.ts";
 import { abortedError, closedError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
-import { ConclaveError, type ErrorCode, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
-import { Backoff } from "../../platform/retry.ts";
-import { isAborted, linkAbort, onAbort, sleep } from "../../platform/runtime/async/abort.ts";
-import { Alarm } from "../../platform/runtime/async/alarm.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { type HttpClient, HttpFailure, type HttpRequest } from "../../platform/runtime/network/http.ts";
+import { type HttpClient, HttpFailure, type HttpRequest } from "../../os/network/http.ts";
 import { EtcdClock } from "./clock.ts";
 
 export interface EtcdApiOptions {

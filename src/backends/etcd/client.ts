@@ -2,20 +2,20 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { nameCallers } from "../../base/api/async-stacks.ts";
+import type { OptionTypes } from "../../base/api/options.ts";
+import { rejectCloseOptions } from "../../base/api/options.ts";
+import { standardClock, standardRandom } from "../../base/async/clock.ts";
+import { invalidArgument } from "../../base/errors.ts";
+import { mayHaveSecret } from "../../base/redact.ts";
 import { SHORT_TIMEOUT_MS } from "../../client/call.ts";
 import { checkTtl, Leases } from "../../client/leases.ts";
 import type { ConnectOptions } from "../../client/options.ts";
 import { checkMaxClose } from "../../client/started-work.ts";
 import { BaseClient } from "../../features/base-client.ts";
 import { schedules } from "../../features/schedule/machine.ts";
-import { nameCallers } from "../../platform/caller.ts";
-import { invalidArgument } from "../../platform/errors.ts";
-import type { OptionTypes } from "../../platform/options.ts";
-import { rejectCloseOptions } from "../../platform/options.ts";
-import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
-import { HttpClient } from "../../platform/runtime/network/http.ts";
-import { network } from "../../platform/runtime/network/network.ts";
-import { mayHaveSecret } from "../../platform/security/redact.ts";
+import { HttpClient } from "../../os/network/http.ts";
+import { network } from "../../os/network/network.ts";
 import { EtcdApi } from "./api.ts";
 import { SharedLeases } from "./expiry.ts";
 import { EtcdKeyValue } from "./key-value.ts";

@@ -3,8 +3,8 @@
  * This class corrects the clock of this process by the smallest offset that agrees with that header.
  */
 
-import { toDate } from "../../platform/runtime/clock.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
+import { toDate } from "../../base/async/clock.ts";
+import type { Clock } from "../../base/environment.ts";
 
 export class EtcdClock {
   readonly #own: Clock;

@@ -5,14 +5,14 @@
  * their owners put again.
  */
 
+import { retryUntilAvailable } from "../../base/async/retry.ts";
+import type { ClientEnvironment } from "../../base/environment.ts";
+import { ConclaveError, hasCode, messageOf } from "../../base/errors.ts";
 import type { KeyValueStore } from "../../features/key-value/client.ts";
 import { areEqual } from "../../features/key-value/plan.ts";
 import type { KeyValueEntry } from "../../features/key-value/responses.ts";
 import { decodeKeyValue, type Value } from "../../features/key-value/values.ts";
 import { type EntryPage, FIRST_PAGE_LIMIT, nextPageLimit, readPages } from "../../features/shared/watch-state.ts";
-import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 
 export type Store = Pick<KeyValueStore, "list" | "watchPrefix" | "put" | "delete">;
 

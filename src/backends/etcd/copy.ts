@@ -4,6 +4,9 @@
  * large parts are also copied at the start, so that little is left for the end.
  */
 
+import { retryUntilAvailable } from "../../base/async/retry.ts";
+import type { ClientEnvironment } from "../../base/environment.ts";
+import { ConclaveError } from "../../base/errors.ts";
 import type { BaseClient } from "../../features/base-client.ts";
 import { Client } from "../../features/client.ts";
 import type { KeyValueEntry } from "../../features/key-value/responses.ts";
@@ -12,9 +15,6 @@ import type { Value } from "../../features/key-value/values.ts";
 import { limitOfKey, type RateLimitRequest } from "../../features/rate-limit/machine.ts";
 import { isSharedKey } from "../../features/rate-limit/placement.ts";
 import { readPages } from "../../features/shared/watch-state.ts";
-import { ConclaveError } from "../../platform/errors.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import {
   type Comparison,
   followChanges,

@@ -7,10 +7,10 @@
  *   lease only deletes it some time later, so one lease can serve many keys.
  */
 
+import { ConclaveError } from "../../base/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { dueAfter, type StoredEntry, type Write } from "../../features/key-value/plan.ts";
 import type { Value } from "../../features/key-value/values.ts";
-import { ConclaveError } from "../../platform/errors.ts";
 import type { EtcdApi } from "./api.ts";
 import { grantLease } from "./leases.ts";
 import { leaseIdOf } from "./owned-records.ts";

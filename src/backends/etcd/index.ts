@@ -12,7 +12,7 @@
  * ```
  */
 
-import { checkOptions } from "../../platform/options.ts";
+import { checkOptions } from "../../base/api/options.ts";
 import { ETCD_OPTIONS, EtcdClient, type EtcdOptions } from "./client.ts";
 import { notSupported } from "./unsupported.ts";
 

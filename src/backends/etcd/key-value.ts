@@ -1,5 +1,10 @@
 /** The key-value store on etcd. */
 
+import { isAborted, onAbort, sleep } from "../../base/async/abort.ts";
+import { withResolvers } from "../../base/async/resolvers.ts";
+import { retryUntilAvailable } from "../../base/async/retry.ts";
+import type { ClientEnvironment } from "../../base/environment.ts";
+import { ConclaveError, hasCode, invalidArgument } from "../../base/errors.ts";
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { abortedError, timeoutError } from "../../client/errors.ts";
 import type { Leases } from "../../client/leases.ts";
@@ -39,11 +44,6 @@ import {
   toTransactionCommand,
 } from "../../features/key-value/transactions.ts";
 import type { Value } from "../../features/key-value/values.ts";
-import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
-import { isAborted, onAbort, sleep } from "../../platform/runtime/async/abort.ts";
-import { withResolvers } from "../../platform/runtime/async/resolvers.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { ApiCallOptions, EtcdApi } from "./api.ts";
 import { dueOf, ExpiryLeases, type SharedLeases, type TimedWrite } from "./expiry.ts";
 import {

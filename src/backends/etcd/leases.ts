@@ -1,9 +1,9 @@
 /** Leases on etcd. etcd can only end a lease as a whole, so each lock or other handle gets its own etcd lease. */
 
+import { ConclaveError } from "../../base/errors.ts";
+import { warn } from "../../base/warning.ts";
 import type { LeaseBackend } from "../../client/lease.ts";
 import type { CallOptions } from "../../client/options.ts";
-import { ConclaveError } from "../../platform/errors.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
 import { type EtcdApi, isFailedPrecondition, type UrgentCallOptions } from "./api.ts";
 import { leaseIdOf, type OwnedRecords } from "./owned-records.ts";
 import { isLeaseMissing } from "./records.ts";

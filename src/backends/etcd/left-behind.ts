@@ -1,5 +1,6 @@
 /** Finds the lasting state of a cluster that `conclave copy` does not move, because etcd can't carry it. */
 
+import { hasCode, shorten } from "../../base/errors.ts";
 import { actors } from "../../features/actors/machine/machine.ts";
 import type { Client } from "../../features/client.ts";
 import { custom } from "../../features/custom/machine.ts";
@@ -8,7 +9,6 @@ import { queues } from "../../features/queue/machine/machine.ts";
 import { isSharedKey } from "../../features/rate-limit/placement.ts";
 import { nameOf } from "../../features/shared/checks.ts";
 import { readPages, readPrefix } from "../../features/shared/watch-state.ts";
-import { hasCode, shorten } from "../../platform/errors.ts";
 import { KEY_START } from "./records.ts";
 
 /** Returns a number with its noun, such as "2 jobs". */

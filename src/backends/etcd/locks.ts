@@ -4,15 +4,15 @@
  * token is the revision at which the record was created.
  */
 
+import { linkAbort, onAbort } from "../../base/async/abort.ts";
+import { retryUntilAvailable } from "../../base/async/retry.ts";
+import type { ClientEnvironment } from "../../base/environment.ts";
+import { hasCode, invalidArgument } from "../../base/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
 import type { ElectedLeader, LockBackend } from "../../features/lock/backend.ts";
 import type { LockOwner, LockRequest } from "../../features/lock/machine.ts";
 import { checkInteger } from "../../features/shared/checks.ts";
 import { watchState } from "../../features/shared/watch-state.ts";
-import { hasCode, invalidArgument } from "../../platform/errors.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
-import { linkAbort, onAbort } from "../../platform/runtime/async/abort.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type EtcdLeases, leaseLost } from "./leases.ts";
 import { decodePlain, type OwnedRecords } from "./owned-records.ts";
 import type { Record } from "./records.ts";

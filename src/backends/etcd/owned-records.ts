@@ -3,10 +3,10 @@
  * lease.
  */
 
+import { encodeText } from "../../base/codec/bytes.ts";
+import { toJsonOrBytes } from "../../base/codec/program-values.ts";
+import { decodeValue } from "../../base/codec/value-codec.ts";
 import type { CallOptions } from "../../client/options.ts";
-import { encodeText } from "../../platform/codec/bytes.ts";
-import { toJsonOrBytes } from "../../platform/codec/program-values.ts";
-import { decodeValue } from "../../platform/codec/value-codec.ts";
 import { encodeStored, type Record, Records } from "./records.ts";
 
 /**

@@ -7,15 +7,15 @@
  * That key only makes things fair. The counts are correct without it.
  */
 
+import { onAbort, sleep } from "../../base/async/abort.ts";
+import { outcomeOf } from "../../base/async/retry.ts";
+import { ConclaveError } from "../../base/errors.ts";
 import { checkTimeout } from "../../client/call.ts";
 import { abortedError, timeoutError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { dueAfter, type Write } from "../../features/key-value/plan.ts";
 import { updateRateLimit } from "../../features/rate-limit/machine.ts";
 import { translateRejection } from "../../features/shared/rejections.ts";
-import { ConclaveError } from "../../platform/errors.ts";
-import { outcomeOf } from "../../platform/retry.ts";
-import { onAbort, sleep } from "../../platform/runtime/async/abort.ts";
 import { tooManyCalls } from "./api.ts";
 import type { EtcdKeyValue, EtcdKeyValueOptions, Plan } from "./key-value.ts";
 

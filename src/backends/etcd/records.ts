@@ -4,14 +4,14 @@
  * of the key-value store includes.
  */
 
+import { Backoff, isRetryable } from "../../base/async/retry.ts";
+import { decodeText, encodeText, joinBytes } from "../../base/codec/bytes.ts";
+import { ConclaveError, hasCode } from "../../base/errors.ts";
 import { compactedError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { isEncoded, type Value } from "../../features/key-value/values.ts";
 import type { EntryPage } from "../../features/shared/watch-state.ts";
-import { decodeText, encodeText, joinBytes } from "../../platform/codec/bytes.ts";
-import { ConclaveError, hasCode } from "../../platform/errors.ts";
-import { Backoff, isRetryable } from "../../platform/retry.ts";
-import { decodeBase64, encodeBase64 } from "../../platform/runtime/network/http.ts";
+import { decodeBase64, encodeBase64 } from "../../os/network/http.ts";
 import type { ApiCallOptions, EtcdApi } from "./api.ts";
 
 /** The first character of the keys of locks, leases and key spaces. */

@@ -1,10 +1,10 @@
 /** All that etcd lacks, compared with a Conclave cluster. */
 
+import { ConclaveError } from "../../base/errors.ts";
 import type { LeaseGuarantees } from "../../client/lease.ts";
 import type { ReadOptions } from "../../client/options.ts";
 import type { BaseClient } from "../../features/base-client.ts";
 import type { Client } from "../../features/client.ts";
-import { ConclaveError } from "../../platform/errors.ts";
 
 /** etcd can only end a lease as a whole. It has no sessions, which would order a client's calls and deduplicate them. */
 export const LEASE_GUARANTEES: LeaseGuarantees = { canShare: false, isOrdered: false, retriesWrites: false };

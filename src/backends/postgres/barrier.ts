@@ -6,13 +6,13 @@
  * call that fails with the reason. Failing the whole message would also fail the client's other calls.
  */
 
+import { linkAbort } from "../../base/async/abort.ts";
+import type { Clock } from "../../base/environment.ts";
+import { busy, shorten } from "../../base/errors.ts";
 import { queues } from "../../features/queue/machine/machine.ts";
 import type { Descendant } from "../../features/queue/machine/new-jobs.ts";
 import type { Entry } from "../../features/queue/machine/producers.ts";
 import { isName } from "../../features/shared/checks.ts";
-import { busy, shorten } from "../../platform/errors.ts";
-import { linkAbort } from "../../platform/runtime/async/abort.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
 import type { SharedStorage } from "../../server/options.ts";
 import { decodeCall, encodeCall } from "../../transport/protocol/machine-calls.ts";
 import { targetOf } from "../../transport/protocol/target.ts";

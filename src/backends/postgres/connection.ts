@@ -4,12 +4,12 @@
  * makes things faster: see `hasOwnSession`.
  */
 
+import { onAbort } from "../../base/async/abort.ts";
+import { Backoff } from "../../base/async/retry.ts";
+import type { Environment, Timer } from "../../base/environment.ts";
+import { ConclaveError, hasCode } from "../../base/errors.ts";
+import { warn } from "../../base/warning.ts";
 import { abortedError } from "../../client/errors.ts";
-import { ConclaveError, hasCode } from "../../platform/errors.ts";
-import { Backoff } from "../../platform/retry.ts";
-import { onAbort } from "../../platform/runtime/async/abort.ts";
-import type { Environment, Timer } from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
 import type { Driver, DriverClient, Row } from "./driver.ts";
 import { isConflict, isMissingTable, Timeout, toDatabaseError } from "./errors.ts";
 

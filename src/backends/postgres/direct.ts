@@ -12,16 +12,9 @@
  * can't be opened, the link through the database stays in use.
  */
 
-import { encodeText } from "../../platform/codec/bytes.ts";
-import type {
-  AcceptedSocket,
-  Clock,
-  Network,
-  Socket,
-  SocketHandlers,
-  SocketOptions,
-} from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
+import { encodeText } from "../../base/codec/bytes.ts";
+import type { AcceptedSocket, Clock, Network, Socket, SocketHandlers, SocketOptions } from "../../base/environment.ts";
+import { warn } from "../../base/warning.ts";
 import { CloseCode } from "../../transport/link/index.ts";
 
 /** Distinguishes a ticket from the hello message with which any other connection begins. */

@@ -3,8 +3,8 @@
  * as on a disk. That code only appends to its files, and a flush of the log is one statement.
  */
 
-import { ByteWriter } from "../../platform/codec/bytes.ts";
-import type { Clock, Disk, DiskFile, FolderLock, OpenMode } from "../../platform/runtime/environment.ts";
+import { ByteWriter } from "../../base/codec/bytes.ts";
+import type { Clock, Disk, DiskFile, FolderLock, OpenMode } from "../../base/environment.ts";
 import type { Epoch } from "./epoch.ts";
 import { FileReader } from "./reader.ts";
 

@@ -1,7 +1,7 @@
 /** Opens connections to the database: by a URL, or with the address and the credentials of the program's pool. */
 
-import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
-import { mayMisreadPassword, redact } from "../../platform/security/redact.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../../base/errors.ts";
+import { mayMisreadPassword, redact } from "../../base/redact.ts";
 import { invalidUrl } from "./errors.ts";
 
 /** A row of a result. Its values are text, or null. */

@@ -4,10 +4,10 @@
  * database has lost a write. A repeated or delayed write can't take effect twice. None of this depends on a clock.
  */
 
+import { onAbort, sleep } from "../../base/async/abort.ts";
+import type { Clock } from "../../base/environment.ts";
+import { ConclaveError } from "../../base/errors.ts";
 import type { HeldNodeLock } from "../../join/takeover/takeover.ts";
-import { ConclaveError } from "../../platform/errors.ts";
-import { onAbort, sleep } from "../../platform/runtime/async/abort.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
 import type { Connection } from "./connection.ts";
 import { type Change, type Fence, type FileRange, type FileRow, fenceAfter, type PostgresTables } from "./tables.ts";
 

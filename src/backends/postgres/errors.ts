@@ -1,6 +1,6 @@
 /** Turns the errors of `pg` into errors with a code and a remedy. */
 
-import { ConclaveError, hasCode, invalidArgument, isError, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, invalidArgument, isError, messageOf } from "../../base/errors.ts";
 
 /** Error codes of PostgreSQL (SQLSTATE); see appendix A of its manual. */
 const READ_ONLY = "25006";

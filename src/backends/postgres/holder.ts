@@ -3,16 +3,16 @@
  * connections to other processes, and the outbox. This work continues while the program blocks its own thread.
  */
 
+import { onAbort } from "../../base/async/abort.ts";
+import { retryUntilAvailable } from "../../base/async/retry.ts";
+import { encodeError, type SentError } from "../../base/async/thread-bridge.ts";
+import type { Timer } from "../../base/environment.ts";
 import { OWN_REQUEST } from "../../client/call.ts";
 import type { Client } from "../../features/client.ts";
 import { startOnThisThread } from "../../join/embedded-node.ts";
 import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "../../join/node-interface.ts";
 import { createClient } from "../../join/takeover/client.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
-import { onAbort } from "../../platform/runtime/async/abort.ts";
-import type { Timer } from "../../platform/runtime/environment.ts";
-import type { Loopback } from "../../platform/runtime/network/loopback.ts";
-import { encodeError, type SentError } from "../../platform/runtime/thread/bridge.ts";
+import type { Loopback } from "../../os/network/loopback.ts";
 import type { NodeEvent } from "../../server/index.ts";
 import { Barrier } from "./barrier.ts";
 import { MAX_FAILING_MS } from "./connection.ts";

@@ -26,8 +26,8 @@
  * ```
  */
 
+import { checkOptions } from "../../base/api/options.ts";
 import type { NodeStorage } from "../../join/storage.ts";
-import { checkOptions } from "../../platform/options.ts";
 import type { PostgresPool } from "./driver.ts";
 import { connectToPostgres, joinPostgres } from "./join.ts";
 

@@ -1,5 +1,11 @@
 /** `join` with PostgreSQL, and the client with which scripts reach its node. */
 
+import { onAbort } from "../../base/async/abort.ts";
+import { decodeError } from "../../base/async/thread-bridge.ts";
+import type { Environment } from "../../base/environment.ts";
+import { type ConclaveError, hasCode, invalidArgument } from "../../base/errors.ts";
+import { warn } from "../../base/warning.ts";
+import { type Config, portOf } from "../../config/index.ts";
 import { Client } from "../../features/client.ts";
 import type { ClusterNode } from "../../join/cluster-node.ts";
 import { startEmbeddedNode } from "../../join/embedded-node.ts";
@@ -25,16 +31,10 @@ import { Participant } from "../../join/takeover/participant.ts";
 import type { StartNode } from "../../join/takeover/takeover.ts";
 import { requireThread } from "../../join/thread/start.ts";
 import { warnOfFailures } from "../../join/warnings.ts";
-import { type Config, portOf } from "../../platform/config/index.ts";
-import { type ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
-import { onAbort } from "../../platform/runtime/async/abort.ts";
-import type { Environment } from "../../platform/runtime/environment.ts";
-import { resolver as realResolver } from "../../platform/runtime/network/resolver.ts";
-import { findHostId } from "../../platform/runtime/process/host-clock.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
-import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { decodeError } from "../../platform/runtime/thread/bridge.ts";
-import { loadSecurityFiles } from "../../platform/security/create-security.ts";
+import { resolver as realResolver } from "../../os/network/resolver.ts";
+import { findHostId } from "../../os/process/host-clock.ts";
+import { realEnvironment } from "../../os/real-environment.ts";
+import { loadSecurityFiles } from "../../security/create-security.ts";
 import { isWildcard, withHost } from "../../server/discovery/search.ts";
 import type { NodeEvent } from "../../server/index.ts";
 import { otherNameError, peekClusterName } from "../../storage/index.ts";

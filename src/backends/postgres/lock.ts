@@ -15,10 +15,10 @@
  * too. Losing only heartbeats has no effect.
  */
 
+import { sleep } from "../../base/async/abort.ts";
+import type { Environment, Network } from "../../base/environment.ts";
+import { ConclaveError } from "../../base/errors.ts";
 import type { HeldNodeLock, Holder, NodeLock } from "../../join/takeover/takeover.ts";
-import { ConclaveError } from "../../platform/errors.ts";
-import { sleep } from "../../platform/runtime/async/abort.ts";
-import type { Environment, Network } from "../../platform/runtime/environment.ts";
 import { preferDirectLinks } from "./direct.ts";
 import { ENDED_SILENCE_MS, Epoch, MAX_SILENCE_MS } from "./epoch.ts";
 import { isMissingTable } from "./errors.ts";

@@ -1,7 +1,7 @@
 /** The table `messages`, which holds the rows of `table-network.ts` until their receiver takes them. */
 
-import type { Clock } from "../../platform/runtime/environment.ts";
-import { decodeBase64 } from "../../platform/runtime/network/http.ts";
+import type { Clock } from "../../base/environment.ts";
+import { decodeBase64 } from "../../os/network/http.ts";
 import type { Connection } from "./connection.ts";
 
 export interface OutgoingRow {

@@ -1,5 +1,13 @@
 /** Moves the rows of the outbox into their queues. `features/queue/machine/receipts.ts` says why each is added exactly once. */
 
+import { checkOptions } from "../../base/api/options.ts";
+import { delayOf } from "../../base/api/when.ts";
+import { onAbort, sleep } from "../../base/async/abort.ts";
+import { isRetryable } from "../../base/async/retry.ts";
+import { decodeUntrusted, encodeValue } from "../../base/codec/value-codec.ts";
+import type { Clock } from "../../base/environment.ts";
+import { hasCode, messageOf, shorten } from "../../base/errors.ts";
+import { warn } from "../../base/warning.ts";
 import { OWN_REQUEST } from "../../client/call.ts";
 import { abortedError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
@@ -12,15 +20,7 @@ import type { Descendant } from "../../features/queue/machine/new-jobs.ts";
 import type { OutboxJob } from "../../features/queue/machine/receipts.ts";
 import { ROW_OPTIONS, type RowOptions } from "../../features/queue/options.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
-import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
-import { hasCode, messageOf, shorten } from "../../platform/errors.ts";
-import { checkOptions } from "../../platform/options.ts";
-import { isRetryable } from "../../platform/retry.ts";
-import { onAbort, sleep } from "../../platform/runtime/async/abort.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
-import { decodeBase64 } from "../../platform/runtime/network/http.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
-import { delayOf } from "../../platform/when.ts";
+import { decodeBase64 } from "../../os/network/http.ts";
 import { isTraceparent } from "../../transport/protocol/entry.ts";
 import { FIRST_COMMIT_DELAY_MS, type OutboxPage, type OutboxRow, type OutboxTable, type RowMark } from "./outbox.ts";
 

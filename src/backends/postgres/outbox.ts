@@ -4,13 +4,13 @@
  * example, positions can repeat.
  */
 
+import { decodeValue, encodeValue } from "../../base/codec/value-codec.ts";
+import { ConclaveError } from "../../base/errors.ts";
 import { MAX_OUTBOX_DATA_BYTES } from "../../features/queue/bounds.ts";
 import type { JobRow, Outbox } from "../../features/queue/context.ts";
 import type { PushTarget } from "../../features/queue/machine/producers.ts";
 import { MAX_NAME_LENGTH } from "../../features/shared/checks.ts";
-import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError } from "../../platform/errors.ts";
-import { decodeBase64, encodeBase64 } from "../../platform/runtime/network/http.ts";
+import { decodeBase64, encodeBase64 } from "../../os/network/http.ts";
 import type { Connection } from "./connection.ts";
 import { standbyError } from "./errors.ts";
 import { executeIn } from "./transaction.ts";

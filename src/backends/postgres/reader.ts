@@ -3,9 +3,9 @@
  * parts from many files. Only a scan, such as that of a snapshot, reads ahead.
  */
 
-import { ByteWriter } from "../../platform/codec/bytes.ts";
-import { type Resolvers, withResolvers } from "../../platform/runtime/async/resolvers.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
+import { type Resolvers, withResolvers } from "../../base/async/resolvers.ts";
+import { ByteWriter } from "../../base/codec/bytes.ts";
+import type { Clock } from "../../base/environment.ts";
 import type { Epoch } from "./epoch.ts";
 import type { FileRange } from "./tables.ts";
 

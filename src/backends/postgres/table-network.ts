@@ -7,18 +7,11 @@
  * row or a failed statement breaks the link, like a reset in TCP, and the client connects again.
  */
 
-import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
-import { sleep } from "../../platform/runtime/async/abort.ts";
-import type {
-  AcceptedSocket,
-  Clock,
-  Environment,
-  Network,
-  SocketHandlers,
-  Timer,
-} from "../../platform/runtime/environment.ts";
-import type { MemoryListener } from "../../platform/runtime/network/memory-network.ts";
-import type { Channel } from "../../platform/security/admission.ts";
+import { sleep } from "../../base/async/abort.ts";
+import { ByteReader, ByteWriter } from "../../base/codec/bytes.ts";
+import type { AcceptedSocket, Clock, Environment, Network, SocketHandlers, Timer } from "../../base/environment.ts";
+import type { MemoryListener } from "../../os/network/memory-network.ts";
+import type { Channel } from "../../security/admission.ts";
 import { CloseCode, isKeepAlive } from "../../transport/link/index.ts";
 import type { MessageTable, OutgoingRow } from "./messages.ts";
 

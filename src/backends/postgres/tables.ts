@@ -10,11 +10,11 @@
  *     messages   the links between the processes: `messages.ts`
  */
 
-import { ConclaveError, invalidArgument, isError } from "../../platform/errors.ts";
-import type { Environment } from "../../platform/runtime/environment.ts";
-import { decodeBase64 } from "../../platform/runtime/network/http.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
-import { redact } from "../../platform/security/redact.ts";
+import type { Environment } from "../../base/environment.ts";
+import { ConclaveError, invalidArgument, isError } from "../../base/errors.ts";
+import { redact } from "../../base/redact.ts";
+import { warn } from "../../base/warning.ts";
+import { decodeBase64 } from "../../os/network/http.ts";
 import { Connection, SESSION_LOCK } from "./connection.ts";
 import type { Driver } from "./driver.ts";
 import { isMissingTable, standbyError } from "./errors.ts";

@@ -2,7 +2,7 @@
  * Runs a statement in a transaction of the program. Recognizes each database library by its methods, and imports none.
  */
 
-import { invalidArgument } from "../../platform/errors.ts";
+import { invalidArgument } from "../../base/errors.ts";
 
 /** Runs a statement whose only parameter is `$1`. */
 export type Execute = (text: string, value: string) => PromiseLike<unknown>;

@@ -4,16 +4,16 @@
  */
 
 import * as v from "valibot";
+import { describeInvalidValue } from "../../base/codec/program-values.ts";
+import { decodeUntrusted, decodeValue, encodeValue } from "../../base/codec/value-codec.ts";
+import type { ClientEnvironment } from "../../base/environment.ts";
+import { ConclaveError, hasCode, isErrorCode, messageOf } from "../../base/errors.ts";
+import { MAX_RESPONSE_BYTES } from "../../base/limits.ts";
+import { formatStack } from "../../base/stack.ts";
+import { warn } from "../../base/warning.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
-import { describeInvalidValue } from "../../platform/codec/program-values.ts";
-import { decodeUntrusted, decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, hasCode, isErrorCode, messageOf } from "../../platform/errors.ts";
-import { MAX_RESPONSE_BYTES } from "../../platform/limits.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
-import { formatStack } from "../../platform/stack.ts";
 import { BYTES, COUNT } from "../shared/arguments.ts";
 import type { Channel, ListenOptions, Route, Subscription } from "../topics/client.ts";
 import type { Presence, PresenceOptions } from "../topics/presence.ts";

@@ -1,7 +1,7 @@
 /** Tracks which process owns which actors, by watching the changes of the state machine. */
 
-import { type ConclaveError, hasCode } from "../../platform/errors.ts";
-import { Backoff, isRetryable } from "../../platform/retry.ts";
+import { Backoff, isRetryable } from "../../base/async/retry.ts";
+import { type ConclaveError, hasCode } from "../../base/errors.ts";
 import { watchState } from "../shared/watch-state.ts";
 import {
   decodeSlots,

@@ -1,8 +1,8 @@
 /** Counters: keys of the key-value store that hold an integer. */
 
+import { checkOptions } from "../../base/api/options.ts";
+import { ConclaveError } from "../../base/errors.ts";
 import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../client/options.ts";
-import { ConclaveError } from "../../platform/errors.ts";
-import { checkOptions } from "../../platform/options.ts";
 import type { KeyValueStore } from "../key-value/client.ts";
 
 /** An integer that any client can add to. It stays within the safe integers of JavaScript. */

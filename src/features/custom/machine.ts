@@ -3,12 +3,12 @@
  * ever read, so its other members can have any names.
  */
 
+import { asPlainBytes, ByteWriter } from "../../base/codec/bytes.ts";
+import { ConclaveError, messageOf } from "../../base/errors.ts";
+import { MAX_RESPONSE_BYTES } from "../../base/limits.ts";
 import { MAX_PIECE_BYTES } from "../../machine/pieces.ts";
 import { type AnyMachine, defineMachine } from "../../machine/typed/definition.ts";
 import { Tables, type TablesLoader } from "../../machine/typed/tables.ts";
-import { asPlainBytes, ByteWriter } from "../../platform/codec/bytes.ts";
-import { ConclaveError, messageOf } from "../../platform/errors.ts";
-import { MAX_RESPONSE_BYTES } from "../../platform/limits.ts";
 import { CUSTOM_MACHINE } from "../../transport/protocol/machine-calls.ts";
 import { invalid } from "../shared/checks.ts";
 import type { StateMachine } from "./state-machine.ts";

@@ -1,6 +1,6 @@
 /** The interface of a state machine that a program replicates with the option `machine`. */
 
-import { invalidArgument } from "../../platform/errors.ts";
+import { invalidArgument } from "../../base/errors.ts";
 
 /**
  * A replicated state machine, as the Raft paper describes it. Every node has an instance, and passes it the same

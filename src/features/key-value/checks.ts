@@ -1,11 +1,11 @@
 /** Checks of key-value commands. The client checks the arguments, and the leader checks the sizes again. */
 
+import { checkDuration, checkOptions, type OptionTypes } from "../../base/api/options.ts";
+import { ByteReader } from "../../base/codec/bytes.ts";
+import { encodeProgramValue } from "../../base/codec/program-values.ts";
+import { ConclaveError, checkSize, invalidArgument } from "../../base/errors.ts";
+import { checkValueSize, DEFAULT_LIMITS, type Limits, maxCommandBytes } from "../../base/limits.ts";
 import type { ConnectOptions, Lease, ListOptions, WatchOptions } from "../../client/options.ts";
-import { ByteReader } from "../../platform/codec/bytes.ts";
-import { encodeProgramValue } from "../../platform/codec/program-values.ts";
-import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
-import { checkValueSize, DEFAULT_LIMITS, type Limits, maxCommandBytes } from "../../platform/limits.ts";
-import { checkDuration, checkOptions, type OptionTypes } from "../../platform/options.ts";
 import {
   type Command,
   type Expected,

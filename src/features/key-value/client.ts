@@ -1,5 +1,9 @@
 /** The client of a key space: checks arguments, encodes commands and queries, and decodes the responses. */
 
+import type { OptionTypes } from "../../base/api/options.ts";
+import { decodeValue, encodeValue } from "../../base/codec/value-codec.ts";
+import type { ClientEnvironment } from "../../base/environment.ts";
+import { ConclaveError, isErrorCode } from "../../base/errors.ts";
 import { decodeResponse } from "../../client/errors.ts";
 import type { Leases } from "../../client/leases.ts";
 import type { StateMachineClient } from "../../client/machine-client.ts";
@@ -12,10 +16,6 @@ import {
   type WatchOptions,
 } from "../../client/options.ts";
 import type { WatchSource } from "../../client/watches.ts";
-import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, isErrorCode } from "../../platform/errors.ts";
-import type { OptionTypes } from "../../platform/options.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { Checks, type ExpiryOptions, expiryOf } from "./checks.ts";
 import { type Expected, encodeCommand, encodeQuery, type KeyValueCommand, MAX_DELETED_KEYS } from "./commands.ts";
 import {

@@ -1,6 +1,6 @@
 /** The commands and queries of the key-value machine, and their encoding. `responses.ts` has their results. */
 
-import { asNodeBuffer, ByteReader, ByteWriter, isNodeBuffer, textBytes } from "../../platform/codec/bytes.ts";
+import { asNodeBuffer, ByteReader, ByteWriter, isNodeBuffer, textBytes } from "../../base/codec/bytes.ts";
 import { readTarget, type Target, writeTarget } from "../../transport/protocol/target.ts";
 import { isEncoded, lengthOf, type Value } from "./values.ts";
 

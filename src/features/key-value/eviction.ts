@@ -1,7 +1,7 @@
 /** The key spaces whose keys are evicted when memory is short: those of caches and of rate limiters. */
 
+import { addToCount } from "../../base/collections/counts.ts";
 import type { MachineWarning } from "../../machine/warnings.ts";
-import { addToCount } from "../../platform/runtime/collections/counts.ts";
 import { nameOf } from "../shared/checks.ts";
 import type { StoredEntry, Write } from "./plan.ts";
 import { CACHES } from "./spaces.ts";

@@ -1,5 +1,9 @@
 /** The key-value store as a replicated state machine. Each key space is one instance of it, see `spaces.ts`. */
 
+import type { Metric } from "../../base/codec/prometheus.ts";
+import { decodeUntrusted, encodeValue } from "../../base/codec/value-codec.ts";
+import { ConclaveError, messageOf } from "../../base/errors.ts";
+import type { Limits } from "../../base/limits.ts";
 import type { FeedBounds, FeedOwner, FeedQuery } from "../../machine/change-feed.ts";
 import { deferredId, ownIdOfDeferred } from "../../machine/deferred-sizes.ts";
 import type { CommandDescription } from "../../machine/failure-reports.ts";
@@ -12,10 +16,6 @@ import type {
   Topic,
 } from "../../machine/machine.ts";
 import { type Capacity, type EvictableKind, historyBytesOnDisk, OverQuota } from "../../machine/quota.ts";
-import type { Metric } from "../../platform/codec/prometheus.ts";
-import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, messageOf } from "../../platform/errors.ts";
-import type { Limits } from "../../platform/limits.ts";
 import { checkSizes } from "./checks.ts";
 import {
   type ChangesQuery,

@@ -1,5 +1,7 @@
 /** The public methods for keys, on every backend. They check the options, and decode the values that a store returns. */
 
+import { nameCallers } from "../../base/api/async-stacks.ts";
+import { checkNoOptions, checkOptions, rejectInvalid } from "../../base/api/options.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -10,8 +12,6 @@ import {
   WATCH_OPTIONS,
   type WatchOptions,
 } from "../../client/options.ts";
-import { nameCallers } from "../../platform/caller.ts";
-import { checkNoOptions, checkOptions, rejectInvalid } from "../../platform/options.ts";
 import { type Counter, counter } from "../counter/client.ts";
 import { checkWholePage } from "../shared/whole-list.ts";
 import { type KeyValueStore, PUT_OPTIONS, type PutOptions } from "./client.ts";

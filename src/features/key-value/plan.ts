@@ -3,8 +3,8 @@
  * The state machine and the backend for etcd both use this code.
  */
 
+import { asNodeBuffer, isNodeBuffer, isSameBytes } from "../../base/codec/bytes.ts";
 import { isTwoByteText } from "../../machine/size.ts";
-import { asNodeBuffer, isNodeBuffer, isSameBytes } from "../../platform/codec/bytes.ts";
 import {
   type Condition,
   type Expiry,

@@ -1,6 +1,6 @@
 /** Rejects the calls in which a program has probably confused a key with a prefix. Browsers use this file too. */
 
-import { invalidArgument } from "../../platform/errors.ts";
+import { invalidArgument } from "../../base/errors.ts";
 import { quoteKey } from "./values.ts";
 
 /** A watch of a name such as "carts/" would never yield. As in an access token, such a name means a prefix. */

@@ -1,7 +1,7 @@
 /** The key-value machine's responses to commands and queries, and their encoding. */
 
-import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
-import type { ErrorCode } from "../../platform/errors.ts";
+import { ByteReader, ByteWriter } from "../../base/codec/bytes.ts";
+import type { ErrorCode } from "../../base/errors.ts";
 import { type ChangesPage, decodeChangesPage, encodeChangesPage } from "../../transport/protocol/changes-page.ts";
 import {
   type Operation,

@@ -1,9 +1,9 @@
 /** The state of a key space, and its snapshots: pieces with the keys, and then with the latest changes. */
 
+import { ByteReader, ByteWriter, copyOfBytes } from "../../base/codec/bytes.ts";
+import { emptyTree, type Tree } from "../../base/collections/tree.ts";
 import { ChangeFeed, type FeedBounds } from "../../machine/change-feed.ts";
 import { HISTORY_PIECE, packPieces } from "../../machine/pieces.ts";
-import { ByteReader, ByteWriter, copyOfBytes } from "../../platform/codec/bytes.ts";
-import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
 import { readValue, Tag, writeValue } from "./commands.ts";
 import type { StoredEntry } from "./plan.ts";
 import { type Change, readChange, writeChange } from "./responses.ts";

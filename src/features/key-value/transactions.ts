@@ -1,9 +1,9 @@
 /** Transactions as a program writes them. The types of the results follow from the operations. */
 
+import { nearestName } from "../../base/api/options.ts";
+import { isPlainObject } from "../../base/codec/plain-value.ts";
+import { invalidArgument } from "../../base/errors.ts";
 import type { Lease } from "../../client/options.ts";
-import { isPlainObject } from "../../platform/codec/plain-value.ts";
-import { invalidArgument } from "../../platform/errors.ts";
-import { nearestName } from "../../platform/options.ts";
 import { type Checks, type ExpiryOptions, expiryOf } from "./checks.ts";
 import { type Condition, MAX_TRANSACTION_LENGTH, type Operation, type TransactionCommand } from "./commands.ts";
 import { isOrdering } from "./plan.ts";

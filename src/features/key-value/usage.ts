@@ -1,9 +1,9 @@
 /** The memory that the keys of a space take, for the quota, and the order in which they are evicted. */
 
+import { emptyTree, type Tree } from "../../base/collections/tree.ts";
 import { deferredId, sizeOfDeferred } from "../../machine/deferred-sizes.ts";
 import type { EvictableKind, Share } from "../../machine/quota.ts";
 import { BINARY_BYTES, sizeOfText } from "../../machine/size.ts";
-import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
 import { nameOf } from "../shared/checks.ts";
 import { hasTwoByteText, type StoredEntry } from "./plan.ts";
 import { isEncoded, lengthOf } from "./values.ts";

@@ -3,8 +3,8 @@
  * them and appends to them. Other plain values stay encoded until a client or a page reads them.
  */
 
-import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
-import { ConclaveError } from "../../platform/errors.ts";
+import { decodeUntrusted } from "../../base/codec/value-codec.ts";
+import { ConclaveError } from "../../base/errors.ts";
 
 type EncodedValue = { readonly encoded: Uint8Array };
 

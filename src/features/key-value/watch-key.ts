@@ -3,9 +3,9 @@
  * most recent change, which can be much older than the changes that the store keeps.
  */
 
+import { hasCode } from "../../base/errors.ts";
 import { closableIterator } from "../../client/closable-iterator.ts";
 import type { WatchOptions } from "../../client/options.ts";
-import { hasCode } from "../../platform/errors.ts";
 import type { KeyValueStore } from "./client.ts";
 import type { Change } from "./responses.ts";
 import type { Value } from "./values.ts";

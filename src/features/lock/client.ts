@@ -2,22 +2,22 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { keepIdentity, nameCaller } from "../../base/api/async-stacks.ts";
+import { type OptionTypes, rejectInvalid } from "../../base/api/options.ts";
+import { isAborted, linkAbort, onAbort, sleep } from "../../base/async/abort.ts";
+import { withResolvers } from "../../base/async/resolvers.ts";
+import { encodeProgramValue } from "../../base/codec/program-values.ts";
+import { encodeValue } from "../../base/codec/value-codec.ts";
+import type { ClientEnvironment, Clock } from "../../base/environment.ts";
+import { ConclaveError, hasCode, invalidArgument } from "../../base/errors.ts";
+import { type TracingChannel, tracing } from "../../base/tracing.ts";
+import { warn } from "../../base/warning.ts";
 import { SHORT_TIMEOUT_MS } from "../../client/call.ts";
 import { closedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
 import { CALL_OPTIONS, type CallOptions, LEASE_OPTIONS } from "../../client/options.ts";
 import type { StartedWork } from "../../client/started-work.ts";
-import { keepIdentity, nameCaller } from "../../platform/caller.ts";
-import { encodeProgramValue } from "../../platform/codec/program-values.ts";
-import { encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
-import { type OptionTypes, rejectInvalid } from "../../platform/options.ts";
-import { isAborted, linkAbort, onAbort, sleep } from "../../platform/runtime/async/abort.ts";
-import { withResolvers } from "../../platform/runtime/async/resolvers.ts";
-import type { ClientEnvironment, Clock } from "../../platform/runtime/environment.ts";
-import { type TracingChannel, tracing } from "../../platform/runtime/process/tracing.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
 import { checkName } from "../shared/checks.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { warnOfLateError } from "../shared/late-error.ts";

@@ -1,8 +1,8 @@
 /** Detects calls that wait for a lock of their own client, which is the sign of a missing release or of a nested call. */
 
+import type { ClientEnvironment, Timer } from "../../base/environment.ts";
+import { warn } from "../../base/warning.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
-import type { ClientEnvironment, Timer } from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
 
 /** Calls can wait this long behind one holder in their own client before a warning. */
 const LONG_WAIT_MS = 10_000;

@@ -4,15 +4,15 @@
  * which expires after `rememberMs`.
  */
 
+import { keepIdentity } from "../../base/api/async-stacks.ts";
+import { checkOptions, type OptionTypes } from "../../base/api/options.ts";
+import { retryUntilAvailable } from "../../base/async/retry.ts";
+import { invalidArgument } from "../../base/errors.ts";
 import { OWN_REQUEST } from "../../client/call.ts";
 import { abortedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { AcquireOptions } from "../../client/leases.ts";
 import type { StartedWork } from "../../client/started-work.ts";
-import { keepIdentity } from "../../platform/caller.ts";
-import { invalidArgument } from "../../platform/errors.ts";
-import { checkOptions, type OptionTypes } from "../../platform/options.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { SpaceClientOptions } from "../key-value/client.ts";
 import { prefixOf } from "../key-value/spaces.ts";
 import { createLeaderContext, type LeaderContext } from "../lock/client.ts";

@@ -1,6 +1,6 @@
 /** The largest sizes of queues, jobs and flows. Clients and the machine both check them. */
 
-import { MIN_PAYLOAD_BYTES } from "../../platform/codec/payload.ts";
+import { MIN_PAYLOAD_BYTES } from "../../base/codec/payload.ts";
 
 /**
  * The highest bounds of a queue, which are also its defaults, so that only the quotas limit it. A Map of V8 has at most

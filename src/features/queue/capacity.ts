@@ -3,10 +3,10 @@
  * with its worker, so its function does not start again. BullMQ's workers use this too.
  */
 
-import { ConclaveError, checkSize, hasCode } from "../../platform/errors.ts";
-import { Backoff } from "../../platform/retry.ts";
-import { isAborted, sleep } from "../../platform/runtime/async/abort.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { isAborted, sleep } from "../../base/async/abort.ts";
+import { Backoff } from "../../base/async/retry.ts";
+import type { ClientEnvironment } from "../../base/environment.ts";
+import { ConclaveError, checkSize, hasCode } from "../../base/errors.ts";
 import { warnOfQueue } from "./context.ts";
 import type { NewJob, PushTarget } from "./machine/producers.ts";
 import { byteLengthOf, type Hold } from "./records.ts";

@@ -2,6 +2,11 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { nameCallers } from "../../base/api/async-stacks.ts";
+import { checkOptions } from "../../base/api/options.ts";
+import { requireDelay } from "../../base/api/when.ts";
+import type { DateObject } from "../../base/codec/plain-value.ts";
+import { ConclaveError, invalidArgument } from "../../base/errors.ts";
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { closedError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
@@ -13,11 +18,6 @@ import {
   type ReadOptions,
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
-import { nameCallers } from "../../platform/caller.ts";
-import type { DateObject } from "../../platform/codec/plain-value.ts";
-import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
-import { checkOptions } from "../../platform/options.ts";
-import { requireDelay } from "../../platform/when.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { withTimeout } from "../shared/waiting.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../topics/client.ts";

@@ -1,8 +1,8 @@
 /** The parts of a client that the code in `caller` and `worker` uses. */
 
+import type { ClientEnvironment } from "../../base/environment.ts";
+import { warn } from "../../base/warning.ts";
 import type { StartedWork } from "../../client/started-work.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
 import type { Reloads } from "../reloads.ts";
 import type { CallOrder } from "./caller/call-order.ts";
 import type { JobWatches } from "./caller/job-watches.ts";

@@ -5,11 +5,11 @@
  * Decoding does not trust the bytes, because any client could have written them.
  */
 
-import { isMissingPayload } from "../../platform/codec/payload.ts";
-import { toJsonOrBytes } from "../../platform/codec/program-values.ts";
-import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, checkSize, messageOf } from "../../platform/errors.ts";
-import { checkValueSize, type Limits } from "../../platform/limits.ts";
+import { isMissingPayload } from "../../base/codec/payload.ts";
+import { toJsonOrBytes } from "../../base/codec/program-values.ts";
+import { decodeUntrusted, encodeValue } from "../../base/codec/value-codec.ts";
+import { ConclaveError, checkSize, messageOf } from "../../base/errors.ts";
+import { checkValueSize, type Limits } from "../../base/limits.ts";
 import { MAX_PROGRESS_BYTES, MAX_TEXT_LENGTH } from "./bounds.ts";
 import { type JobData, type Stored, sumOfBytes } from "./records.ts";
 

@@ -1,11 +1,11 @@
 /** Follows the changes of queues, for subscribers of both APIs, for calls that wait for a job, and for workers. */
 
+import { linkAbort } from "../../base/async/abort.ts";
+import { retryUntilAvailable } from "../../base/async/retry.ts";
+import type { ClientEnvironment } from "../../base/environment.ts";
+import { hasCode } from "../../base/errors.ts";
 import { OWN_REQUEST } from "../../client/call.ts";
 import type { ClientOf, Emission } from "../../client/machine-client.ts";
-import { hasCode } from "../../platform/errors.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
-import { linkAbort } from "../../platform/runtime/async/abort.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { SizeLimit } from "./data.ts";
 import type { queues } from "./machine/machine.ts";
 import type { QueueChange, Transition } from "./transitions.ts";

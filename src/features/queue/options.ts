@@ -1,5 +1,8 @@
 /** The options of queues, of their jobs and of their schedules. */
 
+import { checkOptions, type OptionTypes } from "../../base/api/options.ts";
+import { TIME, type Time, WHEN, type When } from "../../base/api/when.ts";
+import { invalidArgument } from "../../base/errors.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -7,9 +10,6 @@ import {
   type ReadOptions,
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
-import { invalidArgument } from "../../platform/errors.ts";
-import { checkOptions, type OptionTypes } from "../../platform/options.ts";
-import { TIME, type Time, WHEN, type When } from "../../platform/when.ts";
 import { MISSED_RUNS, type MissedRuns } from "../schedule/last-runs.ts";
 import { notFinite } from "../shared/checks.ts";
 import type { DeduplicationOptions } from "./machine/deduplication.ts";

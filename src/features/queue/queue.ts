@@ -1,7 +1,7 @@
 /** The interface of a work queue. */
 
+import type { DateObject } from "../../base/codec/plain-value.ts";
 import type { CallOptions, ReadOptions, SignalOptions } from "../../client/options.ts";
-import type { DateObject } from "../../platform/codec/plain-value.ts";
 import type { SubscribeOptions, Subscription } from "../topics/client.ts";
 import type { FlowNode, JobInfo, ListedJob } from "./caller/reader.ts";
 import type { QueueEvent } from "./caller/subscription.ts";

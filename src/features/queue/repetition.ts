@@ -1,7 +1,7 @@
 /** Computes the times of schedules. Clients do that, and not the machine: see `machine/schedules.ts`. */
 
-import { invalidArgument } from "../../platform/errors.ts";
-import { toTimeMs } from "../../platform/when.ts";
+import { toTimeMs } from "../../base/api/when.ts";
+import { invalidArgument } from "../../base/errors.ts";
 import { parseCron } from "../schedule/cron.ts";
 import type { ScheduleOptions } from "./options.ts";
 import type { PendingSchedule, Repetition } from "./records.ts";

@@ -1,12 +1,12 @@
 /** Handles queries that fail because the node can't read a payload now, or waits for the copy of another member. */
 
+import { sleep } from "../../base/async/abort.ts";
+import { retryUntilAvailable } from "../../base/async/retry.ts";
+import type { ClientEnvironment } from "../../base/environment.ts";
+import { busy, hasCode, messageOf } from "../../base/errors.ts";
+import { warn } from "../../base/warning.ts";
 import { SHORT_TIMEOUT_MS } from "../../client/call.ts";
 import type { CallOptions } from "../../client/options.ts";
-import { busy, hasCode, messageOf } from "../../platform/errors.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
-import { sleep } from "../../platform/runtime/async/abort.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
 
 const RETRY_MS = 500;
 

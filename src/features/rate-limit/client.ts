@@ -1,10 +1,10 @@
 /** Rate limits that all clients of a cluster share. */
 
+import { checkOptions, type OptionTypes } from "../../base/api/options.ts";
+import { encodeText } from "../../base/codec/bytes.ts";
+import { sha256 } from "../../base/codec/sha256.ts";
+import { invalidArgument } from "../../base/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
-import { encodeText } from "../../platform/codec/bytes.ts";
-import { sha256 } from "../../platform/codec/sha256.ts";
-import { invalidArgument } from "../../platform/errors.ts";
-import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import type { KeySpace } from "../key-value/client.ts";
 import { prefixOf } from "../key-value/spaces.ts";
 import { notFinite, SEPARATOR } from "../shared/checks.ts";

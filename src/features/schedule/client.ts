@@ -3,17 +3,17 @@
  * call `runDue` whenever their package would run the job, and `runMissed` when the process starts.
  */
 
+import type { OptionTypes } from "../../base/api/options.ts";
+import { sleep } from "../../base/async/abort.ts";
+import { bindCallbacks } from "../../base/async/async-context.ts";
+import { formatTime, standardClock, standardRandom } from "../../base/async/clock.ts";
+import { Backoff, isRetryable, retryUntilAvailable } from "../../base/async/retry.ts";
+import type { Clock, Random } from "../../base/environment.ts";
+import { ConclaveError, hasCode, messageOf } from "../../base/errors.ts";
+import { MAX_TIME_MS } from "../../base/limits.ts";
+import { formatStack } from "../../base/stack.ts";
+import { warn } from "../../base/warning.ts";
 import type { StartedWork } from "../../client/started-work.ts";
-import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
-import { MAX_TIME_MS } from "../../platform/limits.ts";
-import type { OptionTypes } from "../../platform/options.ts";
-import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
-import { sleep } from "../../platform/runtime/async/abort.ts";
-import { bindCallbacks } from "../../platform/runtime/async/async-context.ts";
-import { formatTime, standardClock, standardRandom } from "../../platform/runtime/clock.ts";
-import type { Clock, Random } from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
-import { formatStack } from "../../platform/stack.ts";
 import type { Lock } from "../lock/client.ts";
 import type { RateLimiter } from "../rate-limit/client.ts";
 import type { RateLimit } from "../rate-limit/machine.ts";

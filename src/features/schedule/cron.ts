@@ -3,8 +3,8 @@
  * `croner`, so state machines must not compute them: a client does, and sends the result.
  */
 
-import { ConclaveError, convertArgument, invalidArgument, messageOf } from "../../platform/errors.ts";
-import { toDate } from "../../platform/runtime/clock.ts";
+import { toDate } from "../../base/async/clock.ts";
+import { ConclaveError, convertArgument, invalidArgument, messageOf } from "../../base/errors.ts";
 import { isName, NAME_RULE } from "../shared/checks.ts";
 import { inTimeZone, SEARCH_YEARS } from "./time-zone.ts";
 

@@ -4,10 +4,10 @@
  * whatever the clients' clocks show.
  */
 
+import { emptyTree } from "../../base/collections/tree.ts";
 import { sizeOf } from "../../machine/size.ts";
 import type { CommandContext } from "../../machine/typed/definition.ts";
 import { NO_NAME, type Table, type Tables } from "../../machine/typed/tables.ts";
-import { emptyTree } from "../../platform/runtime/collections/tree.ts";
 import { maxRecentCount } from "../shared/recent-results.ts";
 
 /** The values of the option `missed`: which runs are made later, if they could not be made at their time. */

@@ -5,7 +5,7 @@
  * A local time is written as the milliseconds since 1970 at which a clock in UTC shows that time.
  */
 
-import { toDate } from "../../platform/runtime/clock.ts";
+import { toDate } from "../../base/async/clock.ts";
 
 /** The search ends after this many years. The rarest date is 29 February on a given weekday, up to 40 years apart. */
 export const SEARCH_YEARS = 50;

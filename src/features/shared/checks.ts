@@ -3,9 +3,9 @@
  * into a `ConclaveError`. The messages are part of a command's result, so they must be equal on all nodes.
  */
 
+import { type ConclaveError, invalidArgument } from "../../base/errors.ts";
+import { fitsWithSuffix } from "../../base/limits.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
-import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";
-import { fitsWithSuffix } from "../../platform/limits.ts";
 
 /** The longest name of a lock, a queue and the like, in UTF-16 units. */
 export const MAX_NAME_LENGTH = 512;

@@ -3,8 +3,8 @@
  * late.
  */
 
-import { exposeSignal, linkAbort } from "../../platform/runtime/async/abort.ts";
-import type { Clock, Timer } from "../../platform/runtime/environment.ts";
+import { exposeSignal, linkAbort } from "../../base/async/abort.ts";
+import type { Clock, Timer } from "../../base/environment.ts";
 
 /**
  * A signal with an expiry time that can be extended. Reading `signal.aborted` checks the clock, because the timer fires

@@ -1,9 +1,9 @@
 /** Reports errors that a function of the program throws after its signal was aborted. No caller gets such an error. */
 
-import { hasCode, messageOf } from "../../platform/errors.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
-import { formatStack } from "../../platform/stack.ts";
+import type { ClientEnvironment } from "../../base/environment.ts";
+import { hasCode, messageOf } from "../../base/errors.ts";
+import { formatStack } from "../../base/stack.ts";
+import { warn } from "../../base/warning.ts";
 
 /** The maximum number of `cause` links to follow, because causes can form a cycle. */
 const MAX_CAUSES = 8;

@@ -1,6 +1,6 @@
 /** Pages of the named things in a machine, such as its locks. */
 
-import { encodeValue } from "../../platform/codec/value-codec.ts";
+import { encodeValue } from "../../base/codec/value-codec.ts";
 import { integer, PREFIX } from "./arguments.ts";
 
 const MAX_PAGE_SIZE = 1_000;

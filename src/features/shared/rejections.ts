@@ -1,7 +1,7 @@
 /** Turns the rejections of a feature's machine into the errors that its callers get. */
 
+import { ConclaveError, isErrorCode } from "../../base/errors.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
-import { ConclaveError, isErrorCode } from "../../platform/errors.ts";
 
 /** Throws a rejection as a `ConclaveError` with the same code, such as `INVALID_ARGUMENT`, `BUSY` or `TOO_LARGE`. */
 export const translateRejections = <T>(result: Promise<T>): Promise<T> =>

@@ -7,7 +7,7 @@
  * the option `concurrency` of a worker, and the limit that `DueCalls` chooses for scheduled calls.
  */
 
-import type { Clock } from "../../platform/runtime/environment.ts";
+import type { Clock } from "../../base/environment.ts";
 
 /**
  * The kinds of user code: calls and jobs, due scheduled or one-way calls, and items of streams. Each kind has its own

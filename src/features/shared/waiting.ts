@@ -1,9 +1,9 @@
 /** Ends a wait for other clients, by a signal or a timeout. */
 
+import { linkAbort, onAbort } from "../../base/async/abort.ts";
+import type { Clock } from "../../base/environment.ts";
+import { ConclaveError, hasCode, invalidArgument } from "../../base/errors.ts";
 import { abortedError } from "../../client/errors.ts";
-import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
-import { linkAbort, onAbort } from "../../platform/runtime/async/abort.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
 
 interface WaitOptions {
   readonly timeoutMs?: number | undefined;

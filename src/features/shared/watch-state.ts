@@ -1,11 +1,11 @@
 /** Watches with an initial state: first everything that exists, then each change, in order and without a gap. */
 
+import { retryUntilAvailable } from "../../base/async/retry.ts";
+import type { ClientEnvironment } from "../../base/environment.ts";
+import { hasCode } from "../../base/errors.ts";
 import { OWN_REQUEST } from "../../client/call.ts";
 import type { ChangesOptions, Emission } from "../../client/machine-client.ts";
 import type { ReadOptions } from "../../client/options.ts";
-import { hasCode } from "../../platform/errors.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { KeyValueStore } from "../key-value/client.ts";
 import { MAX_LIST_LIMIT } from "../key-value/commands.ts";
 import type { Change as KeyChange, KeyValueEntry } from "../key-value/responses.ts";

@@ -1,6 +1,6 @@
 /** A list without `limit` is complete, or throws. Browsers use this file too. */
 
-import { ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError } from "../../base/errors.ts";
 
 /** The most items that a list without `limit` returns. */
 export const MAX_WHOLE_LIST = 10_000;

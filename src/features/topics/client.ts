@@ -2,23 +2,23 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import type { OptionTypes } from "../../base/api/options.ts";
+import { onAbort } from "../../base/async/abort.ts";
+import { bindCallbacks } from "../../base/async/async-context.ts";
+import { encodeProgramValue } from "../../base/codec/program-values.ts";
+import { decodeUntrusted } from "../../base/codec/value-codec.ts";
+import { SeededMap } from "../../base/collections/seeded-map.ts";
+import type { Timer } from "../../base/environment.ts";
+import { invalidArgument } from "../../base/errors.ts";
+import { checkValueSize, fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../base/limits.ts";
+import { warn } from "../../base/warning.ts";
 import type { OpenOptions } from "../../client/call.ts";
 import { callListener } from "../../client/call-listener.ts";
-import type { LeaderAccess } from "../../client/client-actor.ts";
+import type { LeaderAccess } from "../../client/client-core.ts";
 import { abortedError } from "../../client/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import type { Request } from "../../client/request-queue.ts";
-import { encodeProgramValue } from "../../platform/codec/program-values.ts";
-import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
-import { invalidArgument } from "../../platform/errors.ts";
-import { checkValueSize, fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
-import type { OptionTypes } from "../../platform/options.ts";
-import { onAbort } from "../../platform/runtime/async/abort.ts";
-import { bindCallbacks } from "../../platform/runtime/async/async-context.ts";
-import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
-import type { Timer } from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
-import type { Peer } from "../../transport/mailbox/index.ts";
+import type { Peer } from "../../transport/actor-system/index.ts";
 import { isText } from "../shared/checks.ts";
 import { Cursor } from "./cursor.ts";
 import { MemberLists, type Presence, type PresenceOptions } from "./presence.ts";

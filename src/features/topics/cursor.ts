@@ -1,6 +1,6 @@
 /** A client's position in the messages of one topic. See `replay.ts` for the leader's part. */
 
-import type { Peer } from "../../transport/mailbox/index.ts";
+import type { Peer } from "../../transport/actor-system/index.ts";
 import { formatPosition, type Position } from "./protocol.ts";
 
 const isAfter = (a: Position, b: Position): boolean => (a.term - b.term || a.index - b.index) > 0;

@@ -7,15 +7,15 @@
  * which sends them the published messages that they have missed (`replay.ts`).
  */
 
+import { counter, gauge, type Metric } from "../../base/codec/prometheus.ts";
+import { encodeValue } from "../../base/codec/value-codec.ts";
+import { SeededMap } from "../../base/collections/seeded-map.ts";
+import { ConclaveError, checkSize, invalidArgument } from "../../base/errors.ts";
+import { checkValueSize, fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../base/limits.ts";
 import type { RevocationReader } from "../../machine/machine.ts";
-import { counter, gauge, type Metric } from "../../platform/codec/prometheus.ts";
-import { encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
-import { checkValueSize, fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
-import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
-import type { Revocation } from "../../platform/security/rights.ts";
+import type { Revocation } from "../../security/rights.ts";
 import type { SoftState, StartSoftState } from "../../server/soft-state.ts";
-import type { ActorContext, Behaviour, Peer, Responder } from "../../transport/mailbox/index.ts";
+import type { ActorContext, Behaviour, Peer, Responder } from "../../transport/actor-system/index.ts";
 import {
   type Forwarded,
   formatPosition,

@@ -5,16 +5,16 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import type { OptionTypes } from "../../base/api/options.ts";
+import { onAbort } from "../../base/async/abort.ts";
+import { Alarm } from "../../base/async/alarm.ts";
+import { bindContext } from "../../base/async/async-context.ts";
+import { decodeUntrusted } from "../../base/codec/value-codec.ts";
+import type { ClientEnvironment } from "../../base/environment.ts";
 import { callListener } from "../../client/call-listener.ts";
 import { abortedError } from "../../client/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import type { Request } from "../../client/request-queue.ts";
-import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
-import type { OptionTypes } from "../../platform/options.ts";
-import { onAbort } from "../../platform/runtime/async/abort.ts";
-import { Alarm } from "../../platform/runtime/async/alarm.ts";
-import { bindContext } from "../../platform/runtime/async/async-context.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { TopicNotification } from "./protocol.ts";
 import type { RequestFields, TopicRequests } from "./requests.ts";
 

@@ -8,10 +8,10 @@
  *     the rest   value: a message, or the value of a member. The leader does not decode it
  */
 
-import { ByteReader } from "../../platform/codec/bytes.ts";
-import type { Principal, Right } from "../../platform/security/rights.ts";
+import { ByteReader } from "../../base/codec/bytes.ts";
+import type { Principal, Right } from "../../security/rights.ts";
+import { type Codec, NO_RESPONSE, type Protocol } from "../../transport/actor-system/index.ts";
 import { TrafficClass } from "../../transport/link/index.ts";
-import { type Codec, NO_RESPONSE, type Protocol } from "../../transport/mailbox/index.ts";
 
 /** The name of the actor, both on nodes and on clients. */
 export const TOPICS_ACTOR = "topics";

@@ -1,12 +1,12 @@
 /** Publishes the messages of a client. Programs rarely await `publish`, so the failure of another process fails none. */
 
+import { isAborted } from "../../base/async/abort.ts";
+import { type Resolvers, withResolvers } from "../../base/async/resolvers.ts";
+import type { ClientEnvironment } from "../../base/environment.ts";
+import { hasCode } from "../../base/errors.ts";
 import type { OpenOptions } from "../../client/call.ts";
 import { closedError } from "../../client/errors.ts";
 import type { Request } from "../../client/request-queue.ts";
-import { hasCode } from "../../platform/errors.ts";
-import { isAborted } from "../../platform/runtime/async/abort.ts";
-import { type Resolvers, withResolvers } from "../../platform/runtime/async/resolvers.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { TopicRequests } from "./requests.ts";
 
 export class Publisher {

@@ -9,11 +9,11 @@
  * skip a short term. After a crash, the history of a term is missing, and the subscribers get a gap.
  */
 
-import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
-import { busy } from "../../platform/errors.ts";
-import { Alarm } from "../../platform/runtime/async/alarm.ts";
+import { Alarm } from "../../base/async/alarm.ts";
+import { ByteReader, ByteWriter } from "../../base/codec/bytes.ts";
+import { busy } from "../../base/errors.ts";
 import type { SoftStateHost } from "../../server/soft-state.ts";
-import type { Peer } from "../../transport/mailbox/index.ts";
+import type { Peer } from "../../transport/actor-system/index.ts";
 import { type Position, type Stamp, TOPICS_ACTOR, topicsProtocol } from "./protocol.ts";
 import { type KeptMessage, TermHistory } from "./term-history.ts";
 

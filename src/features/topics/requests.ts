@@ -1,14 +1,14 @@
 /** Sends requests about topics to the leader, in their order. */
 
+import { retryUntilAvailable } from "../../base/async/retry.ts";
+import { hasCode, retryAfterMs } from "../../base/errors.ts";
+import { MAX_CLIENT_WINDOW } from "../../base/limits.ts";
 import { type CallStart, Calls, type OpenOptions } from "../../client/call.ts";
-import type { LeaderAccess } from "../../client/client-actor.ts";
+import type { LeaderAccess } from "../../client/client-core.ts";
 import { unknownOutcome } from "../../client/errors.ts";
 import type { ConnectedLeader } from "../../client/leader-tracker.ts";
 import { type Attempt, Request, type RequestKind, type RequestQueue } from "../../client/request-queue.ts";
-import { hasCode, retryAfterMs } from "../../platform/errors.ts";
-import { MAX_CLIENT_WINDOW } from "../../platform/limits.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
-import type { ActorRef } from "../../transport/mailbox/index.ts";
+import type { ActorRef } from "../../transport/actor-system/index.ts";
 import type { Cursor } from "./cursor.ts";
 import { formatStamp, isSending, NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "./protocol.ts";
 

@@ -1,8 +1,8 @@
 /** Sends the leader's notifications to clients. It skips clients that read too slowly, and limits the work of a turn. */
 
-import { Alarm } from "../../platform/runtime/async/alarm.ts";
+import { Alarm } from "../../base/async/alarm.ts";
 import type { SoftStateHost } from "../../server/soft-state.ts";
-import { encodeTell, type Peer } from "../../transport/mailbox/index.ts";
+import { encodeTell, type Peer } from "../../transport/actor-system/index.ts";
 import { NO_VALUE, subscriberProtocol, TOPICS_ACTOR, type TopicNotification } from "./protocol.ts";
 
 /**

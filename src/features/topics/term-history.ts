@@ -1,8 +1,8 @@
 /** The recent messages and the publishers of one leader's term. See `replay.ts`. */
 
-import { type ByteReader, type ByteWriter, textBytes } from "../../platform/codec/bytes.ts";
-import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
-import { List } from "../../platform/runtime/collections/short-lived.ts";
+import { type ByteReader, type ByteWriter, textBytes } from "../../base/codec/bytes.ts";
+import { SeededMap } from "../../base/collections/seeded-map.ts";
+import { List } from "../../base/collections/short-lived.ts";
 import { NO_VALUE, type Position } from "./protocol.ts";
 
 export interface KeptMessage extends Position {

@@ -1,11 +1,11 @@
 /** Warns of deployments that would leave the data of one host behind. */
 
 import * as path from "node:path";
+import { warn } from "../../base/warning.ts";
 import { Client } from "../../features/client.ts";
-import { exists } from "../../platform/runtime/process/host.ts";
-import { isPermitted } from "../../platform/runtime/process/permissions.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
-import { isProduction, realEnvironment } from "../../platform/runtime/real-environment.ts";
+import { exists } from "../../os/process/host.ts";
+import { isPermitted } from "../../os/process/permissions.ts";
+import { isProduction, realEnvironment } from "../../os/real-environment.ts";
 import type { NodeEvent } from "../../server/index.ts";
 import { generationOf } from "../../transport/protocol/cluster-id.ts";
 import { DEFAULT_DATA_DIR, findSharedFolder, resolveDataDir } from "../data-dir.ts";

@@ -10,11 +10,11 @@
 
 import * as fsp from "node:fs/promises";
 import * as path from "node:path";
-import { sleep } from "../../platform/runtime/async/abort.ts";
-import { standardClock } from "../../platform/runtime/clock.ts";
-import { parseOwner } from "../../platform/runtime/disk/data-lock.ts";
-import { claimOwnership, type Owner, ownerState, waitForOwner } from "../../platform/runtime/disk/data-lock-owner.ts";
-import { retryWhileInUse } from "../../platform/runtime/disk/folders.ts";
+import { sleep } from "../../base/async/abort.ts";
+import { standardClock } from "../../base/async/clock.ts";
+import { parseOwner } from "../../os/disk/data-lock.ts";
+import { claimOwnership, type Owner, ownerState, waitForOwner } from "../../os/disk/data-lock-owner.ts";
+import { retryWhileInUse } from "../../os/disk/folders.ts";
 import type { ProcessWatch } from "../../server/options.ts";
 
 const FILE = /^live\.([\w-]+)(?:\.socket|\.listen)?$/;

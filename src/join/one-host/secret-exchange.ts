@@ -10,10 +10,10 @@
 import { createHash, randomBytes } from "node:crypto";
 import * as fsp from "node:fs/promises";
 import * as path from "node:path";
-import { onAbort } from "../../platform/runtime/async/abort.ts";
-import { retryWhileInUse } from "../../platform/runtime/disk/folders.ts";
-import { connectToPortOrSocket } from "../../platform/runtime/network/unix-socket.ts";
-import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+import { onAbort } from "../../base/async/abort.ts";
+import { retryWhileInUse } from "../../os/disk/folders.ts";
+import { connectToPortOrSocket } from "../../os/network/unix-socket.ts";
+import { realEnvironment } from "../../os/real-environment.ts";
 
 const HOST = "127.0.0.1";
 const PROOF_PREFIX = "proof.";

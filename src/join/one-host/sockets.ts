@@ -6,7 +6,7 @@
 
 import * as fsp from "node:fs/promises";
 import * as path from "node:path";
-import type { Owner } from "../../platform/runtime/disk/data-lock-owner.ts";
+import type { Owner } from "../../os/disk/data-lock-owner.ts";
 
 const FILE = /^(node|auth)\..+\.(socket|listen)$/;
 

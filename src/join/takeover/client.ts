@@ -1,8 +1,8 @@
 /** Clients of a shared node, which follow it from process to process. */
 
+import type { Environment } from "../../base/environment.ts";
 import type { ConnectOptions } from "../../client.ts";
 import { Client, type ClientParts } from "../../features/client.ts";
-import type { Environment } from "../../platform/runtime/environment.ts";
 import { NODE_URL } from "./node.ts";
 import { type NodeLock, Takeover } from "./takeover.ts";
 

@@ -1,10 +1,10 @@
 /** Lets the singletons and workers of a reloaded module replace those of its earlier loads. */
 
+import { linkAbort } from "../../base/async/abort.ts";
+import { ConclaveError } from "../../base/errors.ts";
+import { warn } from "../../base/warning.ts";
 import type { Reloads } from "../../features/reloads.ts";
-import { ConclaveError } from "../../platform/errors.ts";
-import { linkAbort } from "../../platform/runtime/async/abort.ts";
-import { readOptionalVariable } from "../../platform/runtime/process/permissions.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
+import { readOptionalVariable } from "../../os/process/permissions.ts";
 
 const REPLACED =
   'is stopped, because a second call of `join` counts as a hot reload. Set NODE_ENV to "production" to keep it ' +

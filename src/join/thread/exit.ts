@@ -3,8 +3,8 @@
  * exit.
  */
 
-import { MAX_STOP_MS } from "../../platform/runtime/process/signals.ts";
-import type { Bridge } from "../../platform/runtime/thread/bridge.ts";
+import type { Bridge } from "../../base/async/thread-bridge.ts";
+import { MAX_STOP_MS } from "../../os/process/signals.ts";
 import { LeaveResult, type ThreadFunctions } from "./protocol.ts";
 
 /** See `EmbeddedNode.leaveAtExit`. */

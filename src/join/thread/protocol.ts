@@ -1,11 +1,11 @@
 /** The data and the functions that the program's thread and the node's thread offer each other. */
 
-import type { Config } from "../../platform/config/index.ts";
-import type { LockFile } from "../../platform/runtime/disk/data-lock.ts";
-import type { thisProcess } from "../../platform/runtime/network/network.ts";
-import type { TraceContexts } from "../../platform/runtime/process/tracing.ts";
-import type { SentError } from "../../platform/runtime/thread/bridge.ts";
-import type { SocketEnd, SocketFunctions } from "../../platform/runtime/thread/sockets.ts";
+import type { SentError } from "../../base/async/thread-bridge.ts";
+import type { TraceContexts } from "../../base/tracing.ts";
+import type { Config } from "../../config/index.ts";
+import type { LockFile } from "../../os/disk/data-lock.ts";
+import type { thisProcess } from "../../os/network/network.ts";
+import type { SocketEnd, SocketFunctions } from "../../os/thread/sockets.ts";
 import type { FixedHostsOptions, JoinHooks } from "../options.ts";
 
 export interface ThreadData {

@@ -1,17 +1,17 @@
 /** The code of a node's worker thread. It starts the same node as the program's thread would. See `start.ts`. */
 
 import { parentPort, workerData } from "node:worker_threads";
+import { standardClock } from "../../base/async/clock.ts";
+import { Bridge, encodeError } from "../../base/async/thread-bridge.ts";
+import type { Disk } from "../../base/environment.ts";
+import { tracing } from "../../base/tracing.ts";
+import { warningOutput } from "../../base/warning.ts";
 import type { NodeStatus } from "../../client.ts";
-import { standardClock } from "../../platform/runtime/clock.ts";
-import { directDisk, toDirectLock } from "../../platform/runtime/disk/direct-disk.ts";
-import type { Disk } from "../../platform/runtime/environment.ts";
-import { Loopback } from "../../platform/runtime/network/loopback.ts";
-import { ownPorts, thisProcess } from "../../platform/runtime/network/network.ts";
-import { tracing } from "../../platform/runtime/process/tracing.ts";
-import { warningOutput } from "../../platform/runtime/process/warning.ts";
-import { Bridge, encodeError } from "../../platform/runtime/thread/bridge.ts";
-import { SharedJson } from "../../platform/runtime/thread/shared-json.ts";
-import { ThreadSockets } from "../../platform/runtime/thread/sockets.ts";
+import { directDisk, toDirectLock } from "../../os/disk/direct-disk.ts";
+import { Loopback } from "../../os/network/loopback.ts";
+import { ownPorts, thisProcess } from "../../os/network/network.ts";
+import { SharedJson } from "../../os/thread/shared-json.ts";
+import { ThreadSockets } from "../../os/thread/sockets.ts";
 import { VERSION } from "../../server/version.ts";
 import { environmentOf } from "../environment.ts";
 import type { EmbeddedNode, Shape } from "../node-interface.ts";

@@ -1,23 +1,23 @@
 /** Starts a node in a worker thread, and represents it on the program's thread. `serve.ts` is the other side. */
 
 import type { Worker } from "node:worker_threads";
+import { Bridge, decodeError } from "../../base/async/thread-bridge.ts";
+import type { Network } from "../../base/environment.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../../base/errors.ts";
+import { tracing } from "../../base/tracing.ts";
+import { warningOutput } from "../../base/warning.ts";
 import type { NodeStatus } from "../../client.ts";
-import { portOf } from "../../platform/config/index.ts";
-import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
-import { type DataLock, lockFolder } from "../../platform/runtime/disk/data-lock.ts";
-import type { Network } from "../../platform/runtime/environment.ts";
-import { isSameHost } from "../../platform/runtime/network/loopback.ts";
-import { ownPorts, thisProcess } from "../../platform/runtime/network/network.ts";
-import { tracing } from "../../platform/runtime/process/tracing.ts";
-import { warningOutput } from "../../platform/runtime/process/warning.ts";
-import { Bridge, decodeError } from "../../platform/runtime/thread/bridge.ts";
-import { findThreadFile } from "../../platform/runtime/thread/files.ts";
-import { SharedJson } from "../../platform/runtime/thread/shared-json.ts";
-import { ThreadSockets } from "../../platform/runtime/thread/sockets.ts";
-import { checkThread, startThread } from "../../platform/runtime/thread/start.ts";
-import { listSecurityFiles } from "../../platform/security/create-security.ts";
+import { portOf } from "../../config/index.ts";
+import { type DataLock, lockFolder } from "../../os/disk/data-lock.ts";
+import { isSameHost } from "../../os/network/loopback.ts";
+import { ownPorts, thisProcess } from "../../os/network/network.ts";
+import { findThreadFile } from "../../os/thread/files.ts";
+import { SharedJson } from "../../os/thread/shared-json.ts";
+import { ThreadSockets } from "../../os/thread/sockets.ts";
+import { checkThread, startThread } from "../../os/thread/start.ts";
+import { listSecurityFiles } from "../../security/create-security.ts";
 import { VERSION } from "../../server/version.ts";
-import { harmless } from "../../transport/mailbox/index.ts";
+import { harmless } from "../../transport/actor-system/index.ts";
 import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "../node-interface.ts";
 import { leaveAtExit } from "./exit.ts";
 import type { ProgramFunctions, ThreadData, ThreadFunctions } from "./protocol.ts";

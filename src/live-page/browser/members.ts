@@ -3,7 +3,7 @@
  * instead.
  */
 
-import { onOneLine } from "../../platform/codec/escape.ts";
+import { onOneLine } from "../../base/codec/escape.ts";
 import type { SharedNodeStatus } from "../../transport/protocol/shared-node.ts";
 import type { Access } from "../protocol.ts";
 import { LABELS, processActions, whyReadOnly } from "./actions.ts";

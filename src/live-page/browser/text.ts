@@ -1,6 +1,6 @@
 /** Formats names, durations and times. */
 
-export { duration } from "../../platform/units.ts";
+export { duration } from "../../base/units.ts";
 
 /** Returns `n1, n2 and n3`. */
 export const list = (names: readonly string[]): string =>

@@ -1,6 +1,6 @@
 /** The headline of the page: whether the cluster works, and what to do if it does not. */
 
-import { onOneLine } from "../../platform/codec/escape.ts";
+import { onOneLine } from "../../base/codec/escape.ts";
 import type { Quotas } from "../../transport/protocol/recording.ts";
 import type { Access, Overview, Trouble } from "../protocol.ts";
 import { isLost, isUp, type Moment, type NodeView, namesOf } from "./moment.ts";

@@ -3,9 +3,9 @@
  * the command succeeds.
  */
 
-import { MIN_PAYLOAD_BYTES, PayloadHandle } from "../../platform/codec/payload.ts";
-import { decodeValue, encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
-import { MAX_RESPONSE_BYTES } from "../../platform/limits.ts";
+import { MIN_PAYLOAD_BYTES, PayloadHandle } from "../../base/codec/payload.ts";
+import { decodeValue, encodeValue, TooManyBytes } from "../../base/codec/value-codec.ts";
+import { MAX_RESPONSE_BYTES } from "../../base/limits.ts";
 import { checkTimer } from "../deadlines.ts";
 import { deferredId } from "../deferred-sizes.ts";
 import type { ApplyContext, RevocationReader, TimerOptions } from "../machine.ts";

@@ -6,10 +6,10 @@
  * also right after a rejection and after a snapshot is restored.
  */
 
-import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
-import type { PayloadHandle } from "../../platform/codec/payload.ts";
-import { readState, type WriteOptions, writeValue } from "../../platform/codec/value-codec.ts";
-import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
+import { ByteReader, type ByteWriter } from "../../base/codec/bytes.ts";
+import type { PayloadHandle } from "../../base/codec/payload.ts";
+import { readState, type WriteOptions, writeValue } from "../../base/codec/value-codec.ts";
+import { SeededMap } from "../../base/collections/seeded-map.ts";
 import { packPieces } from "../pieces.ts";
 import type { Growth, Share } from "../quota.ts";
 import { sizeOf, sizeOfText } from "../size.ts";

@@ -1,6 +1,6 @@
 /** Validates the arguments of calls with the schemas in `args`. */
 
-import { type ConclaveError, invalidArgument, shorten } from "../../platform/errors.ts";
+import { type ConclaveError, invalidArgument, shorten } from "../../base/errors.ts";
 import type { AnyMachine, SchemaIssue, StandardSchema } from "./definition.ts";
 
 const MAX_ISSUES_SHOWN = 5;

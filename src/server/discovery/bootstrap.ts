@@ -3,9 +3,9 @@
  * cluster.
  */
 
-import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
-import { sleep } from "../../platform/runtime/async/abort.ts";
-import type { ClientEnvironment, Resolver } from "../../platform/runtime/environment.ts";
+import { sleep } from "../../base/async/abort.ts";
+import type { ClientEnvironment, Resolver } from "../../base/environment.ts";
+import { ConclaveError, invalidArgument } from "../../base/errors.ts";
 import { ANY_CLUSTER } from "../../transport/link/index.ts";
 import type { ReplicaDescription } from "../../transport/protocol/discovery.ts";
 import { SingleRequests } from "../membership/single-requests.ts";

@@ -1,9 +1,9 @@
 /** Finds replicas: resolves the names in `discover`, and asks the process at each address who it is. */
 
-import { invalidArgument, messageOf } from "../../platform/errors.ts";
-import { type Clock, NOTHING_LISTENS, type Resolver } from "../../platform/runtime/environment.ts";
-import { redact } from "../../platform/security/redact.ts";
-import { isUrl, normalUrl } from "../../transport/mailbox/index.ts";
+import { type Clock, NOTHING_LISTENS, type Resolver } from "../../base/environment.ts";
+import { invalidArgument, messageOf } from "../../base/errors.ts";
+import { redact } from "../../base/redact.ts";
+import { isUrl, normalUrl } from "../../transport/actor-system/index.ts";
 import type { ReplicaDescription } from "../../transport/protocol/discovery.ts";
 import type { SingleRequests } from "../membership/single-requests.ts";
 

@@ -6,9 +6,9 @@
  * nodes, from discovery and from the directories.
  */
 
-import { hasCode } from "../../platform/errors.ts";
+import { hasCode } from "../../base/errors.ts";
 import { findMember, getConfiguration, type Member } from "../../raft/index.ts";
-import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
+import { normalUrl, type Peer } from "../../transport/actor-system/index.ts";
 import { leaderUrlIn } from "../../transport/protocol/leader.ts";
 import { MAX_PEERS, NODE_ACTOR, type NodeMessage, nodeProtocol } from "../../transport/protocol/node.ts";
 import type { Announcer } from "../announcer.ts";

@@ -10,7 +10,7 @@
  * of nodes that have never joined the first cluster, or have lost their data.
  */
 
-import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../../base/errors.ts";
 import { IdentityFile, inspect } from "../../storage/index.ts";
 import { createClusterId } from "../../transport/protocol/cluster-id.ts";
 import { isFounder } from "../context.ts";

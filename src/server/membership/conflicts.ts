@@ -15,8 +15,8 @@ import {
   type Raft,
 } from "../../raft/index.ts";
 import { REJOIN_ADVICE } from "../../storage/index.ts";
+import { normalUrl, type Peer } from "../../transport/actor-system/index.ts";
 import type { Hello } from "../../transport/link/index.ts";
-import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
 import { isForced, isRestored, isSuccessor } from "../../transport/protocol/cluster-id.ts";
 import { type Conflict, NODE_ACTOR, type NodeMessage, nodeProtocol } from "../../transport/protocol/node.ts";
 import { canLeaveFirstStart, type NodeContext } from "../context.ts";

@@ -14,9 +14,9 @@
  * If the clock is earlier than the state itself, no generation starts.
  */
 
+import { formatTime } from "../../base/async/clock.ts";
+import { ConclaveError } from "../../base/errors.ts";
 import type { ReplicatedState } from "../../machine/index.ts";
-import { ConclaveError } from "../../platform/errors.ts";
-import { formatTime } from "../../platform/runtime/clock.ts";
 import { createConfiguration, encodeConfiguration } from "../../raft/index.ts";
 import {
   type IdentityFile,

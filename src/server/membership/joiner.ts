@@ -3,8 +3,8 @@
  * log contains the change.
  */
 
-import { hasCode, messageOf } from "../../platform/errors.ts";
-import { Backoff, isRetryable } from "../../platform/retry.ts";
+import { Backoff, isRetryable } from "../../base/async/retry.ts";
+import { hasCode, messageOf } from "../../base/errors.ts";
 import { getRetryTimeouts } from "../../raft/index.ts";
 import type { NodeContext } from "../context.ts";
 import type { NodeEvent } from "../events.ts";

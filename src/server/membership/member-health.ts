@@ -18,7 +18,7 @@ import {
   getLeader,
   getVoters,
 } from "../../raft/index.ts";
-import type { Peer } from "../../transport/mailbox/index.ts";
+import type { Peer } from "../../transport/actor-system/index.ts";
 import type { NodeStatus } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { Admission } from "../requests/admission.ts";

@@ -3,8 +3,8 @@
  * have failed. Only one change is made at a time.
  */
 
+import { busy, ConclaveError, type ErrorCode, invalidArgument } from "../../base/errors.ts";
 import { checkClusterVersion } from "../../machine/index.ts";
-import { busy, ConclaveError, type ErrorCode, invalidArgument } from "../../platform/errors.ts";
 import {
   type ChangeOutcome,
   type ChangeRejection,
@@ -19,7 +19,7 @@ import {
   type ProposalRejection,
 } from "../../raft/index.ts";
 import { REJOIN_ADVICE } from "../../storage/index.ts";
-import { normalUrl, type Peer, type Responder } from "../../transport/mailbox/index.ts";
+import { normalUrl, type Peer, type Responder } from "../../transport/actor-system/index.ts";
 import type { MembershipChange, NodeMessage, NodeResponse } from "../../transport/protocol/node.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
 import { type Admission, notLeader } from "../requests/admission.ts";

@@ -3,7 +3,7 @@
  * The configurations in the log decide who is a member.
  */
 
-import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { ConclaveError, hasCode } from "../../base/errors.ts";
 import {
   type Configuration,
   countsAsVoter,
@@ -17,8 +17,8 @@ import {
   type Member,
 } from "../../raft/index.ts";
 import { REJOIN_ADVICE } from "../../storage/index.ts";
+import { normalUrl, type Peer } from "../../transport/actor-system/index.ts";
 import { DEFAULT_BACKOFF, type RedialDelays } from "../../transport/link/index.ts";
-import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
 import { createClusterId } from "../../transport/protocol/cluster-id.ts";
 import type { MemberView } from "../../transport/protocol/node.ts";
 import { canLeaveFirstStart, type NodeContext } from "../context.ts";

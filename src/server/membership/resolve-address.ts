@@ -1,9 +1,9 @@
 /** Determines the URL of a node, and the members through which it joins, from its options and its data. */
 
-import { isNodeId } from "../../platform/config/index.ts";
-import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
-import type { Disk } from "../../platform/runtime/environment.ts";
-import { redact } from "../../platform/security/redact.ts";
+import type { Disk } from "../../base/environment.ts";
+import { ConclaveError, invalidArgument } from "../../base/errors.ts";
+import { redact } from "../../base/redact.ts";
+import { isNodeId } from "../../config/schema.ts";
 import { findIdentity } from "../../storage/index.ts";
 import type { NodeOptions } from "../options.ts";
 

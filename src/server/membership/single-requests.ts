@@ -3,8 +3,8 @@
  * opens a connection of its own, as a client with the cluster's secret.
  */
 
-import { ConclaveError } from "../../platform/errors.ts";
-import { ActorSystem, type SystemOptions } from "../../transport/mailbox/index.ts";
+import { ConclaveError } from "../../base/errors.ts";
+import { ActorSystem, type SystemOptions } from "../../transport/actor-system/index.ts";
 import { NODE_ACTOR, type NodeMessage, type NodeResponse, nodeProtocol } from "../../transport/protocol/node.ts";
 
 const TIMEOUT_MS = 5_000;

@@ -7,8 +7,8 @@
  */
 
 import { findMember, getConfiguration } from "../../raft/index.ts";
+import { normalUrl } from "../../transport/actor-system/index.ts";
 import { CloseCode, type Hello, type LinkRejection } from "../../transport/link/index.ts";
-import { normalUrl } from "../../transport/mailbox/index.ts";
 import { isBootstrapped, isFoundedBy } from "../../transport/protocol/cluster-id.ts";
 import { canLeaveFirstStart, type NodeContext } from "../context.ts";
 import type { Conflicts } from "./conflicts.ts";

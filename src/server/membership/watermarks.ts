@@ -7,12 +7,12 @@
  * disk, a member's term and last entry never fall below one of its watermarks.
  */
 
-import { hasCode } from "../../platform/errors.ts";
-import { Alarm } from "../../platform/runtime/async/alarm.ts";
+import { Alarm } from "../../base/async/alarm.ts";
+import { hasCode } from "../../base/errors.ts";
 import { findMember, getConfiguration, getLeader, logIndex, type Message, type Raft } from "../../raft/index.ts";
 import type { ObservedMember } from "../../storage/index.ts";
+import { normalUrl, type Peer } from "../../transport/actor-system/index.ts";
 import type { Hello, Watermark } from "../../transport/link/index.ts";
-import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
 import type { NodeContext } from "../context.ts";
 
 /** A change waits this long, so that further changes can share its message or its write. */

@@ -1,6 +1,6 @@
 /** Measures on the leader how long each member takes to respond to a heartbeat. */
 
-import { Histogram } from "../../platform/codec/prometheus.ts";
+import { Histogram } from "../../base/codec/prometheus.ts";
 import type { Heartbeat, HeartbeatResponse } from "../../raft/index.ts";
 import type { NodeContext } from "../context.ts";
 

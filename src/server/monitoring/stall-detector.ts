@@ -4,7 +4,7 @@
  * heartbeats for that.
  */
 
-import { Alarm } from "../../platform/runtime/async/alarm.ts";
+import { Alarm } from "../../base/async/alarm.ts";
 import { getMaxHeartbeatGapMs } from "../../raft/index.ts";
 import type { NodeContext } from "../context.ts";
 

@@ -4,8 +4,8 @@
  * needs the file.
  */
 
-import type { PayloadHandle } from "../../platform/codec/payload.ts";
-import { sleep } from "../../platform/runtime/async/abort.ts";
+import { sleep } from "../../base/async/abort.ts";
+import type { PayloadHandle } from "../../base/codec/payload.ts";
 import { getConfiguration, isVoter } from "../../raft/index.ts";
 import type { NodeContext } from "../context.ts";
 import { inSlices } from "../snapshots/slices.ts";

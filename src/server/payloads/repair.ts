@@ -5,10 +5,10 @@
  * that can't read its copy now has not said that it has none.
  */
 
-import type { PayloadHandle } from "../../platform/codec/payload.ts";
-import { isContentOf } from "../../platform/codec/payload-checksum.ts";
-import { busy } from "../../platform/errors.ts";
-import { sleep } from "../../platform/runtime/async/abort.ts";
+import { sleep } from "../../base/async/abort.ts";
+import type { PayloadHandle } from "../../base/codec/payload.ts";
+import { isContentOf } from "../../base/codec/payload-checksum.ts";
+import { busy } from "../../base/errors.ts";
 import { getConfiguration } from "../../raft/index.ts";
 import { MAX_PAYLOAD_IDS, type NodeResponse } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";

@@ -3,11 +3,11 @@
  * payload comes back from the disk. A payload that is damaged or can't be read is replaced by a `MissingPayload`.
  */
 
-import type { Hole, PayloadHandle } from "../../platform/codec/payload.ts";
-import { fillHoles } from "../../platform/codec/value-codec.ts";
-import { ConclaveError } from "../../platform/errors.ts";
-import { delayAfter } from "../../platform/retry.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
+import { delayAfter } from "../../base/async/retry.ts";
+import type { Hole, PayloadHandle } from "../../base/codec/payload.ts";
+import { fillHoles } from "../../base/codec/value-codec.ts";
+import type { Clock } from "../../base/environment.ts";
+import { ConclaveError } from "../../base/errors.ts";
 import type { Outcome } from "../../transport/protocol/outcome.ts";
 import type { NodeContext } from "../context.ts";
 import type { PayloadRepair } from "./repair.ts";

@@ -3,7 +3,7 @@
  * hidden until all copies of a payload have some.
  */
 
-import { hasCode } from "../../platform/errors.ts";
+import { hasCode } from "../../base/errors.ts";
 import type { PayloadFileInfo } from "../../storage/index.ts";
 import type { NodeContext } from "../context.ts";
 

@@ -4,9 +4,9 @@
  * of a session are applied in order.
  */
 
-import type { ConclaveError } from "../../platform/errors.ts";
-import { sleep } from "../../platform/runtime/async/abort.ts";
-import type { Responder } from "../../transport/mailbox/index.ts";
+import { sleep } from "../../base/async/abort.ts";
+import type { ConclaveError } from "../../base/errors.ts";
+import type { Responder } from "../../transport/actor-system/index.ts";
 import { type CommandBatch, encodeBatch, withPrincipal } from "../../transport/protocol/entry.ts";
 import type { NodeResponse } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";

@@ -1,9 +1,9 @@
 /** Limits pending requests by number, size and waiting time, both in total and per connection. */
 
-import { busy, type ConclaveError } from "../../platform/errors.ts";
-import { List, type ListNode } from "../../platform/runtime/collections/short-lived.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
-import type { Peer } from "../../transport/mailbox/index.ts";
+import { List, type ListNode } from "../../base/collections/short-lived.ts";
+import type { Clock } from "../../base/environment.ts";
+import { busy, type ConclaveError } from "../../base/errors.ts";
+import type { Peer } from "../../transport/actor-system/index.ts";
 import { DrainRate } from "./drain-rate.ts";
 
 /** A limit that is left out does not apply. */

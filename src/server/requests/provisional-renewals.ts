@@ -7,7 +7,7 @@
  * that leader does not reach the position, confirmed renewals might be lost. Its first tick then renews all leases.
  */
 
-import { ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError } from "../../base/errors.ts";
 import { getConfiguration, hasQuorum, term } from "../../raft/index.ts";
 import type { EntryPosition } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";

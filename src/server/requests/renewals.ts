@@ -5,9 +5,9 @@
  * `provisional-renewals.ts`. The renewals of many clients share one entry.
  */
 
-import { ConclaveError } from "../../platform/errors.ts";
-import { Alarm } from "../../platform/runtime/async/alarm.ts";
-import type { Responder } from "../../transport/mailbox/index.ts";
+import { Alarm } from "../../base/async/alarm.ts";
+import { ConclaveError } from "../../base/errors.ts";
+import type { Responder } from "../../transport/actor-system/index.ts";
 import type { NodeResponse } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { StallDetector } from "../monitoring/stall-detector.ts";

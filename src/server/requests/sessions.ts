@@ -6,10 +6,10 @@
  * proposed. A new leader restarts the timeouts of all sessions.
  */
 
+import { busy, type ConclaveError } from "../../base/errors.ts";
 import { maxSessionsOf } from "../../machine/index.ts";
-import { busy, type ConclaveError } from "../../platform/errors.ts";
-import { UNRESTRICTED } from "../../platform/security/rights.ts";
-import type { Peer, Responder } from "../../transport/mailbox/index.ts";
+import { UNRESTRICTED } from "../../security/rights.ts";
+import type { Peer, Responder } from "../../transport/actor-system/index.ts";
 import type { NodeResponse } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { Admission } from "./admission.ts";

@@ -4,7 +4,7 @@
  * are reset.
  */
 
-import { encodeTell } from "../../transport/mailbox/index.ts";
+import { encodeTell } from "../../transport/actor-system/index.ts";
 import { CLIENT_ACTOR, clientProtocol } from "../../transport/protocol/client.ts";
 import type { NodeContext } from "../context.ts";
 import type { Admission } from "./admission.ts";

@@ -2,9 +2,9 @@
  * Keeps the requests to transfer leadership, and responds to them when another node leads or the transfer has failed.
  */
 
-import { busy, ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import { busy, ConclaveError, invalidArgument } from "../../base/errors.ts";
 import { findMember, getConfiguration, type RaftEvent, type TransferFailure } from "../../raft/index.ts";
-import type { Responder } from "../../transport/mailbox/index.ts";
+import type { Responder } from "../../transport/actor-system/index.ts";
 import type { NodeResponse } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { Admission } from "./admission.ts";

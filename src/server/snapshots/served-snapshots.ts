@@ -1,6 +1,6 @@
 /** Snapshots that are kept for clients while they read them as a backup. */
 
-import { busy, ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import { busy, ConclaveError, hasCode, messageOf } from "../../base/errors.ts";
 import {
   type BackupReader,
   encodeBackupHeader,
@@ -8,7 +8,7 @@ import {
   type SnapshotStore,
   totalBytesOf,
 } from "../../storage/index.ts";
-import type { Peer, Responder } from "../../transport/mailbox/index.ts";
+import type { Peer, Responder } from "../../transport/actor-system/index.ts";
 import type { NodeResponse } from "../../transport/protocol/node.ts";
 import { PartCursor, type SnapshotPart } from "../../transport/protocol/snapshot-parts.ts";
 import type { NodeContext } from "../context.ts";

@@ -1,7 +1,7 @@
 /** Walks through the pieces of a snapshot while the node keeps working. */
 
-import type { SnapshotPiece } from "../../platform/codec/payload.ts";
-import { sleep } from "../../platform/runtime/async/abort.ts";
+import { sleep } from "../../base/async/abort.ts";
+import type { SnapshotPiece } from "../../base/codec/payload.ts";
 import type { NodeContext } from "../context.ts";
 
 /** Encoding a snapshot works for `MAX_SLICE_MS`, and then pauses for `PAUSE_MS`, so that it does not delay commands. */

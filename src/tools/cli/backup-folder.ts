@@ -4,8 +4,8 @@
  */
 
 import * as path from "node:path";
-import { ConclaveError, hasCode } from "../../platform/errors.ts";
-import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+import { ConclaveError, hasCode } from "../../base/errors.ts";
+import { realEnvironment } from "../../os/real-environment.ts";
 import { type BackupHead, readBackupHead } from "../../storage/index.ts";
 import { originOf } from "../../transport/protocol/cluster-id.ts";
 

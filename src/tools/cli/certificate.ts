@@ -1,11 +1,11 @@
 /** `conclave certificate`: prints the certificate with which other programs verify the nodes of a cluster. */
 
 import type { Command } from "commander";
-import { invalidArgument } from "../../platform/errors.ts";
-import { authorityCertificate } from "../../platform/security/certificate.ts";
-import { CERTIFICATE_NAME } from "../../platform/security/encryption.ts";
-import { parseSecret } from "../../platform/security/secret.ts";
-import { NO_SECRET, readSecrets } from "../../platform/security/secret-variables.ts";
+import { invalidArgument } from "../../base/errors.ts";
+import { authorityCertificate } from "../../security/certificate.ts";
+import { CERTIFICATE_NAME } from "../../security/encryption.ts";
+import { parseSecret } from "../../security/secret.ts";
+import { NO_SECRET, readSecrets } from "../../security/secret-variables.ts";
 
 export const define = (command: Command) =>
   command.description(

@@ -3,9 +3,9 @@
  */
 
 import type { Command } from "commander";
+import { standardClock } from "../../base/async/clock.ts";
 import type { Client } from "../../client.ts";
-import { standardClock } from "../../platform/runtime/clock.ts";
-import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../os/real-environment.ts";
 import { widthOfStream, wrapError } from "./output/layout.ts";
 import { leaderText } from "./output/text.ts";
 import { exitCodeOf, failWrapped, onStop } from "./processes/command.ts";

@@ -4,8 +4,8 @@ import type { Command } from "commander";
 import { type Copied, copyState } from "../../backends/etcd/copy.ts";
 import { connect, type EtcdClient } from "../../backends/etcd/index.ts";
 import { counted } from "../../backends/etcd/left-behind.ts";
-import { invalidArgument } from "../../platform/errors.ts";
-import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+import { invalidArgument } from "../../base/errors.ts";
+import { realEnvironment } from "../../os/real-environment.ts";
 import { onStop, repeated } from "./processes/command.ts";
 import { connectByOptions, withClusterOptions } from "./processes/connect.ts";
 

@@ -1,10 +1,10 @@
 /** `conclave directory`: starts one directory of a cluster, a service that tells clients who leads. */
 
 import type { Command } from "commander";
+import { invalidArgument } from "../../base/errors.ts";
+import { readConfig } from "../../config/index.ts";
 import { startConfiguredDirectory } from "../../join/directories.ts";
-import { readConfig } from "../../platform/config/index.ts";
-import { invalidArgument } from "../../platform/errors.ts";
-import { realEnvironment } from "../../platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../os/real-environment.ts";
 import { CONFIG_FILE, CONFIG_OPTION, directoryName } from "./processes/cluster.ts";
 import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger, serve } from "./processes/server.ts";
 

@@ -3,7 +3,7 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import type { Command } from "commander";
-import { invalidArgument } from "../../platform/errors.ts";
+import { invalidArgument } from "../../base/errors.ts";
 import { TEMPLATES, TYPED_COMMAND } from "./processes/child.ts";
 
 export const define = (command: Command) =>

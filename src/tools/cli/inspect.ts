@@ -3,11 +3,11 @@
 import { readdir, stat } from "node:fs/promises";
 import * as path from "node:path";
 import type { Command } from "commander";
+import { limitProgress, type OnProgress } from "../../base/async/progress.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../../base/errors.ts";
+import { byteSize } from "../../base/units.ts";
 import { checkSnapshotVersion } from "../../machine/state-snapshot.ts";
-import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
-import { limitProgress, type OnProgress } from "../../platform/runtime/async/progress.ts";
-import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { byteSize } from "../../platform/units.ts";
+import { realEnvironment } from "../../os/real-environment.ts";
 import {
   type Inspection,
   inspect,

@@ -3,8 +3,8 @@
  */
 
 import { createInterface } from "node:readline";
-import type { Config } from "../../platform/config/index.ts";
-import type { Network, Socket } from "../../platform/runtime/environment.ts";
+import type { Network, Socket } from "../../base/environment.ts";
+import type { Config } from "../../config/index.ts";
 
 /**
  * Returns a network without connections to some nodes. As in a real partition, an open connection first only loses its

@@ -4,10 +4,10 @@ import { existsSync } from "node:fs";
 import { rm, writeFile } from "node:fs/promises";
 import * as module from "node:module";
 import * as path from "node:path";
-import { hasSystemCode } from "../../platform/errors.ts";
-import { LOCK_FILE } from "../../platform/runtime/disk/data-lock.ts";
-import { disk } from "../../platform/runtime/disk/disk.ts";
-import type { FolderLock } from "../../platform/runtime/environment.ts";
+import type { FolderLock } from "../../base/environment.ts";
+import { hasSystemCode } from "../../base/errors.ts";
+import { LOCK_FILE } from "../../os/disk/data-lock.ts";
+import { disk } from "../../os/disk/disk.ts";
 import { toDiskError } from "../../storage/files.ts";
 import { COMMAND_LINE, spawnProgram } from "./processes/child.ts";
 

@@ -4,10 +4,10 @@
  */
 
 import { type Command, Option } from "commander";
-import { invalidArgument } from "../../platform/errors.ts";
-import type { SecretGrant } from "../../platform/security/rights.ts";
-import { createSecret, deriveSecret, idOfSecret, parseSecret } from "../../platform/security/secret.ts";
-import { readOwnSecret } from "../../platform/security/secret-variables.ts";
+import { invalidArgument } from "../../base/errors.ts";
+import type { SecretGrant } from "../../security/rights.ts";
+import { createSecret, deriveSecret, idOfSecret, parseSecret } from "../../security/secret.ts";
+import { readOwnSecret } from "../../security/secret-variables.ts";
 import { integer } from "./processes/command.ts";
 
 const DAY_MS = 86_400_000;

@@ -2,7 +2,7 @@
 
 import * as path from "node:path";
 import type { Command } from "commander";
-import { type Config, readConfig } from "../../platform/config/index.ts";
+import { type Config, readConfig } from "../../config/index.ts";
 import { DemoLog } from "./demo/events.ts";
 import { Remedies } from "./demo/remedies.ts";
 import type { Session } from "./demo/session.ts";

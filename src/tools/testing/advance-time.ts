@@ -9,13 +9,13 @@
  * about to detect a failure, and in skips otherwise.
  */
 
+import { sleep } from "../../base/async/abort.ts";
+import { standardClock } from "../../base/async/clock.ts";
+import { ConclaveError } from "../../base/errors.ts";
+import { warn } from "../../base/warning.ts";
 import type { ClusterTime } from "../../machine/cluster-time.ts";
 import type { Deadlines } from "../../machine/deadlines.ts";
 import type { ReplicatedState } from "../../machine/index.ts";
-import { ConclaveError } from "../../platform/errors.ts";
-import { sleep } from "../../platform/runtime/async/abort.ts";
-import { standardClock } from "../../platform/runtime/clock.ts";
-import { warn } from "../../platform/runtime/process/warning.ts";
 import type { TestClock } from "./test-clock.ts";
 
 /** No time is skipped for this long after a fault, so that elections end, calls time out and clients reconnect. */

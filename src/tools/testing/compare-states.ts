@@ -2,13 +2,13 @@
  * Finds out whether the states of the nodes of a test cluster differ, which means that its `StateMachine` has a bug.
  */
 
+import { sleep } from "../../base/async/abort.ts";
+import type { SnapshotPiece } from "../../base/codec/payload.ts";
+import type { Clock } from "../../base/environment.ts";
+import { ConclaveError } from "../../base/errors.ts";
 import type { StateMachine } from "../../features/custom/state-machine.ts";
 import { machineOf } from "../../features/machines.ts";
 import { Digest, ReplicatedState } from "../../machine/index.ts";
-import type { SnapshotPiece } from "../../platform/codec/payload.ts";
-import { ConclaveError } from "../../platform/errors.ts";
-import { sleep } from "../../platform/runtime/async/abort.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
 
 /** The longest wait for followers to catch up. Without a majority, they never do. */
 const MAX_WAIT_MS = 2_000;

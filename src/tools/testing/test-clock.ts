@@ -3,9 +3,9 @@
  * `advanceTime` has paused it and moves it by hand.
  */
 
-import { standardClock } from "../../platform/runtime/clock.ts";
-import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
-import type { Clock, TestClockHooks, Timer, WrapHandler } from "../../platform/runtime/environment.ts";
+import { standardClock } from "../../base/async/clock.ts";
+import { emptyTree, type Tree } from "../../base/collections/tree.ts";
+import type { Clock, TestClockHooks, Timer, WrapHandler } from "../../base/environment.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
 

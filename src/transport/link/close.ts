@@ -1,6 +1,6 @@
 /** Close codes of a link: those of RFC 6455, section 7.4.1, and our own in the private range. */
 
-import { REJECTION_CODES } from "../../platform/security/security.ts";
+import { REJECTION_CODES } from "../../security/security.ts";
 
 export const CloseCode = {
   normal: 1000,

@@ -1,9 +1,9 @@
 /** The message in which a relay tells a node for which client it has opened a link. See `relay.ts`. */
 
 import * as v from "valibot";
-import { decodeText, encodeText } from "../../platform/codec/bytes.ts";
-import { type Identity, RIGHTS } from "../../platform/security/rights.ts";
-import { REVOKED } from "../../platform/security/security.ts";
+import { decodeText, encodeText } from "../../base/codec/bytes.ts";
+import { type Identity, RIGHTS } from "../../security/rights.ts";
+import { REVOKED } from "../../security/security.ts";
 import { MalformedFrame } from "./frame.ts";
 
 export interface Delegation {

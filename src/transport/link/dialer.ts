@@ -1,6 +1,6 @@
 /** Keeps a link to one address: connects, and after each loss connects again with exponential back-off. */
 
-import type { Environment, Timer } from "../../platform/runtime/environment.ts";
+import type { Environment, Timer } from "../../base/environment.ts";
 import { CloseCode, type Closing, isRejection, reasonOf } from "./close.ts";
 import { Link, type LinkOwner } from "./link.ts";
 

@@ -11,9 +11,9 @@
  * anyway, and measure nothing.
  */
 
-import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
-import { List } from "../../platform/runtime/collections/short-lived.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
+import { ByteReader, ByteWriter } from "../../base/codec/bytes.ts";
+import { List } from "../../base/collections/short-lived.ts";
+import type { Clock } from "../../base/environment.ts";
 import {
   type Frame,
   HEADER_BYTES,

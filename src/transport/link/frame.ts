@@ -10,7 +10,7 @@
  * This format is the same in every version of the protocol, because the handshake that chooses the version uses it.
  */
 
-import { ByteReader, ByteWriter, joinBytes } from "../../platform/codec/bytes.ts";
+import { ByteReader, ByteWriter, joinBytes } from "../../base/codec/bytes.ts";
 
 export const HEADER_BYTES = 10;
 /**

@@ -8,7 +8,7 @@
  *     proof     ------------->    verifies the dialer
  *     open      <-------------    accepted, open
  *
- * The acceptor's hello and the proof also authenticate their senders (`platform/security/authenticator.ts`). Before
+ * The acceptor's hello and the proof also authenticate their senders (`security/authenticator.ts`). Before
  * `accepted`, each side accepts only these messages, in this order. Each message must be short, and the handshake must
  * finish within `handshakeTimeoutMs`.
  *
@@ -17,19 +17,19 @@
  * `accepted` to the client then contains the hello of the node.
  */
 
-import { ConclaveError, messageOf } from "../../platform/errors.ts";
-import type { AcceptedSocket, Socket } from "../../platform/runtime/environment.ts";
-import { admit } from "../../platform/security/admission.ts";
+import type { AcceptedSocket, Socket } from "../../base/environment.ts";
+import { ConclaveError, messageOf } from "../../base/errors.ts";
+import { ownField } from "../../base/own-fields.ts";
+import { admit } from "../../security/admission.ts";
 import {
   type Authenticator,
   type Exchange,
   MAX_SECRET_LENGTH,
   type Verifier,
   WITHOUT_SECRETS,
-} from "../../platform/security/authenticator.ts";
-import { ownField } from "../../platform/security/own-fields.ts";
-import { type Identity, nameOf, UNRESTRICTED } from "../../platform/security/rights.ts";
-import { isRejectionCode, REJECTION_CODES, type Security } from "../../platform/security/security.ts";
+} from "../../security/authenticator.ts";
+import { type Identity, nameOf, UNRESTRICTED } from "../../security/rights.ts";
+import { isRejectionCode, REJECTION_CODES, type Security } from "../../security/security.ts";
 import { CloseCode, type LinkRejection } from "./close.ts";
 import { type Delegation, decodeDelegation, encodeDelegation } from "./delegation.ts";
 import { LinkKind, linkFrame, MalformedFrame, parseFrames } from "./frame.ts";

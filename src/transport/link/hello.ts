@@ -5,8 +5,8 @@
  * takes linear time and memory. Fields with unknown tags are skipped: later versions of the protocol can add some.
  */
 
-import { ByteReader, ByteWriter, decodeText, encodeText } from "../../platform/codec/bytes.ts";
-import { ownField } from "../../platform/security/own-fields.ts";
+import { ByteReader, ByteWriter, decodeText, encodeText } from "../../base/codec/bytes.ts";
+import { ownField } from "../../base/own-fields.ts";
 import { CloseCode, type LinkRejection } from "./close.ts";
 
 /**

@@ -4,10 +4,10 @@
  * `onClose`, never in an exception.
  */
 
-import { joinBytes } from "../../platform/codec/bytes.ts";
-import { messageOf } from "../../platform/errors.ts";
-import { runSoon } from "../../platform/runtime/clock.ts";
-import type { AcceptedSocket, Clock, Network, Socket, Timer } from "../../platform/runtime/environment.ts";
+import { runSoon } from "../../base/async/clock.ts";
+import { joinBytes } from "../../base/codec/bytes.ts";
+import type { AcceptedSocket, Clock, Network, Socket, Timer } from "../../base/environment.ts";
+import { messageOf } from "../../base/errors.ts";
 import { CloseCode, type Closing } from "./close.ts";
 import { FlowControl } from "./flow-control.ts";
 import {

@@ -5,9 +5,9 @@
  * the node see each other's silence and speed, and the node applies the client's rights and expiry.
  */
 
-import type { Network, Socket, Timer } from "../../platform/runtime/environment.ts";
-import { WITHOUT_SECRETS } from "../../platform/security/authenticator.ts";
-import type { Security } from "../../platform/security/security.ts";
+import type { Network, Socket, Timer } from "../../base/environment.ts";
+import { WITHOUT_SECRETS } from "../../security/authenticator.ts";
+import type { Security } from "../../security/security.ts";
 import { CloseCode, type Closing } from "./close.ts";
 import { describeRevocation } from "./delegation.ts";
 import { MalformedFrame } from "./frame.ts";

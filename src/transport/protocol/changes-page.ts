@@ -1,6 +1,6 @@
 /** The response to the query of a watch, and its encoding. */
 
-import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+import { ByteReader, ByteWriter } from "../../base/codec/bytes.ts";
 
 export type ChangesPage<Change> =
   /** Changes, oldest first, and the revision at which the next page starts. */

@@ -1,9 +1,9 @@
 /** The messages of nodes and directories to a client. */
 
 import * as v from "valibot";
-import type { Rights } from "../../platform/security/rights.ts";
+import type { Rights } from "../../security/rights.ts";
+import { NO_RESPONSE, type Protocol, variants } from "../actor-system/index.ts";
 import { TrafficClass } from "../link/index.ts";
-import { NO_RESPONSE, type Protocol, variants } from "../mailbox/index.ts";
 import { count, leaderViewSchema } from "./leader.ts";
 
 const messageSchema = v.variant("type", [

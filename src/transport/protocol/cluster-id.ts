@@ -8,7 +8,7 @@
  * - `ORIGIN.GENERATION.RANDOM.restored`: the same, from a backup.
  */
 
-import type { Random } from "../../platform/runtime/environment.ts";
+import type { Random } from "../../base/environment.ts";
 
 const RESTORED = ".restored";
 

@@ -1,8 +1,8 @@
 /** The messages and responses of the directory, the service that tells clients which node is the leader. */
 
 import * as v from "valibot";
-import type { Rights } from "../../platform/security/rights.ts";
-import { type Protocol, packed, variants } from "../mailbox/index.ts";
+import type { Rights } from "../../security/rights.ts";
+import { type Protocol, packed, variants } from "../actor-system/index.ts";
 import { address, leaderViewSchema } from "./leader.ts";
 
 export const DIRECTORY_ACTOR = "directory";

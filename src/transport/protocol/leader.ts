@@ -1,7 +1,7 @@
 /** The current leader, in messages of nodes and directories. */
 
 import * as v from "valibot";
-import { isUrl } from "../mailbox/index.ts";
+import { isUrl } from "../actor-system/index.ts";
 
 export const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 const text = v.pipe(v.string(), v.maxLength(255));

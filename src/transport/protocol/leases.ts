@@ -9,7 +9,7 @@
  * The rest of the bytes is the call, if the command has one.
  */
 
-import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+import { ByteReader, ByteWriter } from "../../base/codec/bytes.ts";
 
 /** The range of a time to live. */
 export const MIN_TTL_MS = 10;

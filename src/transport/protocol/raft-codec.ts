@@ -3,7 +3,7 @@
  * only messages that a node could have sent.
  */
 
-import { type ByteReader, ByteWriter, decodeAll } from "../../platform/codec/bytes.ts";
+import { type ByteReader, ByteWriter, decodeAll } from "../../base/codec/bytes.ts";
 import {
   decodeConfiguration,
   type Entry,

@@ -5,8 +5,8 @@
  * receiver therefore reads ahead with requests without an offset, which the node serves in order.
  */
 
-import { busy, invalidArgument } from "../../platform/errors.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
+import type { Clock } from "../../base/environment.ts";
+import { busy, invalidArgument } from "../../base/errors.ts";
 import type { NodeResponse } from "./node.ts";
 
 export type SnapshotPart = Extract<NodeResponse, { readonly type: "chunks" }>;

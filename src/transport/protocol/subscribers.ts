@@ -1,6 +1,6 @@
 /** The clients that a directory or a node notifies of every new leader. */
 
-import type { Peer } from "../mailbox/index.ts";
+import type { Peer } from "../actor-system/index.ts";
 import { CLIENT_ACTOR, clientProtocol } from "./client.ts";
 import type { LeaderView } from "./leader.ts";
 

@@ -10,7 +10,7 @@
  * The rest of the bytes is for the machine.
  */
 
-import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
+import { ByteReader, type ByteWriter } from "../../base/codec/bytes.ts";
 
 /** `changes` requests changes that a machine has emitted. */
 const KINDS = { command: 0, query: 1, changes: 2 } as const;

@@ -18,11 +18,11 @@ import {
 } from "bullmq";
 import * as assert from "uvu/assert";
 import { type BackendOptions, createBackend } from "../../../src/adapters/bullmq.ts";
+import { ConclaveError } from "../../../src/base/errors.ts";
 import { type FixedHostsOptions, join } from "../../../src/index.ts";
-import { ConclaveError } from "../../../src/platform/errors.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { eventually } from "../../support/network.ts";
 import { failReads } from "../../support/read-errors.ts";
 import { afterTest, suite } from "../../support/suite.ts";

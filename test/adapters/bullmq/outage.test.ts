@@ -5,9 +5,9 @@
 import { Queue } from "bullmq";
 import * as assert from "uvu/assert";
 import { createBackend } from "../../../src/adapters/bullmq.ts";
-import { standardClock } from "../../../src/platform/runtime/clock.ts";
+import { standardClock } from "../../../src/base/async/clock.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
-import { codeOf } from "../../platform/runtime/code-of.ts";
+import { codeOf } from "../../os/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 

@@ -6,7 +6,7 @@ import type { AddressInfo } from "node:net";
 import { Readable } from "node:stream";
 import * as assert from "uvu/assert";
 import { connect, type EtcdClient } from "../../../src/backends/etcd/index.ts";
-import { HttpClient, HttpFailure } from "../../../src/platform/runtime/network/http.ts";
+import { HttpClient, HttpFailure } from "../../../src/os/network/http.ts";
 import { whenAborted } from "../../features/clients.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";

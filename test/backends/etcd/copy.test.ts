@@ -14,7 +14,7 @@ import type { BaseClient } from "../../../src/features/base-client.ts";
 import { RATE_LIMITS } from "../../../src/features/key-value/spaces.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import { type Client, defineActor } from "../../../src/index.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { PROJECT, Running, scriptCommand, withCluster } from "../../end-to-end/cluster.ts";
 import { codeOf } from "../../support/network.ts";

@@ -7,8 +7,8 @@ import { type DriverClient, openDriver } from "../../../src/backends/postgres/dr
 import { Epoch } from "../../../src/backends/postgres/epoch.ts";
 import { MAX_READ_BYTES, MAX_READ_RANGES } from "../../../src/backends/postgres/reader.ts";
 import { PostgresTables } from "../../../src/backends/postgres/tables.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
-import { testFiles } from "../../platform/runtime/disk-contract.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
+import { testFiles } from "../../os/disk-contract.ts";
 import { inMemoryTables, inPostgres } from "../../storage/kills/storages.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";

@@ -2,9 +2,9 @@
 
 import * as assert from "uvu/assert";
 import { postgres } from "../../../src/backends/postgres/index.ts";
+import type { Network } from "../../../src/base/environment.ts";
 import { type ClusterNode, join } from "../../../src/index.ts";
-import type { Network } from "../../../src/platform/runtime/environment.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { skipStalls } from "../../support/steady-clock.ts";
 import { afterTest, type Suite } from "../../support/suite.ts";
 import { addSharedTests, type Setup, type Store } from "../feature.ts";

@@ -7,13 +7,13 @@
 // @own-process: it hides process warnings.
 
 import * as assert from "uvu/assert";
+import type { Network } from "../../../src/base/environment.ts";
+import { messageOf } from "../../../src/base/errors.ts";
+import { PageGateway } from "../../../src/gateway/gateway.ts";
+import type { FromPage } from "../../../src/gateway/protocol.ts";
 import { type ClusterNode, connect, createSecret, defineActor, saveBackup } from "../../../src/index.ts";
-import { PageGateway } from "../../../src/pages/gateway/gateway.ts";
-import type { FromPage } from "../../../src/pages/protocol.ts";
-import { messageOf } from "../../../src/platform/errors.ts";
-import type { Network } from "../../../src/platform/runtime/environment.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
-import { CALL, RawPage } from "../../pages/raw-page.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
+import { CALL, RawPage } from "../../gateway/raw-browser.ts";
 import { Prng } from "../../simulator/engine/prng.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";

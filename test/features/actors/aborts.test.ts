@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { type ActorContext, defineActor } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { codeOf } from "../../platform/runtime/code-of.ts";
+import { codeOf } from "../../os/code-of.ts";
 import { withNodes } from "../../support/nodes.ts";
 import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";

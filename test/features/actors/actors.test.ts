@@ -1,16 +1,16 @@
 /** Virtual actors in a cluster in memory. */
 
 import * as assert from "uvu/assert";
+import { ConclaveError } from "../../../src/base/errors.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import type { Messenger } from "../../../src/features/actors/messages.ts";
 import { RESPONSES } from "../../../src/features/topics/protocol.ts";
 import { type Client, defineActor } from "../../../src/index.ts";
-import { ConclaveError } from "../../../src/platform/errors.ts";
-import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
+import { createClientEnvironment } from "../../../src/os/client-environment.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
-import { codeOf } from "../../platform/runtime/code-of.ts";
+import { codeOf } from "../../os/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { isolate } from "../clients.ts";

@@ -4,8 +4,8 @@ import { inspect } from "node:util";
 import * as assert from "uvu/assert";
 import { createActorProxy } from "../../../src/features/actors/by-name.ts";
 import { defineActor } from "../../../src/index.ts";
-import { startSite } from "../../pages/site.ts";
-import { codeOf } from "../../platform/runtime/code-of.ts";
+import { startSite } from "../../gateway/site.ts";
+import { codeOf } from "../../os/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("actors: by name");

@@ -5,7 +5,7 @@ import { DEFAULT_TTL_MS } from "../../../src/client/leases.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { defineActor } from "../../../src/index.ts";
-import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
+import { createClientEnvironment } from "../../../src/os/client-environment.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep, virtualHost } from "../../support/virtual-time.ts";

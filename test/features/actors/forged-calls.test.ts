@@ -1,6 +1,7 @@
 /** Users who choose the ids and numbers in the calls that they send to a gateway. */
 
 import * as assert from "uvu/assert";
+import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import { ATTEMPTS_PER_REPETITION } from "../../../src/features/actors/caller/user-call.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { CallSequencer } from "../../../src/features/actors/executor/call-sequencer.ts";
@@ -16,10 +17,9 @@ import {
   type ResponseMessage,
 } from "../../../src/features/actors/messages.ts";
 import { type Client, defineActor } from "../../../src/index.ts";
-import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
-import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
-import { ALL, CALL, type RawCall, RawPage, withGateway } from "../../pages/raw-page.ts";
+import { createClientEnvironment } from "../../../src/os/client-environment.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
+import { ALL, CALL, type RawCall, RawPage, withGateway } from "../../gateway/raw-browser.ts";
 import { eventually } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";
 import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";

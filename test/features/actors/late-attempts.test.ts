@@ -1,6 +1,8 @@
 /** A call takes effect once, also if one of its attempts arrives after the caller has its response. */
 
 import * as assert from "uvu/assert";
+import { standardClock } from "../../../src/base/async/clock.ts";
+import { ConclaveError } from "../../../src/base/errors.ts";
 import { DEFAULT_TTL_MS } from "../../../src/client/leases.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { Attempts, MAX_REPEATED } from "../../../src/features/actors/executor/attempts.ts";
@@ -9,11 +11,9 @@ import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.
 import type { ActorCall, Messenger } from "../../../src/features/actors/messages.ts";
 import type { Route } from "../../../src/features/topics/client.ts";
 import { type Client, defineActor, Rejection } from "../../../src/index.ts";
-import { ConclaveError } from "../../../src/platform/errors.ts";
-import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
-import { standardClock } from "../../../src/platform/runtime/clock.ts";
+import { createClientEnvironment } from "../../../src/os/client-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { codeOf } from "../../platform/runtime/code-of.ts";
+import { codeOf } from "../../os/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep, virtualHost } from "../../support/virtual-time.ts";
 import { messengerOf } from "./messenger.ts";

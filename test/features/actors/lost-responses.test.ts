@@ -6,7 +6,7 @@ import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import type { Messenger } from "../../../src/features/actors/messages.ts";
 import { defineActor, Rejection } from "../../../src/index.ts";
-import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
+import { createClientEnvironment } from "../../../src/os/client-environment.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";

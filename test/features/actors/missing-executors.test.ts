@@ -4,8 +4,8 @@
 // @own-process: it replaces the output of warnings.
 
 import * as assert from "uvu/assert";
+import { messageOf } from "../../../src/base/errors.ts";
 import { defineActor } from "../../../src/index.ts";
-import { messageOf } from "../../../src/platform/errors.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { withNodes } from "../../support/nodes.ts";
 import { SECRET, tokenFor } from "../../support/secrets.ts";

@@ -5,7 +5,7 @@ import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { MAX_STATE_BYTES } from "../../../src/features/actors/machine/state.ts";
 import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { codeOf } from "../../platform/runtime/code-of.ts";
+import { codeOf } from "../../os/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("actors: new fields");

@@ -2,6 +2,7 @@
  * An executor whose saves a test can see and delay, and which gets calls of many users without a connection for each.
  */
 
+import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import type { PageClient } from "../../../src/browser.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
@@ -17,8 +18,7 @@ import {
 } from "../../../src/features/actors/messages.ts";
 import type { Forwarded } from "../../../src/features/topics/protocol.ts";
 import type { Client } from "../../../src/index.ts";
-import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
-import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
+import { createClientEnvironment } from "../../../src/os/client-environment.ts";
 import { eventually } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";
 import { SECRET, tokenFor } from "../../support/secrets.ts";

@@ -1,14 +1,14 @@
 /** The order of the calls of one caller, and calls that take minutes. */
 
 import * as assert from "uvu/assert";
+import { MAX_DEPTH } from "../../../src/base/codec/plain-value.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
 import type { CallMessage, Messenger, ResponseMessage } from "../../../src/features/actors/messages.ts";
 import { type Client, defineActor, Rejection } from "../../../src/index.ts";
-import { MAX_DEPTH } from "../../../src/platform/codec/plain-value.ts";
-import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
+import { createClientEnvironment } from "../../../src/os/client-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { withNodes } from "../../support/nodes.ts";
 import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";

@@ -2,13 +2,13 @@
 
 import fc from "fast-check";
 import * as assert from "uvu/assert";
+import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { applyPatch, createPatch } from "../../../src/features/actors/machine/patch.ts";
 import { type ActorContext, defineActor } from "../../../src/index.ts";
-import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
-import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
+import { createClientEnvironment } from "../../../src/os/client-environment.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { runs, virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import type { PageClient } from "../../../src/browser.ts";
 import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";
-import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
+import { deriveSecret, parseSecret } from "../../../src/security/secret.ts";
 import { eventually } from "../../support/network.ts";
 import { type Nodes, withNodes } from "../../support/nodes.ts";
 import { outcomeOf, SECRET, secretFor, tokenFor } from "../../support/secrets.ts";

@@ -1,10 +1,10 @@
 /** The rows of actors, as programs use them. */
 
 import * as assert from "uvu/assert";
+import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
-import { packRows } from "../../../src/features/actors/machine/pages.ts";
+import { packRows } from "../../../src/features/actors/machine/row-pages.ts";
 import { type ActorContext, defineActor, defineRows, Rejection } from "../../../src/index.ts";
-import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { withNodes } from "../../support/nodes.ts";
 import { outcomeOf, SECRET, secretFor } from "../../support/secrets.ts";

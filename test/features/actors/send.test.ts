@@ -6,7 +6,7 @@ import { MAX_TAKEN_CALLS } from "../../../src/features/actors/machine/due-actors
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { type ActorContext, type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { codeOf } from "../../platform/runtime/code-of.ts";
+import { codeOf } from "../../os/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { countEntries } from "../clients.ts";

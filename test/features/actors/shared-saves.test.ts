@@ -1,8 +1,8 @@
 /** The calls of different users to one actor, which its executor saves together. */
 
 import * as assert from "uvu/assert";
+import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import { defineActor } from "../../../src/index.ts";
-import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { outcomeOf } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";

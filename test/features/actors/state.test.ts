@@ -2,11 +2,11 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { copyOfPlain, isObject } from "../../../src/base/codec/plain-value.ts";
+import { decodeValue, encodeValue } from "../../../src/base/codec/value-codec.ts";
 import { defineActor, Rejection } from "../../../src/index.ts";
-import { copyOfPlain, isObject } from "../../../src/platform/codec/plain-value.ts";
-import { decodeValue, encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { formatValue, plainValue } from "../../platform/codec/plain-values.ts";
+import { formatValue, plainValue } from "../../base/codec/plain-values.ts";
 import { runs, virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 

@@ -3,11 +3,11 @@
 // @slow
 
 import * as assert from "uvu/assert";
+import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import type { ActorResponse } from "../../../src/features/actors/messages.ts";
 import { WINDOW_ITEMS } from "../../../src/features/actors/stream-messages.ts";
 import { defineActor } from "../../../src/index.ts";
-import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
-import { type Maximum, TOKEN_LIMITS } from "../../../src/platform/security/token-limits.ts";
+import { type Maximum, TOKEN_LIMITS } from "../../../src/security/token-limits.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { QUOTA_BYTES, withObservedExecutor } from "./observed-executor.ts";

@@ -2,20 +2,20 @@
 
 import * as assert from "uvu/assert";
 import * as v from "valibot";
+import { decodeValue, encodeValue } from "../../../src/base/codec/value-codec.ts";
 import type { PageClient } from "../../../src/browser.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import type { CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
 import { RESPONSES, REVOCATIONS } from "../../../src/features/topics/protocol.ts";
+import { PageGateway } from "../../../src/gateway/gateway.ts";
 import { type Client, defineActor, Rejection } from "../../../src/index.ts";
-import { PageGateway } from "../../../src/pages/gateway/gateway.ts";
-import { decodeValue, encodeValue } from "../../../src/platform/codec/value-codec.ts";
-import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
-import { type RawCall, RawPage } from "../../pages/raw-page.ts";
-import { HARMLESS_VALUES, POLLUTING_VALUES } from "../../platform/codec/prototype-keys.ts";
+import { createClientEnvironment } from "../../../src/os/client-environment.ts";
+import { HARMLESS_VALUES, POLLUTING_VALUES } from "../../base/codec/prototype-keys.ts";
+import { type RawCall, RawPage } from "../../gateway/raw-browser.ts";
+import { connectTo } from "../../support/browsers.ts";
 import { eventually } from "../../support/network.ts";
 import { type Nodes, withNodes } from "../../support/nodes.ts";
-import { connectTo } from "../../support/pages.ts";
 import { outcomeOf, SECRET, secretFor, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";

@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
-import { codeOf } from "../../platform/runtime/code-of.ts";
+import { codeOf } from "../../os/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 

@@ -4,6 +4,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { ByteWriter } from "../../../src/base/codec/bytes.ts";
 import {
   type Condition,
   decodeCommand,
@@ -33,14 +34,13 @@ import {
   type TransactionOutcome,
 } from "../../../src/features/key-value/responses.ts";
 import type { Value } from "../../../src/features/key-value/values.ts";
-import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import type { ChangesPage } from "../../../src/transport/protocol/changes-page.ts";
 import {
   assertHandlesRandomBytes,
   assertInvalid,
   assertTruncationsInvalid,
   record,
-} from "../../platform/codec/invalid-bytes.ts";
+} from "../../base/codec/invalid-bytes.ts";
 import { runs, suite } from "../../support/suite.ts";
 
 const test = suite("key-value: commands");

@@ -3,13 +3,13 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
+import { ConclaveError } from "../../../src/base/errors.ts";
 import { checkSizes } from "../../../src/features/key-value/checks.ts";
 import {
   encodeCommand,
   type KeyValueCommand,
   type TransactionCommand,
 } from "../../../src/features/key-value/commands.ts";
-import { ConclaveError } from "../../../src/platform/errors.ts";
 import { codeOf } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";
 import { SECRET } from "../../support/secrets.ts";

@@ -1,11 +1,11 @@
 /** Encoded values of keys, as clients and pages read them. `test/backends/features/values.ts` has all kinds of values. */
 
 import * as assert from "uvu/assert";
+import { encodeValue } from "../../../src/base/codec/value-codec.ts";
+import { hasCode } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client.ts";
 import { Checks } from "../../../src/features/key-value/checks.ts";
-import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
-import { hasCode } from "../../../src/platform/errors.ts";
-import { startSite } from "../../pages/site.ts";
+import { startSite } from "../../gateway/site.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { nextOf } from "../clients.ts";
 

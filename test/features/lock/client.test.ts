@@ -7,7 +7,7 @@ import type { LockBackend } from "../../../src/features/lock/backend.ts";
 import { Locks } from "../../../src/features/lock/client.ts";
 import { locks } from "../../../src/features/lock/machine.ts";
 import { type Client, ConclaveError, type Lock } from "../../../src/index.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";

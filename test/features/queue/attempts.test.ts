@@ -1,11 +1,11 @@
 /** A job fails only for its own faults, and its failure leaves a trace. */
 
 import * as assert from "uvu/assert";
+import { withResolvers } from "../../../src/base/async/resolvers.ts";
+import { formatStack, MAX_STACK_LENGTH } from "../../../src/base/stack.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { Client, Job, Queue, QueueWorker } from "../../../src/index.ts";
-import { withResolvers } from "../../../src/platform/runtime/async/resolvers.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
-import { formatStack, MAX_STACK_LENGTH } from "../../../src/platform/stack.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { delayResponses } from "../../simulator/workloads/features/slow-worker.ts";
 import { eventually } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";

@@ -1,10 +1,10 @@
 /** The watch through which a client learns that its jobs were cancelled, with a machine that the test controls. */
 
 import * as assert from "uvu/assert";
+import { standardClock, standardRandom } from "../../../src/base/async/clock.ts";
 import { compactedError } from "../../../src/client/errors.ts";
 import { Cancellations } from "../../../src/features/queue/worker/cancellations.ts";
 import type { Reservation } from "../../../src/features/queue/worker/reservation.ts";
-import { standardClock, standardRandom } from "../../../src/platform/runtime/clock.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 

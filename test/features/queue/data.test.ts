@@ -3,9 +3,9 @@
 import { deepStrictEqual } from "node:assert";
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import { decodeData, encodeAgain, encodeData, encodeJobData } from "../../../src/features/queue/data.ts";
-import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
-import { formatValue, plainValue } from "../../platform/codec/plain-values.ts";
+import { formatValue, plainValue } from "../../base/codec/plain-values.ts";
 import { runs, suite } from "../../support/suite.ts";
 
 const test = suite("queue: data");

@@ -2,11 +2,11 @@
 
 import { readFileSync } from "node:fs";
 import * as assert from "uvu/assert";
+import { MIN_QUOTA_BYTES } from "../../../src/base/limits.ts";
 import { MAX_PROGRESS_BYTES } from "../../../src/features/queue/bounds.ts";
 import { MAX_TAKE_COUNT } from "../../../src/features/queue/machine/arguments.ts";
 import { type QueueChange, TRANSITIONS } from "../../../src/features/queue/transitions.ts";
 import type { Queue, QueueEvent } from "../../../src/index.ts";
-import { MIN_QUOTA_BYTES } from "../../../src/platform/limits.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { UNSTARTED } from "../../support/job-states.ts";
 import { codeOf, eventually } from "../../support/network.ts";

@@ -8,6 +8,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { MAX_VALUE_BYTES } from "../../../src/base/limits.ts";
 import * as bounds from "../../../src/features/queue/bounds.ts";
 import { MAX_BULK_SIZE, MAX_REASON_LENGTH, MAX_TAKE_COUNT } from "../../../src/features/queue/machine/arguments.ts";
 import type { SentStep } from "../../../src/features/queue/machine/journal.ts";
@@ -18,7 +19,6 @@ import { consumerOf, type OfTakenJob } from "../../../src/features/queue/protoco
 import { DEPENDENCY_RULES, JOB_STATES } from "../../../src/features/queue/records.ts";
 import { MAX_NAME_LENGTH } from "../../../src/features/shared/checks.ts";
 import type { CommandEffects } from "../../../src/machine/typed/command-effects.ts";
-import { MAX_VALUE_BYTES } from "../../../src/platform/limits.ts";
 import { Prng } from "../../simulator/engine/prng.ts";
 import {
   IDS,

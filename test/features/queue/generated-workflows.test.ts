@@ -4,9 +4,9 @@
 
 import fc from "fast-check";
 import * as assert from "uvu/assert";
+import { withResolvers } from "../../../src/base/async/resolvers.ts";
+import { hasCode } from "../../../src/base/errors.ts";
 import type { Job, Queue } from "../../../src/index.ts";
-import { hasCode } from "../../../src/platform/errors.ts";
-import { withResolvers } from "../../../src/platform/runtime/async/resolvers.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { inVirtualTime, sleep } from "../../support/virtual-time.ts";

@@ -1,8 +1,8 @@
 /** Random workflows that break no rule, and an interpreter that runs them with a job or with plain JavaScript. */
 
 import fc from "fast-check";
+import { messageOf } from "../../../src/base/errors.ts";
 import { type Job, type StepContext, UnrecoverableError } from "../../../src/index.ts";
-import { messageOf } from "../../../src/platform/errors.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
 const CALLS = ["step", "sleep", "child", "timeout", "reminders"] as const;

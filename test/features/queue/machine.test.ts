@@ -4,8 +4,8 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { MAX_VALUE_BYTES } from "../../../src/base/limits.ts";
 import type { AssignedJob } from "../../../src/features/queue/protocol.ts";
-import { MAX_VALUE_BYTES } from "../../../src/platform/limits.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { EMPTY, LIMITS, TAKE_OPTIONS, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
 

@@ -6,10 +6,10 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { decodeValue } from "../../../src/base/codec/value-codec.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import { State } from "../../../src/features/queue/machine/state.ts";
 import { JOB_STATES } from "../../../src/features/queue/records.ts";
-import { decodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { decodeTypedChanges } from "../../../src/transport/protocol/machine-calls.ts";
 import { Prng } from "../../simulator/engine/prng.ts";
 import type { MachineReader, ObservedMachineEvent } from "../../simulator/workloads/features/log-observer.ts";

@@ -1,9 +1,9 @@
 /** Workers of a queue: concurrency, retries, and an orderly end. */
 
 import * as assert from "uvu/assert";
+import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { Job, Queue, QueueEvent } from "../../../src/index.ts";
-import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";

@@ -1,10 +1,10 @@
 /** Scheduled jobs, with clients in several processes of a cluster in memory. The runs are scheduled for times in the past. */
 
 import * as assert from "uvu/assert";
+import { standardClock } from "../../../src/base/async/clock.ts";
 import { findLatest, ScheduledJob, type ScheduledJobOptions } from "../../../src/features/schedule/client.ts";
 import { schedules } from "../../../src/features/schedule/machine.ts";
 import type { Client, ConclaveError } from "../../../src/index.ts";
-import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { whenAborted, withClients } from "../clients.ts";

@@ -1,8 +1,8 @@
 /** The times of cron expressions. */
 
 import * as assert from "uvu/assert";
+import { hasCode, messageOf } from "../../../src/base/errors.ts";
 import { parseCron } from "../../../src/features/schedule/cron.ts";
-import { hasCode, messageOf } from "../../../src/platform/errors.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 
 const test = suite("schedule: cron");

@@ -1,11 +1,11 @@
 /** Watches with an initial state. */
 
 import * as assert from "uvu/assert";
+import { standardClock, standardRandom } from "../../../src/base/async/clock.ts";
+import type { ClientEnvironment } from "../../../src/base/environment.ts";
+import { ConclaveError } from "../../../src/base/errors.ts";
 import { closableIterator } from "../../../src/client/closable-iterator.ts";
 import { type EntryPage, type StateUpdate, watchState } from "../../../src/features/shared/watch-state.ts";
-import { ConclaveError } from "../../../src/platform/errors.ts";
-import { standardClock, standardRandom } from "../../../src/platform/runtime/clock.ts";
-import type { ClientEnvironment } from "../../../src/platform/runtime/environment.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("features: watch state");

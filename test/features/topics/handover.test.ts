@@ -3,8 +3,8 @@
 // @own-process: it collects all warnings.
 
 import * as assert from "uvu/assert";
+import { standardRandom } from "../../../src/base/async/clock.ts";
 import type { Client, ClusterNode } from "../../../src/index.ts";
-import { standardRandom } from "../../../src/platform/runtime/clock.ts";
 import { OneHost, type Shape, withPostgres } from "../../join/short-lived/shapes.ts";
 import { Prng } from "../../simulator/engine/prng.ts";
 import { codeOf, Events, eventually } from "../../support/network.ts";

@@ -1,15 +1,15 @@
 /** The leader's part of publish/subscribe and presence, with clients that read slowly or ask for too much. */
 
 import * as assert from "uvu/assert";
+import { ByteReader } from "../../../src/base/codec/bytes.ts";
+import type { ConclaveError } from "../../../src/base/errors.ts";
+import { DEFAULT_LIMITS } from "../../../src/base/limits.ts";
 import { Topics } from "../../../src/features/topics/leader.ts";
 import { formatStamp, NO_VALUE, subscriberProtocol, type TopicRequest } from "../../../src/features/topics/protocol.ts";
-import { ByteReader } from "../../../src/platform/codec/bytes.ts";
-import type { ConclaveError } from "../../../src/platform/errors.ts";
-import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
-import { UNRESTRICTED } from "../../../src/platform/security/rights.ts";
+import { UNRESTRICTED } from "../../../src/security/rights.ts";
+import type { Peer } from "../../../src/transport/actor-system/index.ts";
+import { readEnvelope } from "../../../src/transport/actor-system/protocol.ts";
 import { parseFrames, TrafficClass } from "../../../src/transport/link/frame.ts";
-import type { Peer } from "../../../src/transport/mailbox/index.ts";
-import { readEnvelope } from "../../../src/transport/mailbox/protocol.ts";
 import { createPeer } from "../../server/context.ts";
 import { ManualClock, turns } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";

@@ -1,13 +1,13 @@
 /** Presence, with whole clusters in memory, and with a process that is killed. */
 
 import * as assert from "uvu/assert";
+import { encodeValue } from "../../../src/base/codec/value-codec.ts";
+import type { Clock } from "../../../src/base/environment.ts";
 import type { Request } from "../../../src/client/request-queue.ts";
 import type { Client, Presence } from "../../../src/client.ts";
 import type { PresenceOptions } from "../../../src/features/topics/presence.ts";
 import { MemberLists } from "../../../src/features/topics/presence.ts";
-import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
-import type { Clock } from "../../../src/platform/runtime/environment.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { startMember } from "../../client/member-process.ts";
 import { codeOf, Events } from "../../support/network.ts";

@@ -2,7 +2,7 @@
 
 import { describeChange } from "../../../src/features/actors/machine/changes.ts";
 import { actors, type SaveRequest } from "../../../src/features/actors/machine/machine.ts";
-import { DELETED, packRows, sortChanges } from "../../../src/features/actors/machine/pages.ts";
+import { DELETED, packRows, sortChanges } from "../../../src/features/actors/machine/row-pages.ts";
 import type { CallAttempt } from "../../../src/features/actors/machine/saved-calls.ts";
 import { MAX_FAILURES } from "../../../src/features/actors/machine/sent-calls.ts";
 import {

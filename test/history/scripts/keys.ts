@@ -1,10 +1,10 @@
 /** Scripts for the key-value store, and for the key spaces of features. */
 
+import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import { type Command, encodeCommand, type Operation } from "../../../src/features/key-value/commands.ts";
 import { CACHES, prefixOf, RATE_LIMITS } from "../../../src/features/key-value/spaces.ts";
 import { BUILT_IN_MACHINES } from "../../../src/features/machines.ts";
 import type { RateLimitRequest } from "../../../src/features/rate-limit/machine.ts";
-import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { encodeLeaseCommand } from "../../../src/transport/protocol/leases.ts";
 import type { Prng } from "../../simulator/engine/prng.ts";
 import { type Scripts, times } from "./scripted-log.ts";

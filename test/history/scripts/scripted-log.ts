@@ -4,13 +4,13 @@
  */
 
 import { crc32 } from "node:zlib";
+import { standardClock } from "../../../src/base/async/clock.ts";
+import type { Hole } from "../../../src/base/codec/payload.ts";
+import { fillHoles } from "../../../src/base/codec/value-codec.ts";
 import { type AnyMachine, ReplicatedState } from "../../../src/machine/index.ts";
-import type { Hole } from "../../../src/platform/codec/payload.ts";
-import { fillHoles } from "../../../src/platform/codec/value-codec.ts";
-import { standardClock } from "../../../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { createConfiguration, EntryKind, encodeConfiguration } from "../../../src/raft/index.ts";
 import { type EntryId, IdentityFile, SnapshotStore, Wal, type WalEntry } from "../../../src/storage/index.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { CLUSTER_VERSIONS } from "../../../src/transport/link/hello.ts";
 import {
   type CommandBatch,

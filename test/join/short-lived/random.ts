@@ -7,8 +7,8 @@
  */
 
 import * as assert from "uvu/assert";
+import { standardClock, standardRandom } from "../../../src/base/async/clock.ts";
 import type { ClusterNode } from "../../../src/index.ts";
-import { standardClock, standardRandom } from "../../../src/platform/runtime/clock.ts";
 import type { Prng } from "../../simulator/engine/prng.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { OneHost, type Program, type Shape } from "./shapes.ts";

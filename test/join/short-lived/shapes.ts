@@ -1,20 +1,20 @@
 /** Processes that share a node in virtual time: on one host, or with PostgreSQL. Each has clocks of its own. */
 
+import { sleep } from "../../../src/base/async/abort.ts";
+import { standardClock } from "../../../src/base/async/clock.ts";
+import type { Clock, Environment, Timer } from "../../../src/base/environment.ts";
 import type { ClusterNode } from "../../../src/index.ts";
 import { startOnThisThread } from "../../../src/join/embedded-node.ts";
 import { NODE_ID, sharedConfigOf } from "../../../src/join/takeover/node.ts";
 import { Participant } from "../../../src/join/takeover/participant.ts";
 import type { NodeLock, StartNode } from "../../../src/join/takeover/takeover.ts";
-import { sleep } from "../../../src/platform/runtime/async/abort.ts";
-import { standardClock } from "../../../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import type { Clock, Environment, Timer } from "../../../src/platform/runtime/environment.ts";
-import { Loopback } from "../../../src/platform/runtime/network/loopback.ts";
-import { resolver } from "../../../src/platform/runtime/network/resolver.ts";
-import { hostClock } from "../../../src/platform/runtime/process/host-clock.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { Loopback } from "../../../src/os/network/loopback.ts";
+import { resolver } from "../../../src/os/network/resolver.ts";
+import { hostClock } from "../../../src/os/process/host-clock.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import type { ProcessWatch } from "../../../src/server/options.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { MemoryDatabase } from "../../backends/postgres/simulation/database.ts";
 import { Replica, type ReplicaOptions } from "../../backends/postgres/simulation/replica.ts";
 import type { Prng } from "../../simulator/engine/prng.ts";

@@ -4,6 +4,7 @@
 
 import * as assert from "uvu/assert";
 import * as v from "valibot";
+import { decodeValue } from "../../../src/base/codec/value-codec.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import type { ApplyContext, Timers } from "../../../src/machine/index.ts";
 import { Machines } from "../../../src/machine/machines.ts";
@@ -11,7 +12,6 @@ import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { type AnyMachine, defineChanges, defineMachine, Rejection } from "../../../src/machine/typed/definition.ts";
 import { NO_NAME, Tables } from "../../../src/machine/typed/tables.ts";
 import { validateArgs } from "../../../src/machine/typed/validate-args.ts";
-import { decodeValue } from "../../../src/platform/codec/value-codec.ts";
 import {
   type CallResult,
   decodeCallResult,

@@ -3,9 +3,9 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
+import { encodeValue, TooManyBytes } from "../../../src/base/codec/value-codec.ts";
 import { defineActor, Rejection } from "../../../src/index.ts";
 import { defineChanges, defineMachine } from "../../../src/machine/index.ts";
-import { encodeValue, TooManyBytes } from "../../../src/platform/codec/value-codec.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { TestMachine } from "../../features/test-machine.ts";
 import { codeOf } from "../../support/network.ts";

@@ -7,7 +7,7 @@ import * as assert from "uvu/assert";
 import { COMPARISONS } from "../../../scripts/bench/names.ts";
 import { define, readPlan } from "../../../scripts/bench/plan.ts";
 import { DEFAULT_WORKLOADS, WORKLOADS } from "../../../scripts/bench/workloads.ts";
-import { messageOf } from "../../../src/platform/errors.ts";
+import { messageOf } from "../../../src/base/errors.ts";
 import { scriptCommand } from "../../end-to-end/cluster.ts";
 import { throwingCommand } from "../../support/arguments.ts";
 import { suite } from "../../support/suite.ts";

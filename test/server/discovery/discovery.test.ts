@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { join, type ReplicaOptions, saveBackup } from "../../../src/index.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";
 import { virtualSuite } from "../../support/suite.ts";

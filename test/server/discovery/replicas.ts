@@ -1,7 +1,7 @@
 /** Replicas in virtual time. Replica number 3 has the address 10.0.0.3, which the name `app` lists while it runs. */
 
+import type { Environment } from "../../../src/base/environment.ts";
 import { bootstrap, type ClusterNode, type NodeEvent, type ReplicaOptions } from "../../../src/index.ts";
-import type { Environment } from "../../../src/platform/runtime/environment.ts";
 import type { WithMachines } from "../../support/machines.ts";
 import type { Nodes } from "../../support/nodes.ts";
 import { sleep } from "../../support/virtual-time.ts";

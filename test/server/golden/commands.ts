@@ -3,11 +3,11 @@
 import { machineOf } from "../../../src/features/machines.ts";
 import { bootstrap, type Client } from "../../../src/index.ts";
 import { resolveDataDir } from "../../../src/join/data-dir.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { bootstrapNode } from "../../../src/server/membership/bootstrap.ts";
 import { describeEvent } from "../../../src/tools/cli/output/events.ts";
 import { CLIENT_COMMANDS, runCommand } from "../../../src/tools/cli/repl/commands.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { Fields, milliseconds, none, one, oneOrMore, required, two, wholeNumber } from "../../raft/golden/words.ts";
 import { defineCounter } from "../../support/numbers.ts";
 import { sleep } from "../../support/virtual-time.ts";

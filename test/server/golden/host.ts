@@ -1,14 +1,14 @@
 /** A host of a script: its disk and settings, and the process that runs a node on it. */
 
+import type { Environment, ListenOptions } from "../../../src/base/environment.ts";
+import type { ConclaveError } from "../../../src/base/errors.ts";
 import type { ClusterNode } from "../../../src/index.ts";
 import { joinWithHooks } from "../../../src/join/join.ts";
-import type { ConclaveError } from "../../../src/platform/errors.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import type { Environment, ListenOptions } from "../../../src/platform/runtime/environment.ts";
-import type { MemoryNetwork } from "../../../src/platform/runtime/network/memory-network.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import type { MemoryNetwork } from "../../../src/os/network/memory-network.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import type { Raft } from "../../../src/raft/index.ts";
 import type { ProcessEvent } from "../../../src/tools/cli/output/events.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import type { Fields } from "../../raft/golden/words.ts";
 import { hooksOf } from "../../support/machines.ts";
 import { defineCounter } from "../../support/numbers.ts";

@@ -1,6 +1,6 @@
 /** Runs a golden script on whole nodes, in virtual time. The nodes end with that time. */
 
-import { messageOf } from "../../../src/platform/errors.ts";
+import { messageOf } from "../../../src/base/errors.ts";
 import type { PlayResult } from "../../raft/golden/play.ts";
 import { type GoldenScript, ScriptError, stepsOf } from "../../raft/golden/script.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";

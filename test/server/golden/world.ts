@@ -1,10 +1,10 @@
 /** The hosts of a script, their network and name service, and the clients that call them. */
 
+import type { Network } from "../../../src/base/environment.ts";
+import { ConclaveError } from "../../../src/base/errors.ts";
 import { type Client, connect } from "../../../src/index.ts";
-import { ConclaveError } from "../../../src/platform/errors.ts";
-import type { Network } from "../../../src/platform/runtime/environment.ts";
-import type { MemoryNetwork } from "../../../src/platform/runtime/network/memory-network.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import type { MemoryNetwork } from "../../../src/os/network/memory-network.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { getConfigurationAt } from "../../../src/raft/index.ts";
 import { Host } from "./host.ts";
 import { Transcript, withoutSuffixes } from "./transcript.ts";

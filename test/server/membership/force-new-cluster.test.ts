@@ -7,14 +7,13 @@
 
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { DEFAULT_LIMITS } from "../../../src/base/limits.ts";
 import { encodeCommand, encodeQuery } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { decodePage } from "../../../src/features/key-value/responses.ts";
 import { hasCode } from "../../../src/index.ts";
 import { ReplicatedState } from "../../../src/machine/index.ts";
-import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { createConfiguration, EntryKind, encodeConfiguration, logIndex } from "../../../src/raft/index.ts";
 import { checkForceNewCluster, forceNewCluster } from "../../../src/server/membership/force-new-cluster.ts";
 import type { NodeOptions } from "../../../src/server/options.ts";
@@ -27,9 +26,10 @@ import {
   Wal,
   type WalEntry,
 } from "../../../src/storage/index.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { isForced } from "../../../src/transport/protocol/cluster-id.ts";
 import { encodeEntryData } from "../../../src/transport/protocol/entry.ts";
-import { codeOf } from "../../platform/runtime/code-of.ts";
+import { codeOf } from "../../os/code-of.ts";
 import { walOptions } from "../../storage/plain-log.ts";
 import { eventually } from "../../support/network.ts";
 import { type Nodes, withNodes } from "../../support/nodes.ts";

@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { bootstrap, type FixedHostsOptions, type NodeEvent } from "../../../src/index.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { Events } from "../../support/network.ts";
 import { peersOf, urlOf, withNodes } from "../../support/nodes.ts";
 import { virtualSuite } from "../../support/suite.ts";

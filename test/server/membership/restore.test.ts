@@ -3,6 +3,7 @@
 // @slow
 
 import * as assert from "uvu/assert";
+import { standardClock } from "../../../src/base/async/clock.ts";
 import {
   bootstrap,
   type Client,
@@ -14,9 +15,8 @@ import {
 } from "../../../src/index.ts";
 import { defineMachine } from "../../../src/machine/index.ts";
 import { Tables } from "../../../src/machine/typed/tables.ts";
-import { standardClock } from "../../../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import type { WithMachines } from "../../support/machines.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { type Nodes, peersOf, urlOf, withNodes } from "../../support/nodes.ts";

@@ -1,7 +1,7 @@
 /** Watermarks are sent and stored soon after a change, and need no timer without a change. */
 
 import * as assert from "uvu/assert";
-import { ConclaveError } from "../../../src/platform/errors.ts";
+import { ConclaveError } from "../../../src/base/errors.ts";
 import { EntryKind } from "../../../src/raft/index.ts";
 import { Watermarks } from "../../../src/server/membership/watermarks.ts";
 import { turns } from "../../support/network.ts";

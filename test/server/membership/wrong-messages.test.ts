@@ -4,7 +4,7 @@
  */
 
 import * as assert from "uvu/assert";
-import { ConclaveError } from "../../../src/platform/errors.ts";
+import { ConclaveError } from "../../../src/base/errors.ts";
 import {
   createMember,
   EntryKind,

@@ -1,7 +1,7 @@
 /** Which commands and reads may enter a node, and with which error the others are rejected. */
 
 import * as assert from "uvu/assert";
-import { ConclaveError, retryAfterMs } from "../../../src/platform/errors.ts";
+import { ConclaveError, retryAfterMs } from "../../../src/base/errors.ts";
 import { type Entry, EntryKind, logIndex, term } from "../../../src/raft/index.ts";
 import { createParts } from "../../../src/server/parts.ts";
 import { encodeBatch, encodeEntryData } from "../../../src/transport/protocol/entry.ts";

@@ -3,7 +3,7 @@
 // @slow
 
 import * as assert from "uvu/assert";
-import { ConclaveError, retryAfterMs } from "../../../src/platform/errors.ts";
+import { ConclaveError, retryAfterMs } from "../../../src/base/errors.ts";
 import {
   type Origin,
   type PendingItem,

@@ -1,14 +1,14 @@
 /** Queries that wait: they return when there is a result or their time is over, within limits, and in slices. */
 
 import * as assert from "uvu/assert";
+import { ConclaveError } from "../../../src/base/errors.ts";
 import { encodeCommand, encodeQuery } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { decodeChanges } from "../../../src/features/key-value/responses.ts";
 import type { ChangeListener, RawMachine } from "../../../src/machine/index.ts";
-import { ConclaveError } from "../../../src/platform/errors.ts";
 import { createParts } from "../../../src/server/parts.ts";
 import { MAX_POLL_WAIT_MS } from "../../../src/server/requests/polls.ts";
-import type { Responder } from "../../../src/transport/mailbox/index.ts";
+import type { Responder } from "../../../src/transport/actor-system/index.ts";
 import type { NodeResponse } from "../../../src/transport/protocol/node.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { ManualClock } from "../../support/network.ts";

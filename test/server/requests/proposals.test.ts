@@ -1,10 +1,10 @@
 /** Every proposal gets one response: its outcome, or an error if that is unknown. */
 
 import * as assert from "uvu/assert";
-import { type ConclaveError, hasCode, retryAfterMs } from "../../../src/platform/errors.ts";
+import { type ConclaveError, hasCode, retryAfterMs } from "../../../src/base/errors.ts";
 import { EntryKind, logIndex, type ProposalOutcome, term } from "../../../src/raft/index.ts";
 import { createParts } from "../../../src/server/parts.ts";
-import type { Responder } from "../../../src/transport/mailbox/index.ts";
+import type { Responder } from "../../../src/transport/actor-system/index.ts";
 import { encodeEntryData } from "../../../src/transport/protocol/entry.ts";
 import type { NodeResponse } from "../../../src/transport/protocol/node.ts";
 import type { Applied } from "../../../src/transport/protocol/outcome.ts";

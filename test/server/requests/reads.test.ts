@@ -1,12 +1,12 @@
 /** Reads have limits, and are served in slices, so that no read delays the other work of a node. */
 
 import * as assert from "uvu/assert";
-import { ConclaveError, retryAfterMs } from "../../../src/platform/errors.ts";
+import { ConclaveError, retryAfterMs } from "../../../src/base/errors.ts";
 import { logIndex } from "../../../src/raft/index.ts";
 import { createParts } from "../../../src/server/parts.ts";
 import type { Origin } from "../../../src/server/requests/pending-requests.ts";
 import { MAX_BEHIND_MS } from "../../../src/server/requests/reads.ts";
-import type { Responder } from "../../../src/transport/mailbox/index.ts";
+import type { Responder } from "../../../src/transport/actor-system/index.ts";
 import { decodeList, encodeList } from "../../../src/transport/protocol/entry.ts";
 import type { NodeResponse } from "../../../src/transport/protocol/node.ts";
 import { ManualClock } from "../../support/network.ts";

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { Sessions } from "../../../src/server/requests/sessions.ts";
-import type { Peer } from "../../../src/transport/mailbox/index.ts";
+import type { Peer } from "../../../src/transport/actor-system/index.ts";
 import { type EntryData, encodeEntryData } from "../../../src/transport/protocol/entry.ts";
 import { suite } from "../../support/suite.ts";
 import { createContext, createPeer } from "../context.ts";

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { NodeEvent } from "../../../src/index.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { type Nodes, peersOf, withNodes } from "../../support/nodes.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";

@@ -1,10 +1,10 @@
 /** Snapshots for backups are written if none is current, and kept while they are read. */
 
 import * as assert from "uvu/assert";
-import { ConclaveError } from "../../../src/platform/errors.ts";
+import { ConclaveError } from "../../../src/base/errors.ts";
 import { ServedSnapshots } from "../../../src/server/snapshots/served-snapshots.ts";
 import type { SnapshotInfo } from "../../../src/storage/index.ts";
-import type { Peer, Responder } from "../../../src/transport/mailbox/index.ts";
+import type { Peer, Responder } from "../../../src/transport/actor-system/index.ts";
 import type { NodeResponse } from "../../../src/transport/protocol/node.ts";
 import { ManualClock, turns } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";

@@ -1,7 +1,6 @@
 /** A node fetches a snapshot from another one, in parts. */
 
 import * as assert from "uvu/assert";
-import { type DiskOperation, MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import {
   createConfiguration,
   encodeConfiguration,
@@ -11,6 +10,7 @@ import {
 } from "../../../src/raft/index.ts";
 import { SnapshotFetcher } from "../../../src/server/snapshots/snapshot-fetcher.ts";
 import { SnapshotStore } from "../../../src/storage/index.ts";
+import { type DiskOperation, MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { PartCursor } from "../../../src/transport/protocol/snapshot-parts.ts";
 import { turns } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";

@@ -3,10 +3,10 @@
  * of the node, so that a bug in the node can't mislead the checkers.
  */
 
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import type { Disk, DiskFile } from "../../../src/platform/runtime/environment.ts";
+import type { Disk, DiskFile } from "../../../src/base/environment.ts";
 import { type Configuration, decodeConfiguration, EMPTY_CONFIGURATION, EntryKind } from "../../../src/raft/index.ts";
 import { decodeRecords, type EntryId, FRAME_HEADER_BYTES, type WalEntry } from "../../../src/storage/wal-format.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { type DurableSnapshot, DurableSnapshots } from "./durable-snapshots.ts";
 
 /** The persistent state of a server after a restart. */

@@ -1,8 +1,7 @@
 /** The snapshots that are durable on a disk. Reads their files as a crash would leave them. */
 
 import { crc32 } from "node:zlib";
-import type { PayloadHandle } from "../../../src/platform/codec/payload.ts";
-import type { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
+import type { PayloadHandle } from "../../../src/base/codec/payload.ts";
 import { type Configuration, decodeConfiguration } from "../../../src/raft/index.ts";
 import { clusterSaltOf } from "../../../src/storage/identity.ts";
 import { decodePlaces } from "../../../src/storage/payload-format.ts";
@@ -14,6 +13,7 @@ import {
   readChunk,
   type SnapshotProgress,
 } from "../../../src/storage/snapshot-format.ts";
+import type { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { addPayloads } from "./observed-machine.ts";
 
 export interface DurableSnapshot {

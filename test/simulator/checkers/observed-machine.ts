@@ -1,12 +1,12 @@
 /** Wraps state machines to observe what the nodes apply. */
 
 import { crc32 } from "node:zlib";
+import { ByteWriter } from "../../../src/base/codec/bytes.ts";
+import type { PayloadHandle } from "../../../src/base/codec/payload.ts";
+import { checksumOf } from "../../../src/base/codec/payload-checksum.ts";
 import type { ApplyContext, RawMachine } from "../../../src/machine/index.ts";
 import { HISTORY_PIECE } from "../../../src/machine/pieces.ts";
 import { type Capacity, OverQuota, type Quota, UNLIMITED } from "../../../src/machine/quota.ts";
-import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
-import type { PayloadHandle } from "../../../src/platform/codec/payload.ts";
-import { checksumOf } from "../../../src/platform/codec/payload-checksum.ts";
 
 /** Returns a state machine that forwards to `machine` everything except the given methods. */
 export function overrideMachine(machine: RawMachine, overrides: Partial<RawMachine>): RawMachine {

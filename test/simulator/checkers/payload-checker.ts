@@ -3,13 +3,13 @@
  * take bounded memory and disk space. Reads the disks itself, so that a bug in a node can't mislead it.
  */
 
+import type { PayloadHandle } from "../../../src/base/codec/payload.ts";
+import { checksumOf, checksumOfBytes, isContentOf } from "../../../src/base/codec/payload-checksum.ts";
+import { DEFAULT_DISK_QUOTA_BYTES, type Limits } from "../../../src/base/limits.ts";
 import type { RawMachine } from "../../../src/machine/index.ts";
-import type { PayloadHandle } from "../../../src/platform/codec/payload.ts";
-import { checksumOf, checksumOfBytes, isContentOf } from "../../../src/platform/codec/payload-checksum.ts";
-import { DEFAULT_DISK_QUOTA_BYTES, type Limits } from "../../../src/platform/limits.ts";
-import type { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { logIndex } from "../../../src/raft/index.ts";
 import { RECORD_HEADER_BYTES } from "../../../src/storage/payload-format.ts";
+import type { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { type Host, measureFiles } from "../cluster/host.ts";
 import { CLUSTER } from "../cluster/settings.ts";
 import type { ReportViolation } from "../invariants.ts";

@@ -1,6 +1,6 @@
 /** Checks each process of a node when its `/readyz` first responds with 200. */
 
-import type { Environment, Page } from "../../../src/platform/runtime/environment.ts";
+import type { Environment, Page } from "../../../src/base/environment.ts";
 import { findMember } from "../../../src/raft/index.ts";
 import type { Host } from "../cluster/host.ts";
 import type { ReportViolation } from "../invariants.ts";

@@ -4,10 +4,10 @@
  * mistakes: bootstrapping a second node, or later a member that has lost its disk.
  */
 
+import { hasCode } from "../../../src/base/errors.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { hasCode } from "../../../src/platform/errors.ts";
-import type { CrashOptions } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { bootstrapNode } from "../../../src/server/index.ts";
+import type { CrashOptions } from "../../../src/tools/testing/memory-disk.ts";
 import { isFoundedBy } from "../../../src/transport/protocol/cluster-id.ts";
 import type { ServerDisks } from "../checkers/server-disks.ts";
 import type { Prng } from "../engine/prng.ts";

@@ -3,11 +3,11 @@
  * concern whole hosts.
  */
 
-import { hasCode } from "../../../src/platform/errors.ts";
-import { type CrashOptions, MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
+import { hasCode } from "../../../src/base/errors.ts";
+import type { DirectoryEvent } from "../../../src/directory/directory.ts";
 import { findMember, type Raft } from "../../../src/raft/index.ts";
-import type { DirectoryEvent } from "../../../src/server/directory/directory.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
+import { type CrashOptions, MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { INJECTED_READ_ERROR } from "../../support/read-errors.ts";
 import { DurableLog } from "../checkers/durable-log.ts";
 import { EventChecker } from "../checkers/event-checker.ts";

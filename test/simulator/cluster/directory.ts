@@ -3,8 +3,8 @@
  * that checks what the directory announces.
  */
 
-import { type DirectoryOptions, startDirectory } from "../../../src/server/directory/start.ts";
-import type { ActorContext } from "../../../src/transport/mailbox/index.ts";
+import { type DirectoryOptions, startDirectory } from "../../../src/directory/start.ts";
+import type { ActorContext } from "../../../src/transport/actor-system/index.ts";
 import { CLIENT_ACTOR, clientProtocol } from "../../../src/transport/protocol/client.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../../../src/transport/protocol/directory.ts";
 import type { LeaderView } from "../../../src/transport/protocol/leader.ts";

@@ -4,7 +4,7 @@
  * so its connections suffer all faults between the client's host and the node's host.
  */
 
-import type { Network } from "../../../src/platform/runtime/environment.ts";
+import type { Network } from "../../../src/base/environment.ts";
 import type { SimulatedNetwork } from "../engine/network.ts";
 import { Prng } from "../engine/prng.ts";
 import { DIRECTORY, getUrl } from "./settings.ts";

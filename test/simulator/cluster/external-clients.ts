@@ -1,7 +1,7 @@
 /** The clients that run on hosts of their own. */
 
 import { Client } from "../../../src/features/client.ts";
-import { ActorSystem } from "../../../src/transport/mailbox/index.ts";
+import { ActorSystem } from "../../../src/transport/actor-system/index.ts";
 import type { Count } from "../coverage.ts";
 import { type ClockRates, INACCURATE_CLOCKS, Process } from "../engine/process.ts";
 import type { ReportViolation } from "../invariants.ts";

@@ -1,10 +1,10 @@
 /** A host (computer) of the simulated cluster: the node that runs on it, and its disk, which survives restarts. */
 
+import type { DiskSpace } from "../../../src/base/environment.ts";
 import type { ClusterNode } from "../../../src/join/index.ts";
 import type { RawMachine } from "../../../src/machine/index.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import type { DiskSpace } from "../../../src/platform/runtime/environment.ts";
 import type { Raft } from "../../../src/raft/index.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import type { ReadFault } from "../../support/read-errors.ts";
 import type { DurableLog } from "../checkers/durable-log.ts";
 import type { Prng } from "../engine/prng.ts";

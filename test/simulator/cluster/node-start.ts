@@ -1,10 +1,10 @@
 /** Starts the process of a simulated node through `join`, and reports what it does to the checkers. */
 
+import type { Disk } from "../../../src/base/environment.ts";
 import { joinWithHooks } from "../../../src/join/join.ts";
 import type { FixedHostsOptions } from "../../../src/join/options.ts";
 import { describeFailure } from "../../../src/machine/failure-reports.ts";
 import type { RawMachine } from "../../../src/machine/index.ts";
-import type { Disk } from "../../../src/platform/runtime/environment.ts";
 import type { Raft } from "../../../src/raft/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import { Recorder } from "../../../src/server/monitoring/recorder.ts";

@@ -1,7 +1,7 @@
 /** The simulated person who operates the cluster: changes its members, and sends requests to its leader. */
 
+import { ConclaveError } from "../../../src/base/errors.ts";
 import { Client } from "../../../src/features/client.ts";
-import { ConclaveError } from "../../../src/platform/errors.ts";
 import { type Configuration, getConfiguration, isJoint, type Raft } from "../../../src/raft/index.ts";
 import {
   type MembershipChange,

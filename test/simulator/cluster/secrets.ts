@@ -1,10 +1,10 @@
 /** The secrets of simulated clusters. There is no TLS: the network is simulated, too. */
 
-import { RevokedIds } from "../../../src/platform/security/revoked-ids.ts";
-import type { Grant, SecretGrant } from "../../../src/platform/security/rights.ts";
-import { deriveSecret, parseSecret, type Secret, verifyAccessSecret } from "../../../src/platform/security/secret.ts";
-import { SecretAuthenticator } from "../../../src/platform/security/secret-authenticator.ts";
-import { SECURITY_DEFAULTS, type Security } from "../../../src/platform/security/security.ts";
+import { RevokedIds } from "../../../src/security/revoked-ids.ts";
+import type { Grant, SecretGrant } from "../../../src/security/rights.ts";
+import { deriveSecret, parseSecret, type Secret, verifyAccessSecret } from "../../../src/security/secret.ts";
+import { SecretAuthenticator } from "../../../src/security/secret-authenticator.ts";
+import { SECURITY_DEFAULTS, type Security } from "../../../src/security/security.ts";
 
 /** Every run has the same secret, because a run must be repeatable. */
 const SECRET = parseSecret("conclave-secret-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA");

@@ -1,7 +1,7 @@
 /** The settings and objects that all parts of a simulated cluster share. */
 
-import { parseConfig } from "../../../src/platform/config/index.ts";
-import { DEFAULT_LIMITS, type Limits } from "../../../src/platform/limits.ts";
+import { DEFAULT_LIMITS, type Limits } from "../../../src/base/limits.ts";
+import { parseConfig } from "../../../src/config/index.ts";
 import type { Timing } from "../../../src/server/index.ts";
 import type { SimulatedNetwork } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";

@@ -4,13 +4,13 @@
  * other faults have ended. The Raft checkers do not see the process. Afterwards the member returns with its own disk.
  */
 
+import type { ErrorCode } from "../../../src/base/errors.ts";
 import { joinWithHooks } from "../../../src/join/join.ts";
 import type { FixedHostsOptions } from "../../../src/join/options.ts";
 import type { RawMachine } from "../../../src/machine/index.ts";
-import type { ErrorCode } from "../../../src/platform/errors.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { findMember, getConfiguration } from "../../../src/raft/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { observeState, type StateObserver } from "../checkers/observed-machine.ts";
 import { Process } from "../engine/process.ts";
 import type { Invariant } from "../invariants.ts";

@@ -1,7 +1,7 @@
 /** The command-line arguments of `simulate`. */
 
 import { type Command, InvalidArgumentError, Option } from "commander";
-import { invalidArgument } from "../../../src/platform/errors.ts";
+import { invalidArgument } from "../../../src/base/errors.ts";
 import { integer } from "../../../src/tools/cli/processes/command.ts";
 import { FAULT_PROFILES, type FaultKind, PROFILES, type Profile } from "../faults/profiles.ts";
 import type { RunOptions } from "./report.ts";

@@ -1,6 +1,6 @@
 /** Serves the live page on this host for a finished run, such as a simulation, from the recordings of its nodes. */
 
-import type { Page } from "../../../src/platform/runtime/environment.ts";
+import type { Page } from "../../../src/base/environment.ts";
 import { json, type LocalServer, servePage } from "../../../src/tools/cli/page/local-server.ts";
 import type { Recording } from "../../../src/transport/protocol/recording.ts";
 

@@ -1,6 +1,6 @@
 /** The output of `simulate`: traces, violations, progress and summary. */
 
-import { escapeControls, onOneLine } from "../../../src/platform/codec/escape.ts";
+import { escapeControls, onOneLine } from "../../../src/base/codec/escape.ts";
 import { describeEvent } from "../../../src/tools/cli/output/events.ts";
 import { logLine, messageText } from "../../../src/tools/cli/output/log.ts";
 import { colours } from "../../../src/tools/cli/output/text.ts";

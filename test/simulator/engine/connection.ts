@@ -2,9 +2,9 @@
  * A simulated TCP connection: one stream of packets in each direction, and what the operating systems at its ends do.
  */
 
-import type { AcceptedSocket, Socket, SocketHandlers, Timer } from "../../../src/platform/runtime/environment.ts";
-import { NOTHING_LISTENS } from "../../../src/platform/runtime/environment.ts";
-import { IN_PROCESS } from "../../../src/platform/security/admission.ts";
+import type { AcceptedSocket, Socket, SocketHandlers, Timer } from "../../../src/base/environment.ts";
+import { NOTHING_LISTENS } from "../../../src/base/environment.ts";
+import { IN_PROCESS } from "../../../src/security/admission.ts";
 import type { EventOwner, Scheduler } from "./scheduler.ts";
 
 export interface NetworkProcess extends EventOwner {

@@ -5,7 +5,6 @@
  * a new one.
  */
 
-import { ConclaveError } from "../../../src/platform/errors.ts";
 import type {
   AcceptedSocket,
   Listener,
@@ -13,7 +12,8 @@ import type {
   Network,
   Socket,
   SocketHandlers,
-} from "../../../src/platform/runtime/environment.ts";
+} from "../../../src/base/environment.ts";
+import { ConclaveError } from "../../../src/base/errors.ts";
 import {
   type BrokenProxy,
   Connection,

@@ -1,7 +1,6 @@
 /** A simulated process: its clock, random numbers, network and disk. After it has exited, none of its events happen. */
 
-import type { Moment } from "../../../src/platform/runtime/async/moment.ts";
-import { type DiskOperation, MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
+import type { Moment } from "../../../src/base/async/moment.ts";
 import type {
   AcceptedSocket,
   Clock,
@@ -9,8 +8,9 @@ import type {
   Environment,
   Listener,
   ListenOptions,
-} from "../../../src/platform/runtime/environment.ts";
-import type { Security } from "../../../src/platform/security/security.ts";
+} from "../../../src/base/environment.ts";
+import type { Security } from "../../../src/security/security.ts";
+import { type DiskOperation, MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import type { NetworkProcess } from "./connection.ts";
 import type { SimulatedNetwork } from "./network.ts";
 import type { Prng } from "./prng.ts";

@@ -3,7 +3,7 @@
  * operations and faults are all events, so a seed determines the order of everything that happens.
  */
 
-import type { Timer } from "../../../src/platform/runtime/environment.ts";
+import type { Timer } from "../../../src/base/environment.ts";
 
 /** Shown in traces. `deferred` is a callback of `Clock.defer`; `workload` is the start of a client's next operation. */
 export type EventKind = "timer" | "deferred" | "message" | "connection" | "disk" | "workload" | "fault";

@@ -1,6 +1,6 @@
 /** Faults of the disks, other than crashes. */
 
-import type { CrashOptions, DiskOperation } from "../../../src/platform/runtime/disk/memory-disk.ts";
+import type { CrashOptions, DiskOperation } from "../../../src/tools/testing/memory-disk.ts";
 import type { ReadFault } from "../../support/read-errors.ts";
 import type { PayloadChecker } from "../checkers/payload-checker.ts";
 import {

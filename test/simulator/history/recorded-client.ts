@@ -1,5 +1,6 @@
 /** A client whose calls are recorded, for `checkLinearizability`. */
 
+import { ConclaveError } from "../../../src/base/errors.ts";
 import type {
   CallOptions,
   Client,
@@ -11,7 +12,6 @@ import type {
 import type { Expected } from "../../../src/features/key-value/commands.ts";
 import type { KeyValueResults } from "../../../src/features/key-value/responses.ts";
 import type { Comparable } from "../../../src/features/key-value/transactions.ts";
-import { ConclaveError } from "../../../src/platform/errors.ts";
 import type { History } from "./history.ts";
 import type { KeyValueOperation, KeyValueResult } from "./key-value-model.ts";
 import type { Value } from "./key-value-state.ts";

@@ -2,8 +2,8 @@
 
 import type { Mutant } from "./mutant.ts";
 
-const TOKENS = "platform/security/tokens.ts";
-const REQUESTS = "pages/gateway/requests.ts";
+const TOKENS = "security/tokens.ts";
+const REQUESTS = "gateway/requests.ts";
 const ADVERSARY = { profile: "calm", features: ["adversary"] } as const;
 /** Nodes have to read snapshots. */
 const RESTARTS = {
@@ -21,7 +21,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["access-limited"],
     edits: [
       {
-        file: "platform/security/secret-authenticator.ts",
+        file: "security/secret-authenticator.ts",
         find: "if (proof.byteLength === 0) throw secretRequired();",
         replace: 'if (proof.byteLength === 0) return { ...identityOf([]), right: "none" };',
       },
@@ -32,9 +32,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     rule: "A node rejects a secret whose grant was changed.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
-    edits: [
-      { file: "platform/security/secret-authenticator.ts", find: "if (!isProven) throw", replace: "if (false) throw" },
-    ],
+    edits: [{ file: "security/secret-authenticator.ts", find: "if (!isProven) throw", replace: "if (false) throw" }],
   },
   {
     name: "expired-secret-accepted",
@@ -42,7 +40,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [
-      { file: "platform/security/secret-authenticator.ts", find: "identity.expiresAt <= timeMs()", replace: "false" },
+      { file: "security/secret-authenticator.ts", find: "identity.expiresAt <= timeMs()", replace: "false" },
       { file: "transport/link/link.ts", find: "expiresAt - clock.timeMs()", replace: "Infinity" },
     ],
   },
@@ -51,30 +49,28 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     rule: "A node rejects a token, because only gateways check the names that it allows.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
-    edits: [{ file: "platform/security/secret-authenticator.ts", find: "if (isToken(grants))", replace: "if (false)" }],
+    edits: [{ file: "security/secret-authenticator.ts", find: "if (isToken(grants))", replace: "if (false)" }],
   },
   {
     name: "token-derives-token",
     rule: "Nothing can be derived from a token.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
-    edits: [
-      { file: "platform/security/grant.ts", find: "grants.some(({ names }) => names !== null)", replace: "false" },
-    ],
+    edits: [{ file: "security/grant.ts", find: "grants.some(({ names }) => names !== null)", replace: "false" }],
   },
   {
     name: "derived-secret-widens",
     rule: "A derived secret has no higher right than the secrets from which it is derived.",
     ...ADVERSARY,
     caughtBy: ["access-limited", "log-protected"],
-    edits: [{ file: "platform/security/grant.ts", find: "RIGHTS.find(", replace: "RIGHTS.findLast(" }],
+    edits: [{ file: "security/grant.ts", find: "RIGHTS.find(", replace: "RIGHTS.findLast(" }],
   },
   {
     name: "forged-subject-accepted",
     rule: "A node rejects a secret that names another subject than its parent.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
-    edits: [{ file: "platform/security/grant.ts", find: ".size <= 1", replace: ".size <= 2" }],
+    edits: [{ file: "security/grant.ts", find: ".size <= 1", replace: ".size <= 2" }],
   },
   {
     name: "reader-opens-session",
@@ -130,7 +126,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [
-      { file: "pages/gateway/page.ts", find: "this.#isForViewers(request) === false", replace: "false" },
+      { file: "gateway/browser-session.ts", find: "this.#isForViewers(request) === false", replace: "false" },
       { file: REQUESTS, find: 'this.access[0] !== "callActor"', replace: "false" },
     ],
   },
@@ -141,7 +137,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["access-limited"],
     edits: [
       {
-        file: "platform/codec/value-codec.ts",
+        file: "base/codec/value-codec.ts",
         find: 'key === "__proto__" || (key === "prototype"',
         replace: '(key === "prototype"',
       },
@@ -154,7 +150,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["access-limited"],
     edits: [
       {
-        file: "platform/codec/value-codec.ts",
+        file: "base/codec/value-codec.ts",
         find: "rejectPrototypeKeys(item, key);",
         replace: "rejectPrototypeKeys(item);",
       },
@@ -167,7 +163,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["floods-contained"],
     edits: [
       {
-        file: "platform/security/token-limits.ts",
+        file: "security/token-limits.ts",
         find: "used < maxUsed && this.#total < (used < all * SMALL_FRACTION ? all : all / 2)",
         replace: "this.#total < all",
       },
@@ -180,7 +176,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["floods-contained"],
     edits: [
       {
-        file: "platform/security/token-limits.ts",
+        file: "security/token-limits.ts",
         find: "(used < all * SMALL_FRACTION ? all : all / 2)",
         replace: "all",
       },

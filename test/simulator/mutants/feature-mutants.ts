@@ -209,7 +209,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["access-limited"],
     edits: [
       {
-        file: "transport/mailbox/links.ts",
+        file: "transport/actor-system/links.ts",
         find: "if (revocation !== null) link.close(revocation.code, revocation.reason);",
         replace: ";",
       },
@@ -223,9 +223,9 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["access-limited"],
     edits: [
       { file: "machine/revocation-list.ts", find: "known.expiresAt >= revocation.expiresAt", replace: "false" },
-      { file: "platform/security/revoked-ids.ts", find: "this.#ends.get(id) ?? 0", replace: "0" },
+      { file: "security/revoked-ids.ts", find: "this.#ends.get(id) ?? 0", replace: "0" },
       {
-        file: "platform/security/revoked-ids.ts",
+        file: "security/revoked-ids.ts",
         find: "this.#timeMs() < expiresAt",
         replace: "expiresAt === Infinity",
       },

@@ -3,6 +3,7 @@
 import { ACCESS_MUTANTS } from "./access-mutants.ts";
 import { ACTOR_EXECUTOR_MUTANTS } from "./actor-executor-mutants.ts";
 import { ACTOR_MUTANTS } from "./actor-mutants.ts";
+import { PAGE_MUTANTS } from "./browser-mutants.ts";
 import { CAPACITY_MUTANTS } from "./capacity-mutants.ts";
 import { COMPARISON_MUTANTS } from "./comparison-mutants.ts";
 import { DEADLINE_MUTANTS } from "./deadline-mutants.ts";
@@ -19,7 +20,6 @@ import { LEASE_MUTANTS } from "./lease-mutants.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership-mutants.ts";
 import type { Mutant } from "./mutant.ts";
 import { NODE_MUTANTS } from "./node-mutants.ts";
-import { PAGE_MUTANTS } from "./page-mutants.ts";
 import { PAYLOAD_MUTANTS } from "./payload-mutants.ts";
 import { QUOTA_MUTANTS } from "./quota-mutants.ts";
 import { READ_MUTANTS } from "./read-mutants.ts";

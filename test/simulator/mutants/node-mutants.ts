@@ -129,7 +129,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     profile: "partitioned",
     edits: [
       {
-        file: "server/directory/directory.ts",
+        file: "directory/directory.ts",
         find: "if (term < view.term) throw staleClaim(",
         replace: "if (term < 0) throw staleClaim(",
       },

@@ -12,7 +12,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["mutual-exclusion"],
     edits: [
       {
-        file: "platform/runtime/async/abort.ts",
+        file: "base/async/abort.ts",
         find: "this[CHECK]();",
         replace: "",
       },

@@ -89,7 +89,7 @@ export const RELAY_MUTANTS: readonly Mutant[] = [
     caughtBy: ["access-limited"],
     edits: [
       {
-        file: "transport/mailbox/links.ts",
+        file: "transport/actor-system/links.ts",
         find: "const rejection = this.#findRevocation(link) ??",
         replace: "const rejection = (remote.isDelegated ? null : this.#findRevocation(link)) ??",
       },
@@ -115,7 +115,7 @@ export const RELAY_MUTANTS: readonly Mutant[] = [
     caughtBy: ["delegation-limited"],
     edits: [
       {
-        file: "server/directory/start.ts",
+        file: "directory/start.ts",
         find: "[...registered.values()].find((one) => one === target)",
         replace: "target",
       },

@@ -31,7 +31,7 @@ export const ROW_MUTANTS: readonly Mutant[] = [
   mutantOf(
     "keys-in-order-of-utf8",
     "All keys are in the order in which JavaScript compares strings.",
-    "machine/pages.ts",
+    "machine/row-pages.ts",
     "if (byte > MAX_ASCII) {",
     "if (false) {",
   ),

@@ -76,7 +76,7 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
     name: "internal-code-reaches-caller",
     rule: "A client follows the leader, and does not pass `NOT_LEADER` on to its caller.",
     profile: "faulty",
-    edits: [{ file: "platform/retry.ts", find: "NOT_LEADER: NOT_DONE_HERE,", replace: "NOT_LEADER: FINAL," }],
+    edits: [{ file: "base/async/retry.ts", find: "NOT_LEADER: NOT_DONE_HERE,", replace: "NOT_LEADER: FINAL," }],
   },
   {
     name: "ended-request-still-sent",
@@ -99,7 +99,7 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
     caughtBy: ["deadline-kept", "calls-answered"],
     edits: [
       {
-        file: "platform/runtime/async/alarm.ts",
+        file: "base/async/alarm.ts",
         find: "if (this.#set !== null && this.#set.atMs <= atMs) return;",
         replace: "if (this.#set !== null) return;",
       },

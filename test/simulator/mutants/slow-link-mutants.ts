@@ -153,7 +153,7 @@ export const SLOW_LINK_MUTANTS: readonly Mutant[] = [
     caughtBy: ["calls-succeed", "data-sent-once"],
     edits: [
       {
-        file: "transport/mailbox/asks.ts",
+        file: "transport/actor-system/asks.ts",
         find: "Math.max(progressMs, transferMs + TRANSFER_GAP_MS)",
         replace: "Number.NEGATIVE_INFINITY",
       },
@@ -231,7 +231,7 @@ export const SLOW_LINK_MUTANTS: readonly Mutant[] = [
     caughtBy: ["calls-succeed"],
     edits: [
       {
-        file: "client/client-actor.ts",
+        file: "client/client-core.ts",
         find: "isUrgent(options) &&",
         replace: "false &&",
       },

@@ -4,7 +4,7 @@ import type { Mutant } from "./mutant.ts";
 
 const PRESENT_USERS = "features/actors/executor/present-users.ts";
 const USER_HOOKS = "features/actors/executor/user-hooks.ts";
-const LOADER = "pages/client/subscription.ts";
+const LOADER = "browser/subscription.ts";
 const USERS = { profile: "calm", features: ["page-users"] } as const;
 
 export const USER_MUTANTS: readonly Mutant[] = [
@@ -27,7 +27,7 @@ export const USER_MUTANTS: readonly Mutant[] = [
     rule: "A token with another subject makes the former user leave, and the new user join.",
     ...USERS,
     caughtBy: ["users-exact", "hooks-paired"],
-    edits: [{ file: "pages/gateway/page.ts", find: "request.changeUser();", replace: "{}" }],
+    edits: [{ file: "gateway/browser-session.ts", find: "request.changeUser();", replace: "{}" }],
   },
   {
     name: "reload-is-leave",
@@ -41,7 +41,9 @@ export const USER_MUTANTS: readonly Mutant[] = [
     rule: "A page's call waits until its earlier subscription is reported.",
     ...USERS,
     caughtBy: ["users-exact"],
-    edits: [{ file: "pages/gateway/page.ts", find: "if (access[1] === request.name) return false;", replace: "{}" }],
+    edits: [
+      { file: "gateway/browser-session.ts", find: "if (access[1] === request.name) return false;", replace: "{}" },
+    ],
   },
   {
     name: "saved-join-repeated",

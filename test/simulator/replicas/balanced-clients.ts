@@ -1,7 +1,7 @@
 /** Clients that reach the replicas through a load balancer. They increment a counter, also during deployments. */
 
+import { sleep } from "../../../src/base/async/abort.ts";
 import { Client } from "../../../src/features/client.ts";
-import { sleep } from "../../../src/platform/runtime/async/abort.ts";
 import { Entrances } from "../cluster/entrances.ts";
 import { CLUSTER, getUrl } from "../cluster/settings.ts";
 import type { Count } from "../coverage.ts";

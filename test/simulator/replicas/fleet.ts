@@ -3,16 +3,16 @@
  * name lists the addresses of all replicas.
  */
 
+import type { Environment, Network, Page, Resolver } from "../../../src/base/environment.ts";
+import { DEFAULT_LIMITS } from "../../../src/base/limits.ts";
 import type { AnyActor } from "../../../src/client.ts";
 import type { ClusterNode, ReplicaOptions } from "../../../src/join/index.ts";
 import { joinWithHooks } from "../../../src/join/join.ts";
-import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import type { Environment, Network, Page, Resolver } from "../../../src/platform/runtime/environment.ts";
-import type { StopActions } from "../../../src/platform/runtime/process/signals.ts";
+import type { StopActions } from "../../../src/os/process/signals.ts";
 import type { Raft } from "../../../src/raft/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import { Recorder } from "../../../src/server/monitoring/recorder.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { DurableLog } from "../checkers/durable-log.ts";
 import type { RaftChecker } from "../checkers/raft-checker.ts";
 import { CLUSTER, PORT } from "../cluster/settings.ts";

@@ -3,8 +3,8 @@
  * for that step.
  */
 
+import { hasCode } from "../../../src/base/errors.ts";
 import { bootstrap } from "../../../src/join/index.ts";
-import { hasCode } from "../../../src/platform/errors.ts";
 import {
   type Configuration,
   EMPTY_CONFIGURATION,

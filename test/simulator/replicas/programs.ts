@@ -3,10 +3,10 @@
  * and calls actors. With the feature `queues`, it also adds and runs jobs.
  */
 
+import { sleep } from "../../../src/base/async/abort.ts";
+import { hasCode } from "../../../src/base/errors.ts";
 import { type AnyActor, type Client, defineActor } from "../../../src/client.ts";
 import type { ClusterNode } from "../../../src/join/index.ts";
-import { hasCode } from "../../../src/platform/errors.ts";
-import { sleep } from "../../../src/platform/runtime/async/abort.ts";
 import type { Count } from "../coverage.ts";
 import type { ReportViolation } from "../invariants.ts";
 import { isExpected } from "../workloads/features/feature.ts";

@@ -1,6 +1,6 @@
 /** The slow links of a run, and a check of the data that crosses them. */
 
-import type { Network, Socket, SocketHandlers } from "../../../src/platform/runtime/environment.ts";
+import type { Network, Socket, SocketHandlers } from "../../../src/base/environment.ts";
 import { Bottleneck } from "../engine/connection.ts";
 import type { SimulatedNetwork } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";

@@ -5,14 +5,14 @@
  * In some runs, a node with an empty disk instead copies a backlog, while jobs flow through it.
  */
 
+import type { Environment } from "../../../src/base/environment.ts";
+import { DEFAULT_LIMITS } from "../../../src/base/limits.ts";
 import { Client } from "../../../src/features/client.ts";
 import { joinWithHooks } from "../../../src/join/join.ts";
-import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import type { Environment } from "../../../src/platform/runtime/environment.ts";
 import { getLeader, logIndex, type Raft } from "../../../src/raft/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import { Recorder } from "../../../src/server/monitoring/recorder.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { CLUSTER, getUrl } from "../cluster/settings.ts";
 import { countEvent } from "../coverage.ts";
 import { SimulatedNetwork } from "../engine/network.ts";

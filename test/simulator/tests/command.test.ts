@@ -8,7 +8,7 @@ import * as path from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
-import { messageOf } from "../../../src/platform/errors.ts";
+import { messageOf } from "../../../src/base/errors.ts";
 import { PROJECT, Running, scriptCommand } from "../../end-to-end/cluster.ts";
 import { throwingCommand } from "../../support/arguments.ts";
 import { NO_SIGNALS } from "../../support/platform.ts";

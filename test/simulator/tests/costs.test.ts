@@ -6,12 +6,12 @@
 // @slow @node-only
 
 import * as assert from "uvu/assert";
+import type { Environment, Network, Socket } from "../../../src/base/environment.ts";
+import { DEFAULT_LIMITS } from "../../../src/base/limits.ts";
 import { Client } from "../../../src/features/client.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import type { Environment, Network, Socket } from "../../../src/platform/runtime/environment.ts";
 import { startNode } from "../../../src/server/index.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { suite } from "../../support/suite.ts";
 import { SimulatedNetwork } from "../engine/network.ts";
 import { Prng } from "../engine/prng.ts";

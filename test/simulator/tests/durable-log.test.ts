@@ -3,10 +3,10 @@
 // @node-only
 
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { EMPTY_CONFIGURATION, encodeConfiguration } from "../../../src/raft/index.ts";
 import { clusterSaltOf } from "../../../src/storage/identity.ts";
 import { SnapshotStore, Wal } from "../../../src/storage/index.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { batch, batchOf, FOLDER, openLog, PlainLog, walOptions } from "../../storage/plain-log.ts";
 import { suite } from "../../support/suite.ts";
 import { DurableLog } from "../checkers/durable-log.ts";

@@ -3,7 +3,7 @@
 // @node-only
 
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { suite } from "../../support/suite.ts";
 import { checkReceivedSnapshot, type Host } from "../cluster/host.ts";
 

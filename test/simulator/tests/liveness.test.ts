@@ -3,8 +3,8 @@
 // @slow @full-tier @node-only
 
 import * as assert from "uvu/assert";
+import { ConclaveError } from "../../../src/base/errors.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { ConclaveError } from "../../../src/platform/errors.ts";
 import { suite } from "../../support/suite.ts";
 import { isLongRun, pickSettings } from "../cluster/settings.ts";
 import { Prng } from "../engine/prng.ts";

@@ -3,7 +3,7 @@
 // @node-only
 
 import * as assert from "uvu/assert";
-import type { Socket } from "../../../src/platform/runtime/environment.ts";
+import type { Socket } from "../../../src/base/environment.ts";
 import { suite } from "../../support/suite.ts";
 import { SimulatedNetwork } from "../engine/network.ts";
 import { Prng } from "../engine/prng.ts";

@@ -3,7 +3,7 @@
 import { request } from "node:http";
 import * as process from "node:process";
 import * as assert from "uvu/assert";
-import { createSecret } from "../../../src/platform/security/secret.ts";
+import { createSecret } from "../../../src/security/secret.ts";
 import type { Recording } from "../../../src/transport/protocol/recording.ts";
 import { recording, state } from "../../live-page/recordings.ts";
 import { suite } from "../../support/suite.ts";

@@ -3,6 +3,7 @@
 // @node-only
 
 import * as assert from "uvu/assert";
+import { ConclaveError } from "../../../src/base/errors.ts";
 import type { Change, Client } from "../../../src/client.ts";
 import {
   encodeCommand,
@@ -12,7 +13,6 @@ import {
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import type { ApplyContext } from "../../../src/machine/index.ts";
 import { UNLIMITED } from "../../../src/machine/quota.ts";
-import { ConclaveError } from "../../../src/platform/errors.ts";
 import { suite } from "../../support/suite.ts";
 import { WatchChecker } from "../workloads/key-value/watch-checker.ts";
 

@@ -1,6 +1,6 @@
 /** Checks that subscribers receive the changes that were made, each once and in order. */
 
-import { hasCode } from "../../../src/platform/errors.ts";
+import { hasCode } from "../../../src/base/errors.ts";
 import type { Worker } from "../workload.ts";
 
 interface NumberedChange {

@@ -1,11 +1,13 @@
 /** The default workload. Each run picks a few features of the product, and uses them heavily (swarm testing). */
 
+import { hasCode, invalidArgument } from "../../../src/base/errors.ts";
 import { MAX_CLOCK_DRIFT } from "../../../src/client/lease.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { hasCode, invalidArgument } from "../../../src/platform/errors.ts";
 import type { FixedProfile } from "../faults/profiles.ts";
 import type { Worker, WorkerGroup, Workload, WorkloadContext } from "../workload.ts";
 import { createAdversaryWorkload } from "./adversary/workload.ts";
+import { createUserWorkload } from "./browsers/users/workload.ts";
+import { createPageWorkload } from "./browsers/workload.ts";
 import { createActorWorkload } from "./features/actor-workload.ts";
 import { createAdministrationWorkload } from "./features/administration-workload.ts";
 import { createAttachmentWorkload } from "./features/attachment-workload.ts";
@@ -54,8 +56,6 @@ import { createRestoreWorkload } from "./features/restore-workload.ts";
 import { createRowsWorkload } from "./features/rows-workload.ts";
 import { createTopicWorkload } from "./features/topic-workload.ts";
 import { keyValueWorkload } from "./key-value/workload.ts";
-import { createUserWorkload } from "./pages/users/workload.ts";
-import { createPageWorkload } from "./pages/workload.ts";
 
 const KEY_VALUE = "key-value";
 /** The only feature whose state machine has an old version, for rolling upgrades. */

@@ -1,7 +1,7 @@
 /** A workload that changes the state and ignores all results, for runs in which the results might be wrong. */
 
+import { ConclaveError } from "../../../src/base/errors.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { ConclaveError } from "../../../src/platform/errors.ts";
 import type { Workload, WorkloadContext } from "../workload.ts";
 import { ACCOUNTS, bank } from "./features/bank.ts";
 import { createProgram } from "./features/programs.ts";

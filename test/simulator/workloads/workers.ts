@@ -1,6 +1,6 @@
 /** Runs the workload: starts the clients and their workers, and replaces clients that were killed. */
 
-import { ConclaveError, hasCode } from "../../../src/platform/errors.ts";
+import { ConclaveError, hasCode } from "../../../src/base/errors.ts";
 import type { SimulatedCluster } from "../cluster/cluster.ts";
 import type { SimulatedClient } from "../cluster/external-clients.ts";
 import type { ClusterSettings } from "../cluster/settings.ts";

@@ -1,8 +1,8 @@
 /** Runs an operation once for each change that it makes to its storage, and kills the node before that change. */
 
 import * as assert from "uvu/assert";
-import { messageOf } from "../../../src/platform/errors.ts";
-import { withResolvers } from "../../../src/platform/runtime/async/resolvers.ts";
+import { withResolvers } from "../../../src/base/async/resolvers.ts";
+import { messageOf } from "../../../src/base/errors.ts";
 import { findIdentity, inspect } from "../../../src/storage/index.ts";
 import type { TestStorage } from "./storages.ts";
 import { Trial } from "./trial.ts";

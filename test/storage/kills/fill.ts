@@ -1,8 +1,8 @@
 /** Runs an operation once for each change that it makes to its storage, and fills the disk before that change. */
 
 import * as assert from "uvu/assert";
-import { ConclaveError, hasCode, messageOf } from "../../../src/platform/errors.ts";
-import { standardClock } from "../../../src/platform/runtime/clock.ts";
+import { standardClock } from "../../../src/base/async/clock.ts";
+import { ConclaveError, hasCode, messageOf } from "../../../src/base/errors.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { checkInspection, checkNode, type KillableOperation } from "./enumerate.ts";
 import { inMemory, LOSSES } from "./storages.ts";

@@ -1,8 +1,8 @@
 /** Stands for a process that can be killed between any two changes of its storage, in real or virtual time. */
 
 import type { DriverClient } from "../../../src/backends/postgres/driver.ts";
-import { standardClock } from "../../../src/platform/runtime/clock.ts";
-import type { Clock, Disk, DiskFile } from "../../../src/platform/runtime/environment.ts";
+import { standardClock } from "../../../src/base/async/clock.ts";
+import type { Clock, Disk, DiskFile } from "../../../src/base/environment.ts";
 import { kindOf } from "../../backends/postgres/simulation/database.ts";
 
 const forever = (): Promise<never> => new Promise(() => {});

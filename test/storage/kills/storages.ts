@@ -9,10 +9,10 @@ import { type DriverClient, openDriver } from "../../../src/backends/postgres/dr
 import { Epoch } from "../../../src/backends/postgres/epoch.ts";
 import { postgres } from "../../../src/backends/postgres/index.ts";
 import { PostgresTables } from "../../../src/backends/postgres/tables.ts";
+import type { Disk } from "../../../src/base/environment.ts";
 import type { StorageOptions } from "../../../src/index.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import type { Disk } from "../../../src/platform/runtime/environment.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { MemoryDatabase } from "../../backends/postgres/simulation/database.ts";
 import type { PostgresServer } from "../../support/postgres.ts";
 import { sleep } from "../../support/virtual-time.ts";

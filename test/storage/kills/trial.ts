@@ -1,6 +1,10 @@
 /** The nodes and the jobs of one attempt of an operation. The node n1 has the storage under test. */
 
 import * as assert from "uvu/assert";
+import { sleep } from "../../../src/base/async/abort.ts";
+import { withResolvers } from "../../../src/base/async/resolvers.ts";
+import type { Disk, Environment } from "../../../src/base/environment.ts";
+import { MIN_LOG_BYTES } from "../../../src/base/limits.ts";
 import {
   type Client,
   type ClusterNode,
@@ -9,14 +13,10 @@ import {
   join,
   saveBackup,
 } from "../../../src/index.ts";
-import { MIN_LOG_BYTES } from "../../../src/platform/limits.ts";
-import { sleep } from "../../../src/platform/runtime/async/abort.ts";
-import { withResolvers } from "../../../src/platform/runtime/async/resolvers.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import type { Disk, Environment } from "../../../src/platform/runtime/environment.ts";
-import { MemoryNetwork } from "../../../src/platform/runtime/network/memory-network.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { MemoryNetwork } from "../../../src/os/network/memory-network.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { urlOf } from "../../support/nodes.ts";
 import { KillableProcess } from "./process.ts";
 import type { TestStorage } from "./storages.ts";

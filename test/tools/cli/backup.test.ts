@@ -10,7 +10,7 @@ import { freePorts } from "../../../scripts/bench/ports.ts";
 import { testRestore } from "../../../src/backup.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { bootstrap, type ClusterNode, type FixedHostsOptions, join, saveBackup } from "../../../src/index.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { verifyBackup } from "../../../src/storage/index.ts";
 import { addBackup, checkContinues, listBackups } from "../../../src/tools/cli/backup-folder.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";

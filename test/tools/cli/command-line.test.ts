@@ -7,7 +7,7 @@ import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, 
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { IdentityFile, Wal } from "../../../src/storage/index.ts";
 import { COMMAND_NAMES } from "../../../src/tools/cli/command-line.ts";
 import { PROJECT, Running, scriptCommand } from "../../end-to-end/cluster.ts";

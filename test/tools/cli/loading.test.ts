@@ -19,7 +19,7 @@ const HOOK = `import { registerHooks } from "node:module";
 
 /** The library behind `fetch`, and the code that only a command with `--data-dir` or `--postgres` runs. */
 const UNUSED = /deps\/undici|src\/(join\/(one-host|takeover|thread)|backends\/.*\/(index|tables)|adapters)/;
-const CLIENT = /src\/(client|features\/client|tools\/cli\/(page\/|console\/(commands|repl)))/;
+const CLIENT = /src\/(client|features\/client|tools\/cli\/(page\/|repl\/(commands|repl)))/;
 const NODE = /src\/(raft\/step|storage\/wal|server\/node)/;
 
 const PROCESSES = [

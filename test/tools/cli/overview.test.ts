@@ -1,11 +1,11 @@
 /** The overview that `conclave ui` gives to the live page, and the problem that it names for the headline. */
 
 import * as assert from "uvu/assert";
+import { standardClock } from "../../../src/base/async/clock.ts";
 import type { Client } from "../../../src/client.ts";
-import { standardClock } from "../../../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { readOverview } from "../../../src/tools/cli/page/overview.ts";
 import { joinLine } from "../../../src/tools/cli/repl/command.ts";
+import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";

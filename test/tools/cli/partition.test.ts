@@ -2,7 +2,7 @@
 
 import { PassThrough } from "node:stream";
 import * as assert from "uvu/assert";
-import type { Network, Socket, SocketHandlers } from "../../../src/platform/runtime/environment.ts";
+import type { Network, Socket, SocketHandlers } from "../../../src/base/environment.ts";
 import { withPartition } from "../../../src/tools/cli/partition.ts";
 import { suite } from "../../support/suite.ts";
 

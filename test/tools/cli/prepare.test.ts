@@ -4,8 +4,8 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { parseConfig, readConfig } from "../../../src/platform/config/index.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { parseConfig, readConfig } from "../../../src/config/index.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { DEMO_CONFIG, prepareDataDirs, writeDemoConfig } from "../../../src/tools/cli/prepare.ts";
 import { PROJECT } from "../../end-to-end/cluster.ts";
 import { codeOf } from "../../support/network.ts";

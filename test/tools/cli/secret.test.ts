@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { createSecret } from "../../../src/index.ts";
-import { parseSecret } from "../../../src/platform/security/secret.ts";
+import { parseSecret } from "../../../src/security/secret.ts";
 import { Running, scriptCommand } from "../../end-to-end/cluster.ts";
 import { suite } from "../../support/suite.ts";
 

@@ -10,7 +10,7 @@ import pg from "pg";
 import * as assert from "uvu/assert";
 import { postgres } from "../../../src/backends/postgres/index.ts";
 import { type Client, connect, join, type SharedNodeStatus } from "../../../src/index.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { serveLivePage } from "../../../src/tools/cli/page/server.ts";
 import { CLUSTER_COMMANDS } from "../../../src/tools/cli/repl/cluster-commands.ts";
 import { NO_BROWSER, withBrowser } from "../../support/browser.ts";

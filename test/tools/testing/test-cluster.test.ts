@@ -3,8 +3,8 @@
 // @every-runtime
 
 import * as assert from "uvu/assert";
+import { hasCode } from "../../../src/base/errors.ts";
 import { createSecret, defineActor } from "../../../src/index.ts";
-import { hasCode } from "../../../src/platform/errors.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";

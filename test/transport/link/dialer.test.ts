@@ -1,5 +1,5 @@
 import * as assert from "uvu/assert";
-import type { Random } from "../../../src/platform/runtime/environment.ts";
+import type { Random } from "../../../src/base/environment.ts";
 import { LinkKind } from "../../../src/transport/link/frame.ts";
 import { CloseCode, type Closing, Dialer, type RedialDelays } from "../../../src/transport/link/index.ts";
 import { ManualClock, ManualNetwork, turns } from "../../support/network.ts";

@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { joinBytes } from "../../../src/platform/codec/bytes.ts";
+import { joinBytes } from "../../../src/base/codec/bytes.ts";
 import {
   type Frame,
   HEADER_BYTES,

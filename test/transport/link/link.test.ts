@@ -1,9 +1,9 @@
 import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import * as assert from "uvu/assert";
-import { joinBytes } from "../../../src/platform/codec/bytes.ts";
-import type { Network } from "../../../src/platform/runtime/environment.ts";
-import { network } from "../../../src/platform/runtime/network/network.ts";
+import { joinBytes } from "../../../src/base/codec/bytes.ts";
+import type { Network } from "../../../src/base/environment.ts";
+import { network } from "../../../src/os/network/network.ts";
 import {
   type Frame,
   HEADER_BYTES,

@@ -1,14 +1,14 @@
 /** A client, a relay and a node, as three actor systems. */
 
 import * as assert from "uvu/assert";
+import type { Network, Socket } from "../../../src/base/environment.ts";
 import { createSecret } from "../../../src/index.ts";
-import type { Network, Socket } from "../../../src/platform/runtime/environment.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
-import { createSecurity } from "../../../src/platform/security/create-security.ts";
-import type { Security } from "../../../src/platform/security/security.ts";
+import { realEnvironment } from "../../../src/os/real-environment.ts";
+import { createSecurity } from "../../../src/security/create-security.ts";
+import type { Security } from "../../../src/security/security.ts";
+import { ActorSystem, type Peer, routeTo } from "../../../src/transport/actor-system/index.ts";
 import { LinkKind, linkFrame } from "../../../src/transport/link/frame.ts";
 import { CloseCode, DEFAULT_LINK_LIMITS, type Hello, Link } from "../../../src/transport/link/index.ts";
-import { ActorSystem, type Peer, routeTo } from "../../../src/transport/mailbox/index.ts";
 import { eventually } from "../../support/network.ts";
 import { closing, type LinkEnd, linkEnd, opened } from "../../support/peers.ts";
 import { SECRET, secretFor, tokenFor, uncheckedSecurityOf } from "../../support/secrets.ts";

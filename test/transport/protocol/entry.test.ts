@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { ByteWriter, decodeAll } from "../../../src/platform/codec/bytes.ts";
+import { ByteWriter, decodeAll } from "../../../src/base/codec/bytes.ts";
 import {
   decodeClientBatch,
   decodeEntryData,
@@ -19,7 +19,7 @@ import {
   assertInvalid,
   assertTruncationsInvalid,
   record,
-} from "../../platform/codec/invalid-bytes.ts";
+} from "../../base/codec/invalid-bytes.ts";
 import { cpuMs } from "../../support/cpu-time.ts";
 import { runs, suite } from "../../support/suite.ts";
 

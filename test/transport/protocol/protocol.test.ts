@@ -3,11 +3,11 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import * as v from "valibot";
+import { ByteWriter } from "../../../src/base/codec/bytes.ts";
 import { waitsProtocol } from "../../../src/features/queue/waits/protocol.ts";
-import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
-import type { Rights } from "../../../src/platform/security/rights.ts";
-import type { Codec } from "../../../src/transport/mailbox/index.ts";
-import { packed } from "../../../src/transport/mailbox/index.ts";
+import type { Rights } from "../../../src/security/rights.ts";
+import type { Codec } from "../../../src/transport/actor-system/index.ts";
+import { packed } from "../../../src/transport/actor-system/index.ts";
 import { clientProtocol } from "../../../src/transport/protocol/client.ts";
 import {
   type DirectoryMessage,

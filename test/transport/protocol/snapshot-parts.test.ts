@@ -1,7 +1,7 @@
 /** A receiver keeps several parts of a snapshot in flight, and the sender serves them in order. */
 
 import * as assert from "uvu/assert";
-import { standardClock } from "../../../src/platform/runtime/clock.ts";
+import { standardClock } from "../../../src/base/async/clock.ts";
 import { PartCursor, ReadAhead, type SnapshotPart } from "../../../src/transport/protocol/snapshot-parts.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";

@@ -1,7 +1,7 @@
 /** Notifications of new leaders, which must not block other work. */
 
 import * as assert from "uvu/assert";
-import type { Peer } from "../../../src/transport/mailbox/index.ts";
+import type { Peer } from "../../../src/transport/actor-system/index.ts";
 import type { ClientMessage } from "../../../src/transport/protocol/client.ts";
 import type { LeaderView } from "../../../src/transport/protocol/leader.ts";
 import { Subscribers } from "../../../src/transport/protocol/subscribers.ts";

@@ -2,6 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { ByteReader, ByteWriter } from "../../../src/base/codec/bytes.ts";
 import {
   decodeCommand,
   encodeCommand,
@@ -15,7 +16,6 @@ import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { decodePage } from "../../../src/features/key-value/responses.ts";
 import { defineMachine, Machines } from "../../../src/machine/index.ts";
 import { NO_NAME, Tables } from "../../../src/machine/typed/tables.ts";
-import { ByteReader, ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { decodeCallResult, encodeCall, type MachineCall } from "../../../src/transport/protocol/machine-calls.ts";
 import { readTarget, type Target, targetOf, writeTarget } from "../../../src/transport/protocol/target.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";

@@ -3,17 +3,17 @@
  * changes. `transmissions.ts` gets each attempt to that process.
  */
 
+import { nameCaller, nameCallerIfAwaited } from "../../../base/api/async-stacks.ts";
+import { onAbort } from "../../../base/async/abort.ts";
+import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import { convertValue } from "../../../base/codec/program-values.ts";
+import { decodeValue, encodeValue } from "../../../base/codec/value-codec.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../../../base/errors.ts";
+import { type TraceContexts, tracing } from "../../../base/tracing.ts";
 import { type CallStart, Calls, type OpenOptions, OWN_REQUEST } from "../../../client/call.ts";
 import { abortedError, closedError, describeTransfer, toConclaveError } from "../../../client/errors.ts";
 import type { CallOptions } from "../../../client/options.ts";
-import { nameCaller, nameCallerIfAwaited } from "../../../platform/caller.ts";
-import { convertValue } from "../../../platform/codec/program-values.ts";
-import { decodeValue, encodeValue } from "../../../platform/codec/value-codec.ts";
-import { ConclaveError, invalidArgument, messageOf } from "../../../platform/errors.ts";
-import { retryUntilAvailable } from "../../../platform/retry.ts";
-import { onAbort } from "../../../platform/runtime/async/abort.ts";
-import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
-import { attemptMsOf } from "../../../platform/security/token-rates.ts";
+import { attemptMsOf } from "../../../security/token-rates.ts";
 import { RESPONSES } from "../../topics/protocol.ts";
 import type { MethodRun } from "../executor/method-run.ts";
 import { GENERATION_MS } from "../machine/saved-calls.ts";

@@ -1,7 +1,7 @@
 /** Warns about calls that wait because no process runs their type of actors. */
 
-import { sleep } from "../../../platform/runtime/async/abort.ts";
-import { warn } from "../../../platform/runtime/process/warning.ts";
+import { sleep } from "../../../base/async/abort.ts";
+import { warn } from "../../../base/warning.ts";
 import { splitName } from "../machine/state.ts";
 import type { ActorAccess } from "../messages.ts";
 

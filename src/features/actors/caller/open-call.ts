@@ -4,11 +4,11 @@
  * request, the method has ended, and no attempt can take effect any longer.
  */
 
+import { onAbort } from "../../../base/async/abort.ts";
+import type { Backoff } from "../../../base/async/retry.ts";
+import { ConclaveError } from "../../../base/errors.ts";
 import { type CallStart, OpenCall } from "../../../client/call.ts";
 import { abortedError } from "../../../client/errors.ts";
-import { ConclaveError } from "../../../platform/errors.ts";
-import type { Backoff } from "../../../platform/retry.ts";
-import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import type { MethodRun } from "../executor/method-run.ts";
 import { type ActorCall, type FROM_THIS_PROCESS, idOf } from "../messages.ts";
 import type { StreamReceiver, StreamSource } from "./stream-receiver.ts";

@@ -4,7 +4,7 @@
  * the actor's side.
  */
 
-import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
+import { SeededMap } from "../../../base/collections/seeded-map.ts";
 import { type CallPlace, SEQUENCE_WINDOW } from "../messages.ts";
 import type { Call, SequenceLink } from "./open-call.ts";
 

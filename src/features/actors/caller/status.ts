@@ -3,11 +3,11 @@
  * what their actors are doing.
  */
 
+import { checkOptions } from "../../../base/api/options.ts";
+import { sleep } from "../../../base/async/abort.ts";
+import { decodeUntrusted } from "../../../base/codec/value-codec.ts";
+import type { ClientEnvironment } from "../../../base/environment.ts";
 import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../../client/options.ts";
-import { decodeUntrusted } from "../../../platform/codec/value-codec.ts";
-import { checkOptions } from "../../../platform/options.ts";
-import { sleep } from "../../../platform/runtime/async/abort.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { RESPONSES } from "../../topics/protocol.ts";
 import type { AnyActor } from "../definition.ts";
 import type { ExecutorRequest } from "../machine/machine.ts";

@@ -1,11 +1,11 @@
 /** The iterator with which a program reads a stream. */
 
+import { nameCaller } from "../../../base/api/async-stacks.ts";
+import { onAbort } from "../../../base/async/abort.ts";
+import { Alarm } from "../../../base/async/alarm.ts";
+import { decodeValue } from "../../../base/codec/value-codec.ts";
+import { ConclaveError, invalidArgument } from "../../../base/errors.ts";
 import { abortedError, toConclaveError } from "../../../client/errors.ts";
-import { nameCaller } from "../../../platform/caller.ts";
-import { decodeValue } from "../../../platform/codec/value-codec.ts";
-import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
-import { onAbort } from "../../../platform/runtime/async/abort.ts";
-import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import { REPORTED_SHARE, WINDOW_BYTES, WINDOW_ITEMS } from "../stream-messages.ts";
 import { StreamReceiver, type StreamSource } from "./stream-receiver.ts";
 

@@ -3,11 +3,11 @@
  * `streams.ts` for the side of the executor, which is the process that runs the actor.
  */
 
+import { Alarm } from "../../../base/async/alarm.ts";
+import { isRetryable } from "../../../base/async/retry.ts";
+import type { Clock } from "../../../base/environment.ts";
+import { ConclaveError } from "../../../base/errors.ts";
 import { toConclaveError } from "../../../client/errors.ts";
-import { ConclaveError } from "../../../platform/errors.ts";
-import { isRetryable } from "../../../platform/retry.ts";
-import { Alarm } from "../../../platform/runtime/async/alarm.ts";
-import type { Clock } from "../../../platform/runtime/environment.ts";
 import { errorOfResponse, KEEP_ALIVE_MS } from "../messages.ts";
 import type { StreamItems, StreamRequest } from "../stream-messages.ts";
 

@@ -3,11 +3,11 @@
  * leader could not deliver it, or if a `KeepAlive` shows that the call or its response is lost.
  */
 
+import { Alarm } from "../../../base/async/alarm.ts";
+import { Backoff, isRetryable, outcomeOf } from "../../../base/async/retry.ts";
+import { ConclaveError } from "../../../base/errors.ts";
 import { toConclaveError } from "../../../client/errors.ts";
-import { ConclaveError } from "../../../platform/errors.ts";
-import { Backoff, isRetryable, outcomeOf } from "../../../platform/retry.ts";
-import { Alarm } from "../../../platform/runtime/async/alarm.ts";
-import { attemptMsOf, TokenRate } from "../../../platform/security/token-rates.ts";
+import { attemptMsOf, TokenRate } from "../../../security/token-rates.ts";
 import type { ActorExecutor, ExecutorRegistration } from "../executor/executor.ts";
 import {
   type ActorAccess,

@@ -13,8 +13,8 @@
  * cancels a call at its timeout. It repeats such a call only as a cancellation, so no confirmation is needed.
  */
 
-import { ConclaveError } from "../../../platform/errors.ts";
-import { withResolvers } from "../../../platform/runtime/async/resolvers.ts";
+import { withResolvers } from "../../../base/async/resolvers.ts";
+import { ConclaveError } from "../../../base/errors.ts";
 import { conversationOf } from "../machine/saved-calls.ts";
 import { type ActorResponse, type CallingUser, type CallMessage, idOf } from "../messages.ts";
 import type { ActorCalls } from "./calls.ts";

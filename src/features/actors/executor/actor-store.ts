@@ -9,16 +9,16 @@
  * behaves the same whether or not its actor was just loaded.
  */
 
+import { Backoff, isRetryable } from "../../../base/async/retry.ts";
+import { isSameBytes, textBytes } from "../../../base/codec/bytes.ts";
+import { copyOfPlain } from "../../../base/codec/plain-value.ts";
+import { decodeState, encodeValue } from "../../../base/codec/value-codec.ts";
+import { SeededMap } from "../../../base/collections/seeded-map.ts";
+import { checkSize, hasCode } from "../../../base/errors.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
-import { isSameBytes, textBytes } from "../../../platform/codec/bytes.ts";
-import { copyOfPlain } from "../../../platform/codec/plain-value.ts";
-import { decodeState, encodeValue } from "../../../platform/codec/value-codec.ts";
-import { checkSize, hasCode } from "../../../platform/errors.ts";
-import { Backoff, isRetryable } from "../../../platform/retry.ts";
-import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import { translateRejection } from "../../shared/rejections.ts";
 import { describeChange } from "../machine/changes.ts";
-import { packRows, sortChanges } from "../machine/pages.ts";
+import { packRows, sortChanges } from "../machine/row-pages.ts";
 import { type CallAttempt, OMITTED_RESULT, type OvertakenCall } from "../machine/saved-calls.ts";
 import type { Receipt } from "../machine/sent-calls.ts";
 import { type ActorTimer, isSentCall, type SavedActor, type SentCall, toSaved } from "../machine/state.ts";

@@ -5,12 +5,12 @@
  * told that its call has changed nothing.
  */
 
+import { decodeValue, encodeValue } from "../../../base/codec/value-codec.ts";
+import { SeededMap } from "../../../base/collections/seeded-map.ts";
+import type { ClientEnvironment, Clock, Timer } from "../../../base/environment.ts";
+import { ConclaveError } from "../../../base/errors.ts";
+import { warn } from "../../../base/warning.ts";
 import type { ClientOf } from "../../../client/machine-client.ts";
-import { decodeValue, encodeValue } from "../../../platform/codec/value-codec.ts";
-import { ConclaveError } from "../../../platform/errors.ts";
-import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
-import type { ClientEnvironment, Clock, Timer } from "../../../platform/runtime/environment.ts";
-import { warn } from "../../../platform/runtime/process/warning.ts";
 import { CAUSED_TOO_MUCH } from "../machine/caused-memory.ts";
 import type { actors } from "../machine/machine.ts";
 import { type CallStatus, GENERATION_MS, isCausedByUser } from "../machine/saved-calls.ts";

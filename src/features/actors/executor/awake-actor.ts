@@ -3,9 +3,9 @@
  * and when the actor stops. Its `MethodRunner` runs the methods, and its `ActorStore` saves their changes.
  */
 
+import { ConclaveError, messageOf } from "../../../base/errors.ts";
+import { warn } from "../../../base/warning.ts";
 import { waitAtMost } from "../../../client/lease.ts";
-import { ConclaveError, messageOf } from "../../../platform/errors.ts";
-import { warn } from "../../../platform/runtime/process/warning.ts";
 import type { ActorTimer, TakenCall } from "../machine/state.ts";
 import {
   type ActorCall,

@@ -1,18 +1,18 @@
 /** The first argument of a method. Collects its effects, which happen only if the method returns. */
 
 import * as v from "valibot";
+import { checkOptions } from "../../../base/api/options.ts";
+import { requireDelay, WHEN, type When } from "../../../base/api/when.ts";
+import { isSameBytes, textBytes } from "../../../base/codec/bytes.ts";
+import type { DateObject } from "../../../base/codec/plain-value.ts";
+import { checkDecodable } from "../../../base/codec/program-values.ts";
+import type { Clock } from "../../../base/environment.ts";
+import { ConclaveError, checkSize, invalidArgument } from "../../../base/errors.ts";
+import { MAX_RESPONSE_BYTES, MAX_TIME_MS } from "../../../base/limits.ts";
+import { warn } from "../../../base/warning.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import { validateArgs } from "../../../machine/typed/validate-args.ts";
-import { isSameBytes, textBytes } from "../../../platform/codec/bytes.ts";
-import type { DateObject } from "../../../platform/codec/plain-value.ts";
-import { checkDecodable } from "../../../platform/codec/program-values.ts";
-import { ConclaveError, checkSize, invalidArgument } from "../../../platform/errors.ts";
-import { MAX_RESPONSE_BYTES, MAX_TIME_MS } from "../../../platform/limits.ts";
-import { checkOptions } from "../../../platform/options.ts";
-import type { Clock } from "../../../platform/runtime/environment.ts";
-import { warn } from "../../../platform/runtime/process/warning.ts";
-import { attemptMsOf } from "../../../platform/security/token-rates.ts";
-import { requireDelay, WHEN, type When } from "../../../platform/when.ts";
+import { attemptMsOf } from "../../../security/token-rates.ts";
 import {
   type ActorClient,
   type ActorContext,

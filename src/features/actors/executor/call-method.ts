@@ -1,15 +1,15 @@
 /** Calls the function of a method, with checked arguments. */
 
+import { withoutContext } from "../../../base/async/async-context.ts";
+import { decodeAndMeasure, decodeUntrusted } from "../../../base/codec/value-codec.ts";
+import type { ClientEnvironment } from "../../../base/environment.ts";
+import { ConclaveError, hasCode, messageOf } from "../../../base/errors.ts";
+import { MAX_RESPONSE_BYTES } from "../../../base/limits.ts";
+import { formatStack } from "../../../base/stack.ts";
+import { type TraceContexts, tracing } from "../../../base/tracing.ts";
+import { warn } from "../../../base/warning.ts";
 import { validateArgs } from "../../../machine/typed/validate-args.ts";
-import { decodeAndMeasure, decodeUntrusted } from "../../../platform/codec/value-codec.ts";
-import { ConclaveError, hasCode, messageOf } from "../../../platform/errors.ts";
-import { MAX_RESPONSE_BYTES } from "../../../platform/limits.ts";
-import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
-import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
-import { warn } from "../../../platform/runtime/process/warning.ts";
-import { HANDLED_BYTES_PER_MS } from "../../../platform/security/token-rates.ts";
-import { formatStack } from "../../../platform/stack.ts";
+import { HANDLED_BYTES_PER_MS } from "../../../security/token-rates.ts";
 import type { AnyActor } from "../definition.ts";
 import { isSentCall } from "../machine/state.ts";
 import { type ActorCall, type CallUsage, InvalidCall } from "../messages.ts";

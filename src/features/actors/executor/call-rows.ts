@@ -1,12 +1,12 @@
 /** The rows that one call reads and writes. Like the call's copy of the state, they are dropped if the call fails. */
 
-import { isSameBytes } from "../../../platform/codec/bytes.ts";
-import { decodeState } from "../../../platform/codec/value-codec.ts";
-import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
-import { checkOptions, type OptionTypes } from "../../../platform/options.ts";
-import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
+import { checkOptions, type OptionTypes } from "../../../base/api/options.ts";
+import { isSameBytes } from "../../../base/codec/bytes.ts";
+import { decodeState } from "../../../base/codec/value-codec.ts";
+import { SeededMap } from "../../../base/collections/seeded-map.ts";
+import { ConclaveError, invalidArgument } from "../../../base/errors.ts";
 import { isText } from "../../shared/checks.ts";
-import { bytesOfRow, DELETED, type EncodedRow, MAX_ROW_KEY_LENGTH, MAX_WRITTEN_BYTES } from "../machine/pages.ts";
+import { bytesOfRow, DELETED, type EncodedRow, MAX_ROW_KEY_LENGTH, MAX_WRITTEN_BYTES } from "../machine/row-pages.ts";
 import type { CallUsage } from "../messages.ts";
 import type { ListRowsOptions, Rows } from "../rows.ts";
 import { encode } from "./encode.ts";

@@ -8,11 +8,11 @@
  * known to have them.
  */
 
-import { encodeValue } from "../../../platform/codec/value-codec.ts";
-import { shorten } from "../../../platform/errors.ts";
-import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
-import type { Clock } from "../../../platform/runtime/environment.ts";
-import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
+import { encodeValue } from "../../../base/codec/value-codec.ts";
+import { SeededMap } from "../../../base/collections/seeded-map.ts";
+import type { Clock } from "../../../base/environment.ts";
+import { shorten } from "../../../base/errors.ts";
+import { TOKEN_LIMITS, TokenLimit } from "../../../security/token-limits.ts";
 import { type CallAttempt, type OvertakenCall, SMALL_RESULT_BYTES } from "../machine/saved-calls.ts";
 import { type ActorCall, type ActorResponse, attemptOf, idOf, SEQUENCE_WINDOW } from "../messages.ts";
 

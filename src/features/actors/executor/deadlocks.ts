@@ -11,9 +11,9 @@
  */
 
 import * as v from "valibot";
-import { ConclaveError } from "../../../platform/errors.ts";
-import { Alarm } from "../../../platform/runtime/async/alarm.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { Alarm } from "../../../base/async/alarm.ts";
+import type { ClientEnvironment } from "../../../base/environment.ts";
+import { ConclaveError } from "../../../base/errors.ts";
 import { COUNT } from "../../shared/arguments.ts";
 import type { Forwarded } from "../../topics/protocol.ts";
 import { type ActorCall, idOf, KEEP_ALIVE_MS, readBody } from "../messages.ts";

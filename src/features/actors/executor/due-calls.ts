@@ -3,9 +3,9 @@
  * the machine's side.
  */
 
-import { Backoff, mayHaveEffect } from "../../../platform/retry.ts";
-import { linkAbort, onAbort, sleep } from "../../../platform/runtime/async/abort.ts";
-import { warn } from "../../../platform/runtime/process/warning.ts";
+import { linkAbort, onAbort, sleep } from "../../../base/async/abort.ts";
+import { Backoff, mayHaveEffect } from "../../../base/async/retry.ts";
+import { warn } from "../../../base/warning.ts";
 import { nextChange } from "../../shared/watch-state.ts";
 import { dueTopic, MAX_TAKEN_ACTORS } from "../machine/due-actors.ts";
 import type { TakenCall } from "../machine/state.ts";

@@ -1,8 +1,8 @@
 /** Encodes the values that a method hands over, each within its limit. */
 
-import { describeInvalidValue } from "../../../platform/codec/program-values.ts";
-import { encodeValue, TooManyBytes } from "../../../platform/codec/value-codec.ts";
-import { ConclaveError } from "../../../platform/errors.ts";
+import { describeInvalidValue } from "../../../base/codec/program-values.ts";
+import { encodeValue, TooManyBytes } from "../../../base/codec/value-codec.ts";
+import { ConclaveError } from "../../../base/errors.ts";
 
 /** @throws TypeError if the value is not plain; ConclaveError `TOO_LARGE` */
 export function encode(what: string, value: unknown, maxBytes: number, actor?: string): Uint8Array {

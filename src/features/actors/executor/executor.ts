@@ -3,16 +3,16 @@
  * `machine.ts`.
  */
 
+import { onAbort, sleep } from "../../../base/async/abort.ts";
+import { withoutContext } from "../../../base/async/async-context.ts";
+import { Backoff, isRetryable, retryUntilAvailable } from "../../../base/async/retry.ts";
+import { encodeValue } from "../../../base/codec/value-codec.ts";
+import { SeededMap } from "../../../base/collections/seeded-map.ts";
+import { hasCode, messageOf } from "../../../base/errors.ts";
+import { warn } from "../../../base/warning.ts";
 import { OWN_REQUEST } from "../../../client/call.ts";
 import type { LeaseHandle } from "../../../client/lease.ts";
 import type { Leases } from "../../../client/leases.ts";
-import { encodeValue } from "../../../platform/codec/value-codec.ts";
-import { hasCode, messageOf } from "../../../platform/errors.ts";
-import { Backoff, isRetryable, retryUntilAvailable } from "../../../platform/retry.ts";
-import { onAbort, sleep } from "../../../platform/runtime/async/abort.ts";
-import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
-import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
-import { warn } from "../../../platform/runtime/process/warning.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { Turns } from "../../shared/turns.ts";
 import type { Forwarded } from "../../topics/protocol.ts";

@@ -1,6 +1,6 @@
 /** Stops an actor that has had no calls for a while, so that a process keeps only the actors in use. */
 
-import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
+import type { Clock, Timer } from "../../../base/environment.ts";
 
 interface IdleActor {
   isBusy(): boolean;

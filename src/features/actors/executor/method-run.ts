@@ -3,11 +3,11 @@
  * abandoned: the actor no longer waits for the method, and ignores everything that the method still does.
  */
 
-import { sha256 } from "../../../platform/codec/sha256.ts";
-import { encodeValue } from "../../../platform/codec/value-codec.ts";
-import { ConclaveError } from "../../../platform/errors.ts";
-import { exposeSignal } from "../../../platform/runtime/async/abort.ts";
-import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
+import { exposeSignal } from "../../../base/async/abort.ts";
+import { sha256 } from "../../../base/codec/sha256.ts";
+import { encodeValue } from "../../../base/codec/value-codec.ts";
+import type { Clock, Timer } from "../../../base/environment.ts";
+import { ConclaveError } from "../../../base/errors.ts";
 import type { AnyActor } from "../definition.ts";
 import type { CallAttempt, CallingTimer } from "../machine/saved-calls.ts";
 import { type ActorCall, type ActorResponse, DEFAULT_TIMEOUT_MS, InvalidCall, idOf } from "../messages.ts";

@@ -1,9 +1,9 @@
 /** Runs the methods of an awake actor: gives each its context, passes its changes to the store, and responds. */
 
+import { decodeState } from "../../../base/codec/value-codec.ts";
+import { ConclaveError, messageOf, shorten } from "../../../base/errors.ts";
 import type { CallOptions } from "../../../client/options.ts";
 import { sizeOf } from "../../../machine/size.ts";
-import { decodeState } from "../../../platform/codec/value-codec.ts";
-import { ConclaveError, messageOf, shorten } from "../../../platform/errors.ts";
 import { linkExpiringSignal } from "../../shared/expiring-signal.ts";
 import type { Turns } from "../../shared/turns.ts";
 import { NO_VALUE } from "../../topics/protocol.ts";

@@ -1,16 +1,16 @@
 /**
  * The users whose pages are subscribed to the actors of one type. Gateways report them in batches, as the members of a
- * presence topic: see `pages/gateway/user-reports.ts`.
+ * presence topic: see `gateway/user-reports.ts`.
  *
  * Every executor of the type follows all reports, so that it already knows the users of an actor that moves to it.
  */
 
 import * as v from "valibot";
+import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import { SeededMap } from "../../../base/collections/seeded-map.ts";
+import type { ClientEnvironment, Timer } from "../../../base/environment.ts";
+import { MAX_TOPIC_LENGTH } from "../../../base/limits.ts";
 import { OWN_REQUEST } from "../../../client/call.ts";
-import { MAX_TOPIC_LENGTH } from "../../../platform/limits.ts";
-import { retryUntilAvailable } from "../../../platform/retry.ts";
-import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
-import type { ClientEnvironment, Timer } from "../../../platform/runtime/environment.ts";
 import { text } from "../../shared/arguments.ts";
 import type { PresenceChange } from "../../topics/presence.ts";
 import { USERS_PREFIX } from "../../topics/protocol.ts";

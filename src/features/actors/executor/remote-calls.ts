@@ -10,16 +10,16 @@
  * - The work counts toward the user's rate in the process that does it. The response to an inner call takes the user's
  *   delay to the process of the calling method.
  * - The cluster counts the memory, and reports it with the status of each call of the user (`attempts.ts`). A gateway asks
- *   for it before it lets the user join an actor (`pages/gateway/user-reports.ts`).
+ *   for it before it lets the user join an actor (`gateway/user-reports.ts`).
  */
 
 import * as v from "valibot";
-import { ERROR_CODES, isErrorCode } from "../../../platform/errors.ts";
-import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
-import { warn } from "../../../platform/runtime/process/warning.ts";
-import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
-import { HANDLED_BYTES_PER_MS, SharedRate } from "../../../platform/security/token-rates.ts";
+import { SeededMap } from "../../../base/collections/seeded-map.ts";
+import type { ClientEnvironment } from "../../../base/environment.ts";
+import { ERROR_CODES, isErrorCode } from "../../../base/errors.ts";
+import { warn } from "../../../base/warning.ts";
+import { TOKEN_LIMITS, TokenLimit } from "../../../security/token-limits.ts";
+import { HANDLED_BYTES_PER_MS, SharedRate } from "../../../security/token-rates.ts";
 import { isTraceparent } from "../../../transport/protocol/entry.ts";
 import { BYTES, COUNT, list, TEXT, text } from "../../shared/arguments.ts";
 import type { Forwarded } from "../../topics/protocol.ts";

@@ -7,8 +7,8 @@
  * response, so the machine also checks each save.
  */
 
-import { retryUntilAvailable } from "../../../platform/retry.ts";
-import { RevokedIds } from "../../../platform/security/revoked-ids.ts";
+import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import { RevokedIds } from "../../../security/revoked-ids.ts";
 import type { ActorAccess, ActorCall } from "../messages.ts";
 
 export interface RevocationsOptions extends ActorAccess {

@@ -4,7 +4,7 @@
  * cost, and a rollback only returns to an earlier version.
  */
 
-import { emptyTree } from "../../../platform/runtime/collections/tree.ts";
+import { emptyTree } from "../../../base/collections/tree.ts";
 import {
   changeRows,
   type EncodedRow,
@@ -14,7 +14,7 @@ import {
   pageOf,
   sortChanges,
   unpackRows,
-} from "../machine/pages.ts";
+} from "../machine/row-pages.ts";
 
 /** The keys that are at least `start`, and less than `end`. */
 export interface KeyRange {

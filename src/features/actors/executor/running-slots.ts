@@ -6,9 +6,9 @@
  * still in a call. A kept actor gets a special slot of its own, which the executor releases when the call has ended.
  */
 
+import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import { SeededMap } from "../../../base/collections/seeded-map.ts";
 import { type LeaseHandle, waitAtMost } from "../../../client/lease.ts";
-import { retryUntilAvailable } from "../../../platform/retry.ts";
-import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { AnyActor } from "../definition.ts";
 import { isKeptSlot, keptSlotOf, MAX_KEPT, type OwnedSlot, splitName } from "../machine/state.ts";
 import { type ActorAccess, KEEP_ALIVE_MS } from "../messages.ts";

@@ -3,15 +3,15 @@
  * queries, which all have to read the same save.
  */
 
+import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import { isObject } from "../../../base/codec/plain-value.ts";
+import { decodeState } from "../../../base/codec/value-codec.ts";
+import { ConclaveError, checkSize, messageOf } from "../../../base/errors.ts";
+import { formatStack } from "../../../base/stack.ts";
+import { warn } from "../../../base/warning.ts";
 import type { CallOptions } from "../../../client/options.ts";
-import { isObject } from "../../../platform/codec/plain-value.ts";
-import { decodeState } from "../../../platform/codec/value-codec.ts";
-import { ConclaveError, checkSize, messageOf } from "../../../platform/errors.ts";
-import { retryUntilAvailable } from "../../../platform/retry.ts";
-import { warn } from "../../../platform/runtime/process/warning.ts";
-import { formatStack } from "../../../platform/stack.ts";
 import type { AnyActor } from "../definition.ts";
-import { MAX_LOADED_BYTES } from "../machine/pages.ts";
+import { MAX_LOADED_BYTES } from "../machine/row-pages.ts";
 import { type ActorContent, MAX_STATE_BYTES, type SavedActor } from "../machine/state.ts";
 import type { ActorAccess } from "../messages.ts";
 import { encode } from "./encode.ts";

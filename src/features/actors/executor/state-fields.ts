@@ -6,9 +6,9 @@
  * own `state()` lacks such a field, because two releases can take turns in running an actor.
  */
 
-import { ByteReader, ByteWriter } from "../../../platform/codec/bytes.ts";
-import { isObject, isPlainObject, type PlainObject, setProperty } from "../../../platform/codec/plain-value.ts";
-import { readState, writeValue } from "../../../platform/codec/value-codec.ts";
+import { ByteReader, ByteWriter } from "../../../base/codec/bytes.ts";
+import { isObject, isPlainObject, type PlainObject, setProperty } from "../../../base/codec/plain-value.ts";
+import { readState, writeValue } from "../../../base/codec/value-codec.ts";
 import type { AnyActor } from "../definition.ts";
 
 export interface EncodedState {

@@ -3,12 +3,12 @@
  * caller's side.
  */
 
-import { ConclaveError, hasCode } from "../../../platform/errors.ts";
-import { sleep } from "../../../platform/runtime/async/abort.ts";
-import { Alarm } from "../../../platform/runtime/async/alarm.ts";
-import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
-import type { Clock } from "../../../platform/runtime/environment.ts";
-import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
+import { sleep } from "../../../base/async/abort.ts";
+import { Alarm } from "../../../base/async/alarm.ts";
+import { SeededMap } from "../../../base/collections/seeded-map.ts";
+import type { Clock } from "../../../base/environment.ts";
+import { ConclaveError, hasCode } from "../../../base/errors.ts";
+import { TOKEN_LIMITS, TokenLimit } from "../../../security/token-limits.ts";
 import type { Turns } from "../../shared/turns.ts";
 import {
   type ActorCall,

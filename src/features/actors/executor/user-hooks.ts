@@ -8,10 +8,10 @@
  * changes the actor later, or if the actor moves. After a crash, such a hook can therefore run again.
  */
 
-import { Backoff } from "../../../platform/retry.ts";
-import { Alarm } from "../../../platform/runtime/async/alarm.ts";
-import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { Alarm } from "../../../base/async/alarm.ts";
+import { Backoff } from "../../../base/async/retry.ts";
+import { SeededMap } from "../../../base/collections/seeded-map.ts";
+import type { ClientEnvironment } from "../../../base/environment.ts";
 import type { AnyActor } from "../definition.ts";
 import { GAP } from "../messages.ts";
 import type { PresentUsers } from "./present-users.ts";

@@ -3,8 +3,8 @@
  * actors that have saved joins. Such an actor might never get another call, because all its users might have left.
  */
 
-import { retryUntilAvailable } from "../../../platform/retry.ts";
-import { sleep } from "../../../platform/runtime/async/abort.ts";
+import { sleep } from "../../../base/async/abort.ts";
+import { retryUntilAvailable } from "../../../base/async/retry.ts";
 import type { ActorAccess } from "../messages.ts";
 import type { AwakeActor, AwakeActorOptions } from "./awake-actor.ts";
 

@@ -1,7 +1,7 @@
 /** The arguments of the commands and queries that clients can send to the machine of actors. */
 
 import * as v from "valibot";
-import { MAX_TIME_MS } from "../../../platform/limits.ts";
+import { MAX_TIME_MS } from "../../../base/limits.ts";
 import {
   args,
   BOOLEAN,
@@ -20,7 +20,7 @@ import {
 } from "../../shared/arguments.ts";
 import { isName, isText } from "../../shared/checks.ts";
 import { MAX_TAKEN_ACTORS, MAX_TAKEN_CALLS } from "./due-actors.ts";
-import { MAX_LOADED_BYTES, MAX_ROW_KEY_LENGTH } from "./pages.ts";
+import { MAX_LOADED_BYTES, MAX_ROW_KEY_LENGTH } from "./row-pages.ts";
 import { type ActorTimer, type JoinChange, MAX_KEPT, type SentCall, SLOTS } from "./state.ts";
 
 export const MAX_TYPES = 100;

@@ -3,8 +3,8 @@
  * because these calls run in any process, and outlast the user's own call.
  */
 
-import { addToCount } from "../../../platform/runtime/collections/counts.ts";
-import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
+import { addToCount } from "../../../base/collections/counts.ts";
+import { TOKEN_LIMITS, TokenLimit } from "../../../security/token-limits.ts";
 
 /** A saved call, or a one-way call. */
 interface CausedCall {

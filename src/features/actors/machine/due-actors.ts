@@ -9,9 +9,9 @@
  * the only due call on its executor. Otherwise it runs alone the next time.
  */
 
+import { textBytes } from "../../../base/codec/bytes.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { NO_NAME } from "../../../machine/typed/tables.ts";
-import { textBytes } from "../../../platform/codec/bytes.ts";
 import {
   type DueCall,
   type DueNotice,

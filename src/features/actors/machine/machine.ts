@@ -8,11 +8,11 @@
  * `src/guides/how-it-works/actors.md` gives an overview.
  */
 
+import type { Metric } from "../../../base/codec/prometheus.ts";
 import type { ListedRevocation } from "../../../machine/machine.ts";
 import type { WorkKind } from "../../../machine/quota.ts";
 import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../../machine/typed/definition.ts";
 import { NO_NAME } from "../../../machine/typed/tables.ts";
-import type { Metric } from "../../../platform/codec/prometheus.ts";
 import { full } from "../../shared/checks.ts";
 import { ACTOR_ARGS } from "./arguments.ts";
 import { type ActorChange, applyChange } from "./changes.ts";

@@ -9,7 +9,7 @@
  * base).
  */
 
-import { ByteReader, ByteWriter } from "../../../platform/codec/bytes.ts";
+import { ByteReader, ByteWriter } from "../../../base/codec/bytes.ts";
 
 /** A range of the target, from `start` to `end`, that equals the bytes of the base from `offset` on. */
 interface Copy {

@@ -6,10 +6,10 @@
  * methods of actors store.
  */
 
+import { sha256 } from "../../../base/codec/sha256.ts";
+import { encodeValue } from "../../../base/codec/value-codec.ts";
+import { emptyTree, type Tree } from "../../../base/collections/tree.ts";
 import { NO_NAME, sizeOfRow, type Table, Tables } from "../../../machine/typed/tables.ts";
-import { sha256 } from "../../../platform/codec/sha256.ts";
-import { encodeValue } from "../../../platform/codec/value-codec.ts";
-import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree.ts";
 import { CausedMemory } from "./caused-memory.ts";
 import { type Generations, RecentTable } from "./generations.ts";
 import { StoredRows } from "./stored-rows.ts";

@@ -5,12 +5,12 @@
  * once, and the pages are deleted in batches, so that no command takes long.
  */
 
+import { emptyTree } from "../../../base/collections/tree.ts";
+import { messageOf } from "../../../base/errors.ts";
 import { BINARY_BYTES, sizeOfText } from "../../../machine/size.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { NO_NAME, type Table, type Tables } from "../../../machine/typed/tables.ts";
-import { messageOf } from "../../../platform/errors.ts";
-import { emptyTree } from "../../../platform/runtime/collections/tree.ts";
-import { changeRows, type EncodedRow, firstKeyOf, type Pages, pageOf, unpackRows } from "./pages.ts";
+import { changeRows, type EncodedRow, firstKeyOf, type Pages, pageOf, unpackRows } from "./row-pages.ts";
 
 /** Consecutive pages of an actor. */
 export interface LoadedPages {

@@ -5,9 +5,9 @@
  * Each call names its *subjects*, and waits only for the earlier calls that have one of these subjects too.
  */
 
+import { withResolvers } from "../../../base/async/resolvers.ts";
+import type { Clock } from "../../../base/environment.ts";
 import type { CallOptions } from "../../../client/options.ts";
-import { withResolvers } from "../../../platform/runtime/async/resolvers.ts";
-import type { Clock } from "../../../platform/runtime/environment.ts";
 import { joinNames } from "../../shared/checks.ts";
 import { rejectOnAbort, withTimeout } from "../../shared/waiting.ts";
 import type { OfJob } from "../records.ts";

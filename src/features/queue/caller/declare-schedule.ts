@@ -1,7 +1,7 @@
 /** Creates or changes a schedule. Each process does that at each start, so a repeated call must not move the schedule. */
 
-import { formatTime } from "../../../platform/runtime/clock.ts";
-import { toTimeMs } from "../../../platform/when.ts";
+import { toTimeMs } from "../../../base/api/when.ts";
+import { formatTime } from "../../../base/async/clock.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { ScheduleCorrection } from "../machine/schedules.ts";

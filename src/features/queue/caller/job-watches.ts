@@ -3,9 +3,9 @@
  * watch of the queue's transitions, so a waiting call costs the cluster nothing.
  */
 
+import { onAbort } from "../../../base/async/abort.ts";
+import { withoutContext } from "../../../base/async/async-context.ts";
 import { abortedError } from "../../../client/errors.ts";
-import { onAbort } from "../../../platform/runtime/async/abort.ts";
-import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
 import { joinNames } from "../../shared/checks.ts";
 import { type FeedRequest, followChanges, type QueueAccess } from "../feed.ts";
 import type { Transition } from "../transitions.ts";

@@ -1,10 +1,10 @@
 /** Reads the jobs of a queue, and follows them until they have finished. */
 
+import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import { decodeText } from "../../../base/codec/bytes.ts";
+import { ConclaveError, invalidArgument, shorten } from "../../../base/errors.ts";
 import { OWN_REQUEST } from "../../../client/call.ts";
 import type { ReadOptions } from "../../../client/options.ts";
-import { decodeText } from "../../../platform/codec/bytes.ts";
-import { ConclaveError, invalidArgument, shorten } from "../../../platform/errors.ts";
-import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { rejectOnAbort } from "../../shared/waiting.ts";
 import { listTooLarge, MAX_WHOLE_LIST } from "../../shared/whole-list.ts";

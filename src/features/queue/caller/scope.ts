@@ -1,7 +1,7 @@
 /** Checks that a call which changes many jobs, or the limits of a queue, names what it changes. */
 
-import { invalidArgument } from "../../../platform/errors.ts";
-import { checkOptions, type OptionTypes } from "../../../platform/options.ts";
+import { checkOptions, type OptionTypes } from "../../../base/api/options.ts";
+import { invalidArgument } from "../../../base/errors.ts";
 import { RATE_LIMIT_OPTIONS } from "../../rate-limit/client.ts";
 import {
   DRAIN_OPTIONS,

@@ -2,10 +2,10 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { linkAbort } from "../../../base/async/abort.ts";
+import { bindCallbacks } from "../../../base/async/async-context.ts";
+import { hasCode, messageOf } from "../../../base/errors.ts";
 import { callListener } from "../../../client/call-listener.ts";
-import { hasCode, messageOf } from "../../../platform/errors.ts";
-import { linkAbort } from "../../../platform/runtime/async/abort.ts";
-import { bindCallbacks } from "../../../platform/runtime/async/async-context.ts";
 import type { SubscribeOptions, Subscription } from "../../topics/client.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { readData } from "../data.ts";

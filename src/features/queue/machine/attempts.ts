@@ -4,7 +4,7 @@
  * attempt *stalls* if the consumer stays silent for the visibility timeout.
  */
 
-import { encodeText } from "../../../platform/codec/bytes.ts";
+import { encodeText } from "../../../base/codec/bytes.ts";
 import { invalid } from "../../shared/checks.ts";
 import { MAX_PROGRESS_BYTES, MAX_TEXT_LENGTH } from "../bounds.ts";
 import {

@@ -3,9 +3,9 @@
  * the jobs that its running jobs have added, see `isBegunWork`. A child counts for the queue of its parent.
  */
 
+import { addToCount } from "../../../base/collections/counts.ts";
+import { emptyTree } from "../../../base/collections/tree.ts";
 import type { Growth } from "../../../machine/quota.ts";
-import { addToCount } from "../../../platform/runtime/collections/counts.ts";
-import { emptyTree } from "../../../platform/runtime/collections/tree.ts";
 import { joinNames } from "../../shared/checks.ts";
 import { flowOf, groupOf, hasSteps, type Journal, type OpenJob, stateOf } from "../records.ts";
 import { JobList, ORDERS, type SortKey } from "./job-list.ts";

@@ -4,9 +4,9 @@
  * draining.
  */
 
+import { payloadBytesOf } from "../../../base/codec/payload.ts";
 import { OverQuota, type WorkKind } from "../../../machine/quota.ts";
 import { shallowSizeOf } from "../../../machine/size.ts";
-import { payloadBytesOf } from "../../../platform/codec/payload.ts";
 import { BRIEF_REASON_LENGTH } from "../bounds.ts";
 import type { Ack } from "../protocol.ts";
 import { isKeptAsData, type OpenJob } from "../records.ts";

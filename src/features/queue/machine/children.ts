@@ -4,10 +4,10 @@
  * `garbage.ts` says how the rows are stored and deleted.
  */
 
+import { payloadBytesOf } from "../../../base/codec/payload.ts";
+import { emptyTree } from "../../../base/collections/tree.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { type Row, sizeOfRow, type Table } from "../../../machine/typed/tables.ts";
-import { payloadBytesOf } from "../../../platform/codec/payload.ts";
-import { emptyTree } from "../../../platform/runtime/collections/tree.ts";
 import { type Child, type ChildLink, type ChildOutcome, type Children, isDependency, kindOfChild } from "../records.ts";
 import { type Garbage, rowIdOf } from "./garbage.ts";
 

@@ -3,10 +3,10 @@
  * their size counts as the job's size. Rows that their job no longer needs are *garbage*, which is deleted in batches.
  */
 
+import { payloadBytesOf } from "../../../base/codec/payload.ts";
+import { addToCount } from "../../../base/collections/counts.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { NO_NAME, type Row, sizeOfRow, type Table, type Tables } from "../../../machine/typed/tables.ts";
-import { payloadBytesOf } from "../../../platform/codec/payload.ts";
-import { addToCount } from "../../../platform/runtime/collections/counts.ts";
 import type { Batch } from "./batch.ts";
 
 type Context = CommandContext<never>;

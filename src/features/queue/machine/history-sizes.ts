@@ -1,6 +1,6 @@
 /** Finds the list of finished jobs that loses its oldest job when a quota is short. See `history.ts`. */
 
-import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree.ts";
+import { emptyTree, type Tree } from "../../../base/collections/tree.ts";
 import type { FinishedJob } from "../records.ts";
 import { compareStrings, type JobList } from "./job-list.ts";
 

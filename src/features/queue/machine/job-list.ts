@@ -2,7 +2,7 @@
  * The sorted lists of a queue's jobs. They are only indexes, and are rebuilt from the jobs when a snapshot is loaded.
  */
 
-import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree.ts";
+import { emptyTree, type Tree } from "../../../base/collections/tree.ts";
 import { MAX_PRIORITY } from "../bounds.ts";
 import { flowOf, groupOf, type OpenJob, type StoredOptions } from "../records.ts";
 

@@ -3,10 +3,10 @@
  * because a queue can have millions of jobs.
  */
 
+import { type PayloadHandle, payloadBytesOf } from "../../../base/codec/payload.ts";
+import { readState, writeValue } from "../../../base/codec/value-codec.ts";
 import { shallowSizeOf, sizeOf, sizeOfText } from "../../../machine/size.ts";
 import { type RowFormat, writingRows } from "../../../machine/typed/tables.ts";
-import { type PayloadHandle, payloadBytesOf } from "../../../platform/codec/payload.ts";
-import { readState, writeValue } from "../../../platform/codec/value-codec.ts";
 import { BRIEF_REASON_LENGTH } from "../bounds.ts";
 import {
   type FinishedJob,

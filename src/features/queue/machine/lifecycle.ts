@@ -1,7 +1,7 @@
 /** The changes of a job that several commands share. Each builds its next version, and passes that to `transition`. */
 
+import { MAX_VALUE_BYTES } from "../../../base/limits.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
-import { MAX_VALUE_BYTES } from "../../../platform/limits.ts";
 import { MAX_FLOW_DEPTH, TOO_DEEP } from "../bounds.ts";
 import type { Ack, Dated } from "../protocol.ts";
 import {

@@ -1,6 +1,6 @@
 /** Delivers the messages of a journal: those of `queue.send`, and the reports of the children of `job.child`. */
 
-import { payloadBytesOf } from "../../../platform/codec/payload.ts";
+import { payloadBytesOf } from "../../../base/codec/payload.ts";
 import { MAX_JOURNAL_BYTES } from "../bounds.ts";
 import type { Message, StoredStep } from "../journal.ts";
 import {

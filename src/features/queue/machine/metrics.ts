@@ -1,6 +1,6 @@
 /** The metrics of queues. Only the queues that have a row in `statistics.ts` have a label of their own. */
 
-import type { Metric } from "../../../platform/codec/prometheus.ts";
+import type { Metric } from "../../../base/codec/prometheus.ts";
 import { FAILURE_CAUSES, JOB_STATES } from "../records.ts";
 import { countsOf, namesOf, oldestWaitingAt } from "./queries.ts";
 import type { State } from "./state.ts";

@@ -1,7 +1,7 @@
 /** The queries of the queue machine. */
 
+import { MAX_VALUE_BYTES } from "../../../base/limits.ts";
 import type { QueryContext, QuotaReader } from "../../../machine/typed/definition.ts";
-import { MAX_VALUE_BYTES } from "../../../platform/limits.ts";
 import { type PageRequest, pageOf } from "../../shared/named-page.ts";
 import {
   byteLengthOf,

@@ -3,7 +3,7 @@
  * runtime has to agree on them. Therefore they use neither Unicode classes nor `toLowerCase`.
  */
 
-import { shorten } from "../../../platform/errors.ts";
+import { shorten } from "../../../base/errors.ts";
 import { type StoredJob, stateOfAny } from "../records.ts";
 
 export const MAX_PATTERN_LENGTH = 160;

@@ -1,10 +1,10 @@
 /** The state of the queue machine: its tables, and the indexes of each queue that follow from them. */
 
+import { addToCount } from "../../../base/collections/counts.ts";
+import { emptyTree } from "../../../base/collections/tree.ts";
 import { sizeOf, sizeOfText } from "../../../machine/size.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { type Row, type Table, Tables } from "../../../machine/typed/tables.ts";
-import { addToCount } from "../../../platform/runtime/collections/counts.ts";
-import { emptyTree } from "../../../platform/runtime/collections/tree.ts";
 import { LastRuns, type MissedRuns } from "../../schedule/last-runs.ts";
 import {
   byteLengthOf,

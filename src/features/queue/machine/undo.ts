@@ -4,7 +4,7 @@
  * of each step. However this ends, the job then fails with its original failure.
  */
 
-import { shorten } from "../../../platform/errors.ts";
+import { shorten } from "../../../base/errors.ts";
 import { hasOpenCalls, type JobRecord, type Journal, type OpenJob } from "../records.ts";
 import { MAX_REASON_LENGTH } from "./arguments.ts";
 import { withFittingError } from "./capacity.ts";

@@ -3,8 +3,8 @@
  * deadline, because the connection itself notices a dead leader.
  */
 
-import type { LeaderAccess } from "../../../client/client-actor.ts";
-import { hasCode } from "../../../platform/errors.ts";
+import { hasCode } from "../../../base/errors.ts";
+import type { LeaderAccess } from "../../../client/client-core.ts";
 import { WAITS_ACTOR } from "./idle-workers.ts";
 import { type WaitRequest, waitsProtocol } from "./protocol.ts";
 

@@ -3,7 +3,7 @@
  * of its own term, so neither a follower nor a process that replays the log counts a job again.
  */
 
-import { Histogram, type Metric } from "../../../platform/codec/prometheus.ts";
+import { Histogram, type Metric } from "../../../base/codec/prometheus.ts";
 import type { SoftStateHost } from "../../../server/soft-state.ts";
 import { queues } from "../machine/machine.ts";
 import type { State } from "../machine/state.ts";

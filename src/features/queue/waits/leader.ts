@@ -10,14 +10,14 @@
  * because every notification has a deadline.
  */
 
+import { Alarm } from "../../../base/async/alarm.ts";
+import type { Metric } from "../../../base/codec/prometheus.ts";
+import { ConclaveError } from "../../../base/errors.ts";
 import type { RawMachine } from "../../../machine/index.ts";
 import type { Quota } from "../../../machine/quota.ts";
 import { MachineQuota } from "../../../machine/typed/machine-quota.ts";
-import type { Metric } from "../../../platform/codec/prometheus.ts";
-import { ConclaveError } from "../../../platform/errors.ts";
-import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import type { SoftState, SoftStateHost, StartSoftState } from "../../../server/soft-state.ts";
-import type { ActorContext, Behaviour, Peer, Responder } from "../../../transport/mailbox/index.ts";
+import type { ActorContext, Behaviour, Peer, Responder } from "../../../transport/actor-system/index.ts";
 import { admit } from "../machine/admission.ts";
 import { queues } from "../machine/machine.ts";
 import type { State } from "../machine/state.ts";

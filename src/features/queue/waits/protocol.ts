@@ -1,8 +1,8 @@
 /** The messages between idle workers and the leader, see `leader.ts`. */
 
 import * as v from "valibot";
-import type { Rights } from "../../../platform/security/rights.ts";
-import { type Protocol, packed, variants } from "../../../transport/mailbox/index.ts";
+import type { Rights } from "../../../security/rights.ts";
+import { type Protocol, packed, variants } from "../../../transport/actor-system/index.ts";
 
 const consumer = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 const positive = v.pipe(v.number(), v.safeInteger(), v.minValue(1));

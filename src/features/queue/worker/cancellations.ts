@@ -3,12 +3,12 @@
  * held for `WATCH_AFTER_MS`. Short jobs and idle clients therefore cost the cluster nothing.
  */
 
+import { withoutContext } from "../../../base/async/async-context.ts";
+import { Backoff } from "../../../base/async/retry.ts";
+import { ShortLivedMap } from "../../../base/collections/short-lived.ts";
+import type { Timer } from "../../../base/environment.ts";
+import { hasCode } from "../../../base/errors.ts";
 import { OWN_REQUEST } from "../../../client/call.ts";
-import { hasCode } from "../../../platform/errors.ts";
-import { Backoff } from "../../../platform/retry.ts";
-import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
-import { ShortLivedMap } from "../../../platform/runtime/collections/short-lived.ts";
-import type { Timer } from "../../../platform/runtime/environment.ts";
 import { followChanges, type QueueAccess } from "../feed.ts";
 import type { OfTakenJob } from "../protocol.ts";
 import { CANCEL_TOPIC } from "../transitions.ts";

@@ -1,7 +1,7 @@
 /** Reads the results of a job's children, for `job.getChildren` and `job.getChildrenValues`. */
 
+import { hasCode } from "../../../base/errors.ts";
 import { OWN_REQUEST } from "../../../client/call.ts";
-import { hasCode } from "../../../platform/errors.ts";
 import { decodeData, readData, resultNotStored } from "../data.ts";
 import type { QueueAccess } from "../feed.ts";
 import type { ChildLink, ChildOutcome, OfJob } from "../records.ts";

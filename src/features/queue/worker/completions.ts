@@ -2,8 +2,8 @@
  * Batches the completions of a worker. Jobs that end in the same tick share one command for their acknowledgements.
  */
 
+import { runSoon } from "../../../base/async/clock.ts";
 import { OWN_REQUEST } from "../../../client/call.ts";
-import { runSoon } from "../../../platform/runtime/clock.ts";
 import type { QueueAccess } from "../feed.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { Ack } from "../protocol.ts";

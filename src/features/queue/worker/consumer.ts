@@ -7,10 +7,10 @@
  * call needs no request at all.
  */
 
+import { isAborted, onAbort, sleep } from "../../../base/async/abort.ts";
+import { runSoon } from "../../../base/async/clock.ts";
+import { retryUntilAvailable } from "../../../base/async/retry.ts";
 import { abortedError, closedError } from "../../../client/errors.ts";
-import { retryUntilAvailable } from "../../../platform/retry.ts";
-import { isAborted, onAbort, sleep } from "../../../platform/runtime/async/abort.ts";
-import { runSoon } from "../../../platform/runtime/clock.ts";
 import { joinNames } from "../../shared/checks.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";

@@ -6,7 +6,7 @@
  * the program ends the attempt, but for at most `MAX_STOP_MS`. So cleaning up does not overlap the next ordered job.
  */
 
-import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
+import type { Clock, Timer } from "../../../base/environment.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
 import type { StepsHost } from "./steps/host.ts";
 

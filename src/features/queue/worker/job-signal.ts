@@ -1,8 +1,8 @@
 /** `job.signal`, which is aborted only if the job is interrupted. Threads use this file too. */
 
-import { nameCaller, nameCallerIfAwaited } from "../../../platform/caller.ts";
-import { ConclaveError } from "../../../platform/errors.ts";
-import { exposeSignal } from "../../../platform/runtime/async/abort.ts";
+import { nameCaller, nameCallerIfAwaited } from "../../../base/api/async-stacks.ts";
+import { exposeSignal } from "../../../base/async/abort.ts";
+import { ConclaveError } from "../../../base/errors.ts";
 
 /** The time that a job's function has to end after its signal was aborted. After that, the function is abandoned. */
 export const MAX_STOP_MS = 1_000;

@@ -1,8 +1,8 @@
 /** Sends the lines of a job's log. Threads use this file too. */
 
+import type { ClientEnvironment } from "../../../base/environment.ts";
+import { messageOf, shorten } from "../../../base/errors.ts";
 import { waitAtMost } from "../../../client/lease.ts";
-import { messageOf, shorten } from "../../../platform/errors.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { MAX_LINE_LENGTH } from "../bounds.ts";
 
 /** The warnings about a log. Each follows the words `Job "id"`. */

@@ -3,9 +3,9 @@
  * attached to a lease, so they would otherwise stay active until their visibility timeout.
  */
 
+import { ShortLivedSet } from "../../../base/collections/short-lived.ts";
 import { waitAtMost } from "../../../client/lease.ts";
 import { MAX_CLOSE_MS } from "../../../client/leases.ts";
-import { ShortLivedSet } from "../../../platform/runtime/collections/short-lived.ts";
 import type { QueueAccess } from "../feed.ts";
 import type { ReturnRequest } from "../machine/attempts.ts";
 import { Cancellations } from "./cancellations.ts";

@@ -1,8 +1,8 @@
 /** Sends the progress of a job: only its latest value, and a few times a second. */
 
-import { isRetryable } from "../../../platform/retry.ts";
-import { sleep } from "../../../platform/runtime/async/abort.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { sleep } from "../../../base/async/abort.ts";
+import { isRetryable } from "../../../base/async/retry.ts";
+import type { ClientEnvironment } from "../../../base/environment.ts";
 
 const INTERVAL_MS = 250;
 /** `set` waits at most this long for the cluster's response, and at most once in each interval. */

@@ -1,10 +1,10 @@
 /** The period in which a client holds a job: from the cluster's response until the attempt ends, or the job is lost. */
 
+import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import type { Timer } from "../../../base/environment.ts";
 import { URGENT_COMMAND } from "../../../client/call.ts";
 import { released, safeTtlMs } from "../../../client/lease.ts";
 import type { CallOptions } from "../../../client/options.ts";
-import { retryUntilAvailable } from "../../../platform/retry.ts";
-import type { Timer } from "../../../platform/runtime/environment.ts";
 import { ExpiringSignal } from "../../shared/expiring-signal.ts";
 import type { QueueClientOptions } from "../context.ts";
 import type { OfTakenJob } from "../protocol.ts";

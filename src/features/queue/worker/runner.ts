@@ -1,9 +1,9 @@
 /** Runs the function of a worker for a job, and ends the attempt in the way that the function has ended. */
 
-import { type ConclaveError, hasCode, messageOf } from "../../../platform/errors.ts";
-import { Backoff, isRetryable } from "../../../platform/retry.ts";
-import { bindContext } from "../../../platform/runtime/async/async-context.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { bindContext } from "../../../base/async/async-context.ts";
+import { Backoff, isRetryable } from "../../../base/async/retry.ts";
+import type { ClientEnvironment } from "../../../base/environment.ts";
+import { type ConclaveError, hasCode, messageOf } from "../../../base/errors.ts";
 import { warnOfLateError } from "../../shared/late-error.ts";
 import { decodeData, type EncodedResult, encodeResult, resultNotStored } from "../data.ts";
 import type { SendAck } from "./completions.ts";

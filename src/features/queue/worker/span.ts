@@ -1,7 +1,7 @@
 /** The tracing span of an attempt. It ends when the outcome of the attempt is known. */
 
-import { withResolvers } from "../../../platform/runtime/async/resolvers.ts";
-import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
+import { withResolvers } from "../../../base/async/resolvers.ts";
+import { type TraceContexts, tracing } from "../../../base/tracing.ts";
 import type { AssignedJob } from "../protocol.ts";
 
 type Context = TraceContexts["conclave.job"];

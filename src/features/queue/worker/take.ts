@@ -1,9 +1,9 @@
 /** Takes the next job that can start, for `queue.take` and for workers. */
 
+import { isAborted } from "../../../base/async/abort.ts";
+import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import { messageOf } from "../../../base/errors.ts";
 import { OWN_REQUEST } from "../../../client/call.ts";
-import { messageOf } from "../../../platform/errors.ts";
-import { retryUntilAvailable } from "../../../platform/retry.ts";
-import { isAborted } from "../../../platform/runtime/async/abort.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_BULK_SIZE } from "../machine/arguments.ts";
 import type { OfTakenJob } from "../protocol.ts";

@@ -1,6 +1,6 @@
 /** The options of `queue.work`. */
 
-import type { OptionTypes } from "../../../platform/options.ts";
+import type { OptionTypes } from "../../../base/api/options.ts";
 import type { TakeOptions } from "../options.ts";
 import type { Backoff } from "../records.ts";
 import type { Job } from "./job.ts";

@@ -2,14 +2,14 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { nameCallers } from "../../../base/api/async-stacks.ts";
+import { checkOptions } from "../../../base/api/options.ts";
+import { onAbort } from "../../../base/async/abort.ts";
+import { bindCallbacks, bindContext } from "../../../base/async/async-context.ts";
+import { type Resolvers, withResolvers } from "../../../base/async/resolvers.ts";
+import { ShortLivedMap, ShortLivedSet } from "../../../base/collections/short-lived.ts";
+import { hasCode, invalidArgument, messageOf } from "../../../base/errors.ts";
 import { waitAtMost } from "../../../client/lease.ts";
-import { nameCallers } from "../../../platform/caller.ts";
-import { hasCode, invalidArgument, messageOf } from "../../../platform/errors.ts";
-import { checkOptions } from "../../../platform/options.ts";
-import { onAbort } from "../../../platform/runtime/async/abort.ts";
-import { bindCallbacks, bindContext } from "../../../platform/runtime/async/async-context.ts";
-import { type Resolvers, withResolvers } from "../../../platform/runtime/async/resolvers.ts";
-import { ShortLivedMap, ShortLivedSet } from "../../../platform/runtime/collections/short-lived.ts";
 import { Turns } from "../../shared/turns.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { checkMaxRunMs } from "../options.ts";

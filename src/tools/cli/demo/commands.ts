@@ -1,7 +1,7 @@
 /** The commands that only the demo has: they cause failures and end them, or complete the jobs of a queue. */
 
+import { onOneLine } from "../../../base/codec/escape.ts";
 import { SHORT_TIMEOUT_MS } from "../../../client/call.ts";
-import { onOneLine } from "../../../platform/codec/escape.ts";
 import { colours, valueText } from "../output/text.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
 import { type ReplCommand, type ReplContext, splitLine, untilCtrlC, waitForAbort } from "../repl/command.ts";

@@ -1,11 +1,11 @@
 /** The demo's command `logs`, which shows the Raft logs of all nodes side by side, as they are on the disks. */
 
 import * as path from "node:path";
+import { onOneLine } from "../../../base/codec/escape.ts";
+import type { Disk } from "../../../base/environment.ts";
 import type { NodeReport } from "../../../client.ts";
 import { decodeCommand } from "../../../features/key-value/commands.ts";
 import { decodeKeyValue } from "../../../features/key-value/values.ts";
-import { onOneLine } from "../../../platform/codec/escape.ts";
-import type { Disk } from "../../../platform/runtime/environment.ts";
 import { type Entry, EntryKind } from "../../../raft/types.ts";
 import { decodeEntryData } from "../../../transport/protocol/entry.ts";
 import { decodeLeaseCommand, isLeaseCommand } from "../../../transport/protocol/leases.ts";

@@ -3,8 +3,8 @@
  * the failure on purpose, and can end it with one command.
  */
 
+import { ConclaveError, type ErrorCode, isErrorCode, messageOf } from "../../../base/errors.ts";
 import type { ProcessState } from "../../../live-page/protocol.ts";
-import { ConclaveError, type ErrorCode, isErrorCode, messageOf } from "../../../platform/errors.ts";
 import type { LogEntry } from "../output/log.ts";
 import type { Demo } from "../repl/command.ts";
 

@@ -1,9 +1,9 @@
 /** The part of `conclave start` that uses the cluster: its client, the live page, and the REPL or piped commands. */
 
+import { standardClock } from "../../../base/async/clock.ts";
 import type { Client } from "../../../client.ts";
-import type { Config } from "../../../platform/config/index.ts";
-import { standardClock } from "../../../platform/runtime/clock.ts";
-import { disk } from "../../../platform/runtime/disk/disk.ts";
+import type { Config } from "../../../config/index.ts";
+import { disk } from "../../../os/disk/disk.ts";
 import type { LocalServer } from "../page/local-server.ts";
 import { serveLivePage } from "../page/server.ts";
 import { connectToCluster } from "../processes/connect.ts";

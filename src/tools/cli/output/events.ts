@@ -1,9 +1,7 @@
 /** The log level and message of every event. `log-events.md` lists them all; a test keeps it up to date. */
 
 import type { BackupProgress } from "../../../backup.ts";
-import { describeFailure } from "../../../machine/failure-reports.ts";
-import { describeWarning } from "../../../machine/warnings.ts";
-import { onOneLine } from "../../../platform/codec/escape.ts";
+import { onOneLine } from "../../../base/codec/escape.ts";
 import {
   DAMAGED_PAYLOADS,
   DISK_QUOTA_REMEDY,
@@ -14,11 +12,13 @@ import {
   NO_DISK_QUOTA,
   QUOTA_REMEDY,
   VOTE_KEPT,
-} from "../../../platform/errors.ts";
-import { byteSize } from "../../../platform/units.ts";
-import type { DirectoryEvent } from "../../../server/directory/directory.ts";
+} from "../../../base/errors.ts";
+import { byteSize } from "../../../base/units.ts";
+import type { DirectoryEvent } from "../../../directory/directory.ts";
+import { describeFailure } from "../../../machine/failure-reports.ts";
+import { describeWarning } from "../../../machine/warnings.ts";
 import type { NodeEvent } from "../../../server/index.ts";
-import type { ActorEvent } from "../../../transport/mailbox/index.ts";
+import type { ActorEvent } from "../../../transport/actor-system/index.ts";
 import { describeOwner } from "../../../transport/protocol/outcome.ts";
 import { colourOf, colours, describeMissingPayloads } from "./text.ts";
 

@@ -3,10 +3,10 @@
 import * as path from "node:path";
 import { inspect } from "node:util";
 import { Chalk, type ChalkInstance, default as chalk, chalkStderr } from "chalk";
+import { escapeControls, onOneLine } from "../../../base/codec/escape.ts";
+import { invalidArgument, messageOf } from "../../../base/errors.ts";
+import { mayHaveSecret, REDACTED } from "../../../base/redact.ts";
 import type { LeaderInfo } from "../../../client.ts";
-import { escapeControls, onOneLine } from "../../../platform/codec/escape.ts";
-import { invalidArgument, messageOf } from "../../../platform/errors.ts";
-import { mayHaveSecret, REDACTED } from "../../../platform/security/redact.ts";
 
 // Chalk respects FORCE_COLOR, but not NO_COLOR (https://no-color.org).
 const isColourOff = (process.env["NO_COLOR"] ?? "") !== "" && process.env["FORCE_COLOR"] === undefined;

@@ -1,10 +1,10 @@
 /** Serves the live page to browsers on this host. */
 
+import { standardRandom } from "../../../base/async/clock.ts";
+import type { Page, PageContent } from "../../../base/environment.ts";
 import { getPage } from "../../../live-page/page.ts";
-import { standardRandom } from "../../../platform/runtime/clock.ts";
-import type { Page, PageContent } from "../../../platform/runtime/environment.ts";
-import { network } from "../../../platform/runtime/network/network.ts";
-import { readSecrets } from "../../../platform/security/secret-variables.ts";
+import { network } from "../../../os/network/network.ts";
+import { readSecrets } from "../../../security/secret-variables.ts";
 
 const HOST = "127.0.0.1";
 /** The page has no WebSockets. */

@@ -1,8 +1,8 @@
 /** Default file names, options and process names for a configuration. */
 
 import { Option } from "commander";
+import type { Config } from "../../../config/index.ts";
 import { DEFAULT_DATA_DIR } from "../../../join/data-dir.ts";
-import type { Config } from "../../../platform/config/index.ts";
 import { integer } from "./command.ts";
 
 /** Where commands look for the configuration and the data unless options say otherwise. */

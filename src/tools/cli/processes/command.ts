@@ -2,7 +2,7 @@
 
 import * as os from "node:os";
 import { Command, type CommandUnknownOpts, InvalidArgumentError } from "commander";
-import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../../../base/errors.ts";
 import { errorText } from "../output/text.ts";
 import { HAS_SIGNALS, SUPERVISED } from "./child.ts";
 

@@ -1,7 +1,7 @@
 /** Functions for commands that run a server: the log, and an orderly end. */
 
 import { Option } from "commander";
-import { ConclaveError } from "../../../platform/errors.ts";
+import { ConclaveError } from "../../../base/errors.ts";
 import { LOG_LEVELS, type ProcessEvent } from "../output/events.ts";
 import { formatLog, LOG_FORMATS, type LogOptions, logEntry } from "../output/log.ts";
 import { SUPERVISED } from "./child.ts";

@@ -4,14 +4,14 @@
  */
 
 import { postgres } from "../../../backends/postgres/index.ts";
+import { invalidArgument } from "../../../base/errors.ts";
+import { MAX_VALUE_BYTES } from "../../../base/limits.ts";
 import type { Client } from "../../../client.ts";
+import type { Config } from "../../../config/index.ts";
 import { DEFAULT_DATA_DIR } from "../../../join/data-dir.ts";
 import { HostFolder } from "../../../join/one-host/folder.ts";
 import { joinAsCommand } from "../../../join/one-host/join.ts";
 import { sharedConfigOf } from "../../../join/takeover/node.ts";
-import type { Config } from "../../../platform/config/index.ts";
-import { invalidArgument } from "../../../platform/errors.ts";
-import { MAX_VALUE_BYTES } from "../../../platform/limits.ts";
 
 export interface StorageValues {
   readonly postgres?: string | undefined;

@@ -2,8 +2,8 @@
 
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
+import { ConclaveError, type ErrorCode, invalidArgument, isErrorCode } from "../../../base/errors.ts";
 import type { ProcessState } from "../../../live-page/protocol.ts";
-import { ConclaveError, type ErrorCode, invalidArgument, isErrorCode } from "../../../platform/errors.ts";
 import type { ProcessEvent } from "../output/events.ts";
 import { type LogEntry, logEntry, parseLog } from "../output/log.ts";
 import { type Child, COMMAND_LINE, HAS_SIGNALS, sendSignal, spawnProgram, stopChild } from "./child.ts";

@@ -4,17 +4,17 @@
  */
 
 import { inspect } from "node:util";
+import { onOneLine } from "../../../base/codec/escape.ts";
+import { decodeState } from "../../../base/codec/value-codec.ts";
+import { invalidArgument } from "../../../base/errors.ts";
 import type { ActorProcess, SetAsideCall } from "../../../features/actors/caller/status.ts";
 import type { AnyActor } from "../../../features/actors/definition.ts";
 import { unpackState } from "../../../features/actors/executor/state-fields.ts";
 import { actors, type ExecutorRequest } from "../../../features/actors/machine/machine.ts";
-import { MAX_LOADED_BYTES, unpackRows } from "../../../features/actors/machine/pages.ts";
+import { MAX_LOADED_BYTES, unpackRows } from "../../../features/actors/machine/row-pages.ts";
 import { type SavedActor, SLOTS, splitName } from "../../../features/actors/machine/state.ts";
 import { sortByWork } from "../../../features/actors/messages.ts";
 import type { Button, CommandWords, Table } from "../../../live-page/protocol.ts";
-import { onOneLine } from "../../../platform/codec/escape.ts";
-import { decodeState } from "../../../platform/codec/value-codec.ts";
-import { invalidArgument } from "../../../platform/errors.ts";
 import type { ReplCommand, ReplContext } from "./command.ts";
 import {
   agoText,

@@ -1,14 +1,14 @@
 /** Commands about the cluster: its leader, its members, and backups. */
 
 import type { BackupProgress } from "../../../backup.ts";
+import { limitProgress } from "../../../base/async/progress.ts";
+import { onOneLine } from "../../../base/codec/escape.ts";
+import { byteSize } from "../../../base/units.ts";
 import type { MembershipChange, MemberView, NodeReport, SharedNodeStatus } from "../../../client.ts";
 import { describeHold } from "../../../features/queue/capacity.ts";
 import { queues } from "../../../features/queue/machine/machine.ts";
 import { describeQuotas } from "../../../machine/quota-use.ts";
-import { onOneLine } from "../../../platform/codec/escape.ts";
-import { limitProgress } from "../../../platform/runtime/async/progress.ts";
-import { hasSecretPrefix, idOfSecret } from "../../../platform/security/secret.ts";
-import { byteSize } from "../../../platform/units.ts";
+import { hasSecretPrefix, idOfSecret } from "../../../security/secret.ts";
 import type { QuotaUse } from "../../../transport/protocol/recording.ts";
 import { type TextTable, UNLIMITED } from "../output/layout.ts";
 import { colourOf, colours, describeMissingPayloads, leaderText } from "../output/text.ts";

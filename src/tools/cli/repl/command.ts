@@ -1,10 +1,10 @@
 /** The type of the REPL's commands, and the parsing of a typed line. */
 
+import { nearestName } from "../../../base/api/options.ts";
+import { linkAbort, onAbort } from "../../../base/async/abort.ts";
+import type { Clock, Disk } from "../../../base/environment.ts";
+import { hasCode, invalidArgument } from "../../../base/errors.ts";
 import type { Client } from "../../../client.ts";
-import { hasCode, invalidArgument } from "../../../platform/errors.ts";
-import { nearestName } from "../../../platform/options.ts";
-import { linkAbort, onAbort } from "../../../platform/runtime/async/abort.ts";
-import type { Clock, Disk } from "../../../platform/runtime/environment.ts";
 
 export type HelpTopic = "keys" | "queues" | "jobs" | "locks" | "topics" | "actors" | "cluster" | "demo" | "repl";
 

@@ -1,8 +1,8 @@
 /** All commands of the REPL and of `conclave client`, and how one is found and run. */
 
+import { suggestName } from "../../../base/api/options.ts";
+import { type ConclaveError, invalidArgument } from "../../../base/errors.ts";
 import { translateRejections } from "../../../features/shared/rejections.ts";
-import { type ConclaveError, invalidArgument } from "../../../platform/errors.ts";
-import { suggestName } from "../../../platform/options.ts";
 import { ACTOR_COMMANDS, ACTOR_LISTINGS } from "./actor-commands.ts";
 import { CLUSTER_COMMANDS } from "./cluster-commands.ts";
 import { findCommand, parseArguments, type ReplCommand, type ReplContext } from "./command.ts";

@@ -1,13 +1,13 @@
 /** Commands that show jobs and their flows. */
 
+import { suggestName } from "../../../base/api/options.ts";
+import { invalidArgument } from "../../../base/errors.ts";
+import { duration } from "../../../base/units.ts";
 import type { FlowNode, JobInfo } from "../../../features/queue/caller/reader.ts";
 import { describeHold } from "../../../features/queue/capacity.ts";
 import type { QueueSummary } from "../../../features/queue/machine/queries.ts";
 import type { FailureCause, JobState, UndoState, WaitingFor } from "../../../features/queue/records.ts";
 import type { Button, Cell, Row, Table } from "../../../live-page/protocol.ts";
-import { invalidArgument } from "../../../platform/errors.ts";
-import { suggestName } from "../../../platform/options.ts";
-import { duration } from "../../../platform/units.ts";
 import type { ReplContext } from "./command.ts";
 import {
   agoText,

@@ -1,9 +1,9 @@
 /** Commands that read and write the key-value store. */
 
+import { onOneLine } from "../../../base/codec/escape.ts";
+import { invalidArgument } from "../../../base/errors.ts";
 import type { Change, Client, KeyValueEntry, ReadOptions } from "../../../client.ts";
 import type { Comparable } from "../../../features/key-value/transactions.ts";
-import { onOneLine } from "../../../platform/codec/escape.ts";
-import { invalidArgument } from "../../../platform/errors.ts";
 import { colours, parseValue, revisionText, valueText } from "../output/text.ts";
 import {
   type Arguments,

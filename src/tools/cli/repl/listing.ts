@@ -1,10 +1,10 @@
 /** Commands that list things. Each describes its tables once: the REPL prints them, and the live page draws them. */
 
 import { inspect } from "node:util";
+import { onOneLine } from "../../../base/codec/escape.ts";
+import { invalidArgument, shorten } from "../../../base/errors.ts";
+import { duration } from "../../../base/units.ts";
 import type { Cell, CommandWords, Listing, Row, Table } from "../../../live-page/protocol.ts";
-import { onOneLine } from "../../../platform/codec/escape.ts";
-import { invalidArgument, shorten } from "../../../platform/errors.ts";
-import { duration } from "../../../platform/units.ts";
 import { fitTable, type TextTable, UNLIMITED } from "../output/layout.ts";
 import { colours } from "../output/text.ts";
 import { type Arguments, joinLine, parseInteger, type ReplCommand, type ReplContext } from "./command.ts";

@@ -1,8 +1,8 @@
 /** Commands that take a lock, and show which processes hold or wait for locks, permits of semaphores and leaderships. */
 
+import { onOneLine } from "../../../base/codec/escape.ts";
 import { locks, type OwnerDescription } from "../../../features/lock/machine.ts";
 import type { Table } from "../../../live-page/protocol.ts";
-import { onOneLine } from "../../../platform/codec/escape.ts";
 import { type Arguments, type ReplCommand, type ReplContext, untilCtrlC, waitForAbort } from "./command.ts";
 import {
   agoText,

@@ -1,7 +1,7 @@
 /** Runs commands without the REPL: a single one, or one per line of the standard input. */
 
-import { ConclaveError } from "../../../platform/errors.ts";
-import { linkAbort } from "../../../platform/runtime/async/abort.ts";
+import { linkAbort } from "../../../base/async/abort.ts";
+import { ConclaveError } from "../../../base/errors.ts";
 import { widthOfStream, wrap, wrapError } from "../output/layout.ts";
 import { errorText, jsonText } from "../output/text.ts";
 import { isQuit, type ReplCommand, type ReplContext, splitLine } from "./command.ts";

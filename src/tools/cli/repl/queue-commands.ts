@@ -1,10 +1,10 @@
 /** Commands that add, retry, cancel and remove jobs, send them messages, and empty, pause and limit queues. */
 
+import { onOneLine } from "../../../base/codec/escape.ts";
+import { invalidArgument } from "../../../base/errors.ts";
 import type { JobInfo } from "../../../features/queue/caller/reader.ts";
 import { type JobLimits, namesLimit } from "../../../features/queue/records.ts";
 import type { RateLimit } from "../../../features/rate-limit/machine.ts";
-import { onOneLine } from "../../../platform/codec/escape.ts";
-import { invalidArgument } from "../../../platform/errors.ts";
 import { parseValue } from "../output/text.ts";
 import { parseInteger, type ReplCommand, type ReplContext } from "./command.ts";
 import { completeJob, parseState } from "./job-listings.ts";

@@ -1,5 +1,7 @@
 /** Commands that show queues, with their groups, limits and schedules. */
 
+import { onOneLine } from "../../../base/codec/escape.ts";
+import { byteSize, duration } from "../../../base/units.ts";
 import { describeHold } from "../../../features/queue/capacity.ts";
 import { queues } from "../../../features/queue/machine/machine.ts";
 import type { JobFilter } from "../../../features/queue/machine/operation-records.ts";
@@ -7,8 +9,6 @@ import type { GroupInfo, PauseStatus, QueueSummary } from "../../../features/que
 import { filterOf, MAX_PATTERN_LENGTH } from "../../../features/queue/machine/reasons.ts";
 import type { JobState, QueueLimits } from "../../../features/queue/records.ts";
 import type { Button, Cell, CommandWords, Table } from "../../../live-page/protocol.ts";
-import { onOneLine } from "../../../platform/codec/escape.ts";
-import { byteSize, duration } from "../../../platform/units.ts";
 import type { Arguments, ReplContext } from "./command.ts";
 import {
   agoText,

@@ -4,7 +4,7 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as readline from "node:readline";
-import { onOneLine } from "../../../platform/codec/escape.ts";
+import { onOneLine } from "../../../base/codec/escape.ts";
 import { widthOfStream, wrap } from "../output/layout.ts";
 import { colours, errorText } from "../output/text.ts";
 import {

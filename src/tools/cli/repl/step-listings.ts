@@ -1,9 +1,9 @@
 /** Describes the timeline of a job's steps, and what a suspended job waits for. */
 
+import { hasCode, invalidArgument } from "../../../base/errors.ts";
+import { duration } from "../../../base/units.ts";
 import type { StepInfo } from "../../../client.ts";
 import type { Cell, CommandWords, Row, Table } from "../../../live-page/protocol.ts";
-import { hasCode, invalidArgument } from "../../../platform/errors.ts";
-import { duration } from "../../../platform/units.ts";
 import { type Arguments, joinLine, parseInteger, type ReplContext } from "./command.ts";
 import { commandOf, isNever, limitOf, NOTHING, row, textOf, timeText, withoutEmpty } from "./listing.ts";
 

@@ -1,6 +1,6 @@
 /** Commands that send and receive the messages of topics. */
 
-import { onOneLine } from "../../../platform/codec/escape.ts";
+import { onOneLine } from "../../../base/codec/escape.ts";
 import { colours, parseValue, valueText } from "../output/text.ts";
 import { type ReplCommand, untilCtrlC, waitForAbort } from "./command.ts";
 import { toJson } from "./listing.ts";

@@ -1,10 +1,10 @@
 /** The `txn` command: several operations that take effect together. */
 
+import { suggestName } from "../../../base/api/options.ts";
+import { onOneLine } from "../../../base/codec/escape.ts";
+import { invalidArgument } from "../../../base/errors.ts";
 import type { Comparison, TransactionOperation } from "../../../client.ts";
 import type { OperationResult } from "../../../features/key-value/transactions.ts";
-import { onOneLine } from "../../../platform/codec/escape.ts";
-import { invalidArgument } from "../../../platform/errors.ts";
-import { suggestName } from "../../../platform/options.ts";
 import { colours, parseValue, revisionText, valueText } from "../output/text.ts";
 import { parseInteger, type ReplCommand } from "./command.ts";
 import { toJson } from "./listing.ts";

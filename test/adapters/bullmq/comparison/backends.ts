@@ -7,8 +7,8 @@ import { Redis } from "ioredis";
 import { RedisProcess } from "../../../../scripts/bench/redis/redis.ts";
 import { createBackend } from "../../../../src/adapters/bullmq.ts";
 import { join } from "../../../../src/index.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
-import { realEnvironment } from "../../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../../src/os/real-environment.ts";
+import { MemoryDisk } from "../../../../src/tools/testing/memory-disk.ts";
 import { freePort } from "../../../support/systems.ts";
 import type { Backend } from "./side.ts";
 

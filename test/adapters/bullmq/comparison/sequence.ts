@@ -7,7 +7,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { Job } from "bullmq";
 import fc from "fast-check";
-import { standardClock } from "../../../../src/platform/runtime/clock.ts";
+import { standardClock } from "../../../../src/base/async/clock.ts";
 import { createDate, replace } from "../../../support/virtual-time.ts";
 import type { Backends } from "./backends.ts";
 import { ALL_TOPICS, type CallType, callsOf, TICK_MS, workerSettings } from "./calls.ts";

@@ -8,8 +8,8 @@ import process from "node:process";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { postgres } from "../../../../src/backends/postgres/index.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
 import { type ConclaveError, defineActor, join, type Lock, type StorageOptions } from "../../../../src/index.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 
 export interface Settings {
   readonly url: string;

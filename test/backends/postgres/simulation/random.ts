@@ -1,8 +1,8 @@
 /** Replicas under random faults, with a checked history. */
 
 import * as assert from "uvu/assert";
+import { standardRandom } from "../../../../src/base/async/clock.ts";
 import { type ClusterNode, createSecret, type Lock } from "../../../../src/index.ts";
-import { standardRandom } from "../../../../src/platform/runtime/clock.ts";
 import type { Prng } from "../../../simulator/engine/prng.ts";
 import { sleep, type VirtualHost } from "../../../support/virtual-time.ts";
 import { MemoryDatabase } from "./database.ts";

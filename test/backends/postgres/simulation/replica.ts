@@ -2,10 +2,10 @@
 
 import { EventEmitter } from "node:events";
 import { postgres } from "../../../../src/backends/postgres/index.ts";
+import { standardClock, standardRandom } from "../../../../src/base/async/clock.ts";
+import type { Clock, Environment, Network, Timer } from "../../../../src/base/environment.ts";
 import { type ClusterNode, join, type StorageOptions } from "../../../../src/index.ts";
-import { standardClock, standardRandom } from "../../../../src/platform/runtime/clock.ts";
-import type { Clock, Environment, Network, Timer } from "../../../../src/platform/runtime/environment.ts";
-import { realEnvironment } from "../../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../../src/os/real-environment.ts";
 import { sleep, type VirtualHost } from "../../../support/virtual-time.ts";
 import { type Kind, kindOf, type MemoryDatabase } from "./database.ts";
 

@@ -3,9 +3,9 @@
 import * as assert from "uvu/assert";
 import { type Client, hasCode, type Job, type Queue } from "../../../../src/client.ts";
 import { join } from "../../../../src/index.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
-import { realEnvironment } from "../../../../src/platform/runtime/real-environment.ts";
+import { realEnvironment } from "../../../../src/os/real-environment.ts";
 import { testCluster } from "../../../../src/tools/testing/index.ts";
+import { MemoryDisk } from "../../../../src/tools/testing/memory-disk.ts";
 import { eventually } from "../../../support/network.ts";
 import { suite } from "../../../support/suite.ts";
 import { freePort } from "../../../support/systems.ts";

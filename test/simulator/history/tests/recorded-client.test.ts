@@ -1,7 +1,7 @@
 /** A recorded client forwards every call, and records it with its outcome. */
 
 import * as assert from "uvu/assert";
-import { ConclaveError, ERROR_CODES, type ErrorCode, isErrorCode } from "../../../../src/platform/errors.ts";
+import { ConclaveError, ERROR_CODES, type ErrorCode, isErrorCode } from "../../../../src/base/errors.ts";
 import { codeOf } from "../../../support/network.ts";
 import { suite } from "../../../support/suite.ts";
 import { History } from "../history.ts";

@@ -4,6 +4,9 @@
  * its worker has an entrance, the attacker sends its messages through relays, where it must have the same rights.
  */
 
+import { ByteWriter } from "../../../../src/base/codec/bytes.ts";
+import type { Network } from "../../../../src/base/environment.ts";
+import { ConclaveError, type ErrorCode } from "../../../../src/base/errors.ts";
 import { WAITS_ACTOR } from "../../../../src/features/queue/waits/idle-workers.ts";
 import { type Share, type WaitMessage, waitsProtocol } from "../../../../src/features/queue/waits/protocol.ts";
 import {
@@ -12,11 +15,8 @@ import {
   type TopicRequest,
   topicsProtocol,
 } from "../../../../src/features/topics/protocol.ts";
-import { ByteWriter } from "../../../../src/platform/codec/bytes.ts";
-import { ConclaveError, type ErrorCode } from "../../../../src/platform/errors.ts";
-import type { Network } from "../../../../src/platform/runtime/environment.ts";
-import type { Principal } from "../../../../src/platform/security/rights.ts";
-import { ActorSystem, type Protocol } from "../../../../src/transport/mailbox/index.ts";
+import type { Principal } from "../../../../src/security/rights.ts";
+import { ActorSystem, type Protocol } from "../../../../src/transport/actor-system/index.ts";
 import { encodeBatch, withPrincipal } from "../../../../src/transport/protocol/entry.ts";
 import {
   NODE_ACTOR,

@@ -4,6 +4,10 @@
  * parts are replaced, or get extreme values.
  */
 
+import { ByteReader, ByteWriter } from "../../../../src/base/codec/bytes.ts";
+import { MIN_PAYLOAD_BYTES, PayloadHandle } from "../../../../src/base/codec/payload.ts";
+import { encodeValue, writeValue } from "../../../../src/base/codec/value-codec.ts";
+import { MAX_TOPIC_LENGTH } from "../../../../src/base/limits.ts";
 import { slotOf } from "../../../../src/features/actors/machine/state.ts";
 import type { CallMessage } from "../../../../src/features/actors/messages.ts";
 import {
@@ -22,10 +26,6 @@ import { FIELDS } from "../../../../src/features/rate-limit/machine.ts";
 import { type DeclaredSchema, fields } from "../../../../src/features/shared/arguments.ts";
 import { MAX_MEMBER_BYTES, TOPIC_RIGHTS, type TopicRequest } from "../../../../src/features/topics/protocol.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
-import { ByteReader, ByteWriter } from "../../../../src/platform/codec/bytes.ts";
-import { MIN_PAYLOAD_BYTES, PayloadHandle } from "../../../../src/platform/codec/payload.ts";
-import { encodeValue, writeValue } from "../../../../src/platform/codec/value-codec.ts";
-import { MAX_TOPIC_LENGTH } from "../../../../src/platform/limits.ts";
 import { encodeBatch, encodeList } from "../../../../src/transport/protocol/entry.ts";
 import { encodeLeaseCommand, MAX_TTL_MS, MIN_TTL_MS } from "../../../../src/transport/protocol/leases.ts";
 import { encodeCall } from "../../../../src/transport/protocol/machine-calls.ts";

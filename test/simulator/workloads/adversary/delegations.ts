@@ -1,9 +1,9 @@
 /** Attacks on the handshake of relays: delegations without the right `node`, and targets that are not members. */
 
-import { encodeText } from "../../../../src/platform/codec/bytes.ts";
-import type { Network } from "../../../../src/platform/runtime/environment.ts";
-import { type Identity, UNRESTRICTED } from "../../../../src/platform/security/rights.ts";
-import type { Security } from "../../../../src/platform/security/security.ts";
+import { encodeText } from "../../../../src/base/codec/bytes.ts";
+import type { Network } from "../../../../src/base/environment.ts";
+import { type Identity, UNRESTRICTED } from "../../../../src/security/rights.ts";
+import type { Security } from "../../../../src/security/security.ts";
 import { encodeDelegation } from "../../../../src/transport/link/delegation.ts";
 import { LinkKind, linkFrame } from "../../../../src/transport/link/frame.ts";
 import {

@@ -4,7 +4,7 @@
  */
 
 import * as v from "valibot";
-import { encodeValue } from "../../../../src/platform/codec/value-codec.ts";
+import { encodeValue } from "../../../../src/base/codec/value-codec.ts";
 import type { Prng } from "../../engine/prng.ts";
 
 /**

@@ -1,9 +1,9 @@
 /** The names that the adversary and its victims own, and the program that they use. */
 
+import { invalidArgument } from "../../../../src/base/errors.ts";
 import { type ActorContext, defineActor } from "../../../../src/features/actors/definition.ts";
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
-import { invalidArgument } from "../../../../src/platform/errors.ts";
-import type { Allow } from "../../../../src/platform/security/rights.ts";
+import type { Allow } from "../../../../src/security/rights.ts";
 import type { ReportViolation } from "../../invariants.ts";
 
 /**

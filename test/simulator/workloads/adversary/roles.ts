@@ -3,13 +3,13 @@
  * file uses neither the tables of rights nor the code that checks tokens, so a new message counts as forbidden.
  */
 
+import { decodeText, encodeText } from "../../../../src/base/codec/bytes.ts";
 import type { TopicRequest } from "../../../../src/features/topics/protocol.ts";
-import { decodeText, encodeText } from "../../../../src/platform/codec/bytes.ts";
-import { decodeBase64, encodeBase64 } from "../../../../src/platform/runtime/network/http.ts";
-import { deriveBytes, parseSecret, type Secret } from "../../../../src/platform/security/secret.ts";
-import { SecretAuthenticator } from "../../../../src/platform/security/secret-authenticator.ts";
-import type { Security } from "../../../../src/platform/security/security.ts";
-import { SECURITY_DEFAULTS } from "../../../../src/platform/security/security.ts";
+import { decodeBase64, encodeBase64 } from "../../../../src/os/network/http.ts";
+import { deriveBytes, parseSecret, type Secret } from "../../../../src/security/secret.ts";
+import { SecretAuthenticator } from "../../../../src/security/secret-authenticator.ts";
+import type { Security } from "../../../../src/security/security.ts";
+import { SECURITY_DEFAULTS } from "../../../../src/security/security.ts";
 import type { NodeMessage } from "../../../../src/transport/protocol/node.ts";
 import { CLIENT_SECURITY, createSecretWith, createToken, type SimulatedGrant } from "../../cluster/secrets.ts";
 import { CLIENT_GRANT } from "../features/tokens.ts";

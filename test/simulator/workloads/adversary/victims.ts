@@ -3,8 +3,8 @@
  * check that the adversary has not replaced these values.
  */
 
-import type { PageClient } from "../../../../src/pages/client/client.ts";
-import type { Sender } from "../../../../src/pages/client/subscription.ts";
+import type { PageClient } from "../../../../src/browser/client.ts";
+import type { Sender } from "../../../../src/browser/subscription.ts";
 import type { ReportViolation } from "../../invariants.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter } from "../features/feature.ts";

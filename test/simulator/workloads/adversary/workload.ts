@@ -29,9 +29,9 @@ import {
   TOPIC_TYPES,
   WAIT_TYPES,
 } from "./attacks.ts";
+import { createCall, createRequests, createVolatile, PageAdversary } from "./browser-adversary.ts";
 import { DelegationAttacks } from "./delegations.ts";
 import { ADVERSARY, allowFor, createUser, INTRUDER, idOf, PUBLIC, USER_TYPE, type User, VICTIMS } from "./names.ts";
-import { createCall, createRequests, createVolatile, PageAdversary } from "./page-adversary.ts";
 import { INVALID_TOKENS, type PageRole, pageRole, READER, UNAUTHENTICATED, writerRole } from "./roles.ts";
 import { listen, OPERATIONS, type Victim } from "./victims.ts";
 import { createWriterWorkload } from "./writer-workload.ts";

@@ -3,13 +3,13 @@
  * has moved, or never return. A page also sends the same call twice.
  */
 
+import type { Network } from "../../../../src/base/environment.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
+import { PageClient } from "../../../../src/browser/client.ts";
 import type { LeaseHandle } from "../../../../src/client/lease.ts";
 import type { Actors } from "../../../../src/features/actors/client.ts";
 import { defineActor } from "../../../../src/features/actors/definition.ts";
 import type { TakenCalls } from "../../../../src/features/actors/machine/due-actors.ts";
-import { PageClient } from "../../../../src/pages/client/client.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
-import type { Network } from "../../../../src/platform/runtime/environment.ts";
 import { createToken } from "../../cluster/secrets.ts";
 import type { Worker } from "../../workload.ts";
 import { type FeatureContext, hasAllowedClock, isExpected } from "./feature.ts";

@@ -1,8 +1,8 @@
 /** The actor type `journal`. Its state lists the calls that have taken effect. Each call has a unique name. */
 
+import { decodeValue } from "../../../../src/base/codec/value-codec.ts";
 import { type ActorContext, defineActor } from "../../../../src/features/actors/definition.ts";
 import { Rejection } from "../../../../src/machine/typed/definition.ts";
-import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
 
 export interface JournalState {
   /** The number of calls before `calls`. Saved calls are dropped, so that the state stays small. */

@@ -1,5 +1,6 @@
 /** The owners of actors, and the calls that have taken effect, according to the log. */
 
+import { decodeValue } from "../../../../src/base/codec/value-codec.ts";
 import type { ExecutorRequest, SaveRequest } from "../../../../src/features/actors/machine/machine.ts";
 import {
   decodeSlots,
@@ -10,7 +11,6 @@ import {
   slotOf,
   splitName,
 } from "../../../../src/features/actors/machine/state.ts";
-import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
 import { DESTROYED_ID, type Entry, type JournalState, NAMES, readJournal } from "./actor-journal.ts";
 import type { FeatureContext } from "./feature.ts";
 import type { GrantLog } from "./grant-checker.ts";

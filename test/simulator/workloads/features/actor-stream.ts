@@ -1,9 +1,9 @@
 /** Reads and checks the stream of a journal. */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import { unknownOutcome } from "../../../../src/client/errors.ts";
 import type { ActorClient } from "../../../../src/features/actors/definition.ts";
 import { Rejection } from "../../../../src/machine/typed/definition.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Journal } from "./actor-journal.ts";
 import type { ActorLog } from "./actor-log.ts";
 import { isExpected } from "./feature.ts";

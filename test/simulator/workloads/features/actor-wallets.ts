@@ -1,12 +1,12 @@
 /** Actors that transfer money with one-way calls, and that call each other at the same time. */
 
+import { decodeValue } from "../../../../src/base/codec/value-codec.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { Actors } from "../../../../src/features/actors/client.ts";
 import { type ActorContext, defineActor } from "../../../../src/features/actors/definition.ts";
 import type { SaveRequest } from "../../../../src/features/actors/machine/machine.ts";
 import { type SavedActor, splitName } from "../../../../src/features/actors/machine/state.ts";
 import { Rejection } from "../../../../src/machine/typed/definition.ts";
-import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { loadActor } from "./actor-log.ts";
 import { type FeatureContext, hasAllowedClock, isExpected } from "./feature.ts";

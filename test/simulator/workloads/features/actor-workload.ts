@@ -3,13 +3,13 @@
  * once.
  */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import { unknownOutcome } from "../../../../src/client/errors.ts";
 import { Actors } from "../../../../src/features/actors/client.ts";
 import type { ActorClient } from "../../../../src/features/actors/definition.ts";
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
 import { DEFAULT_TIMEOUT_MS, type Messenger } from "../../../../src/features/actors/messages.ts";
 import { Rejection } from "../../../../src/machine/typed/definition.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import { isUnavailable } from "../../expected-errors.ts";
 import type { Worker } from "../../workload.ts";
 import { HAZARD_NAMES, type HazardExecutor, Hazards } from "./actor-hazards.ts";

@@ -3,11 +3,11 @@
  * fault `membership-change`.
  */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { NodeReport } from "../../../../src/client.ts";
 import { locks } from "../../../../src/features/lock/machine.ts";
 import { queues } from "../../../../src/features/queue/machine/machine.ts";
 import { schedules } from "../../../../src/features/schedule/machine.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 

@@ -4,15 +4,15 @@
  */
 
 import { saveBackup } from "../../../../src/backup.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
 import { encodeQuery } from "../../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../../src/features/key-value/machine.ts";
 import { decodePage } from "../../../../src/features/key-value/responses.ts";
 import { ReplicatedState } from "../../../../src/machine/replicated-state.ts";
 import { defineMachine } from "../../../../src/machine/typed/definition.ts";
 import { NO_NAME, Tables } from "../../../../src/machine/typed/tables.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { readBackup } from "../../../../src/storage/backup-file.ts";
+import { MemoryDisk } from "../../../../src/tools/testing/memory-disk.ts";
 import { decodeCallResult, encodeCall } from "../../../../src/transport/protocol/machine-calls.ts";
 import { joinParts, overrideMachine } from "../../checkers/observed-machine.ts";
 import { History } from "../../history/history.ts";

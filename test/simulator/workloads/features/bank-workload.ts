@@ -2,9 +2,9 @@
  * Clients of the bank, a machine that tests the engine. Checks its results, its changes, its timers and its upgrade.
  */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { Emission } from "../../../../src/client/machine-client.ts";
 import { Rejection } from "../../../../src/machine/typed/definition.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import { isUnavailable } from "../../expected-errors.ts";
 import type { Worker } from "../../workload.ts";
 import { ChangeChecker } from "../change-checker.ts";

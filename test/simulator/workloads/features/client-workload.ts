@@ -3,8 +3,8 @@
  * sometimes revoked.
  */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { Client, Lock } from "../../../../src/client.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 import { CLIENT_GRANT, connectWith, hasSecrets } from "./tokens.ts";

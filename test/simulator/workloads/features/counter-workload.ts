@@ -1,8 +1,8 @@
 /** Clients that add to two shared counters, in a key and in a `StateMachine`, and reset counters of their own. */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import { customMachineOf } from "../../../../src/features/custom/machine.ts";
 import type { StateMachine } from "../../../../src/features/custom/state-machine.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { type CreateFeatureWorkload, type FeatureContext, textOf } from "./feature.ts";
 

@@ -3,8 +3,8 @@
  * of the processes.
  */
 
+import type { ConclaveError } from "../../../../src/base/errors.ts";
 import { findLatest, ScheduledJob, type ScheduledRun } from "../../../../src/features/schedule/client.ts";
-import type { ConclaveError } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { type CreateFeatureWorkload, hasAllowedClock, runInBackground } from "./feature.ts";
 

@@ -3,8 +3,8 @@
  * They have to wait in place. A job that adds to its own full queue has to get an error instead.
  */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { Job, Queue, QueueWorker } from "../../../../src/client.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { ballast, diskBytesFor, type Limit, quotaFor } from "./ballast.ts";
 import { type FeatureContext, type FeatureWorkload, isExpected } from "./feature.ts";

@@ -2,9 +2,9 @@
  * The interface between the workload of one feature, such as locks, and `features.ts`, which combines these workloads.
  */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import { MAX_CLOCK_DRIFT } from "../../../../src/client/lease.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import { isUnavailable } from "../../expected-errors.ts";
 import type { Worker, Workload, WorkloadContext } from "../../workload.ts";
 import type { LogObserver } from "./log-observer.ts";

@@ -3,12 +3,12 @@
  * calls of several users, so a full quota or one revoked token rejects all of these calls together.
  */
 
+import { decodeState } from "../../../../src/base/codec/value-codec.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
+import { DEFAULT_LIMITS } from "../../../../src/base/limits.ts";
 import { defineActor } from "../../../../src/features/actors/definition.ts";
 import { readState } from "../../../../src/features/actors/executor/saved-state.ts";
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
-import { decodeState } from "../../../../src/platform/codec/value-codec.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
-import { DEFAULT_LIMITS } from "../../../../src/platform/limits.ts";
 import type { Worker } from "../../workload.ts";
 import { type CreateFeatureWorkload, isExpected } from "./feature.ts";
 import { createSingleExecutor } from "./single-executor.ts";

@@ -4,9 +4,9 @@
  * allowed to fail for lack of capacity only if other data grows.
  */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { ChildJob, Job, Queue, QueueWorker } from "../../../../src/client.ts";
 import type { Ack } from "../../../../src/features/queue/protocol.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { ballast, quotaFor } from "./ballast.ts";
 import { type FeatureContext, type FeatureWorkload, isExpected } from "./feature.ts";

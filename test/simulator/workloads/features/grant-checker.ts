@@ -3,7 +3,7 @@
  * holds the grant. After it has lost the grant, the fencing token has to protect a store outside of the cluster.
  */
 
-import { hasCode } from "../../../../src/platform/errors.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { type FeatureContext, hasAllowedClock } from "./feature.ts";
 

@@ -1,8 +1,8 @@
 /** Clients that make invalid calls. Each ends with the documented code, and changes nothing. */
 
+import { type ErrorCode, hasCode } from "../../../../src/base/errors.ts";
 import { type Client, defineActor } from "../../../../src/client.ts";
 import { join } from "../../../../src/join/index.ts";
-import { type ErrorCode, hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { Sum } from "./counter-workload.ts";
 import { type CreateFeatureWorkload, isExpected } from "./feature.ts";

@@ -3,6 +3,8 @@
  * checkers of the features work out which client must hold a lock or a job. They do not trust the state machines.
  */
 
+import type { Hole } from "../../../../src/base/codec/payload.ts";
+import { decodeValue } from "../../../../src/base/codec/value-codec.ts";
 import type { Emission } from "../../../../src/client/machine-client.ts";
 import { encodeQuery } from "../../../../src/features/key-value/commands.ts";
 import { decodeChanges, type Change as KeyChange } from "../../../../src/features/key-value/responses.ts";
@@ -12,8 +14,6 @@ import { predictTake } from "../../../../src/features/queue/waits/leader.ts";
 import type { ApplyContext, MachineWarning, RawMachine } from "../../../../src/machine/index.ts";
 import { OverQuota, UNLIMITED } from "../../../../src/machine/quota.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
-import type { Hole } from "../../../../src/platform/codec/payload.ts";
-import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
 import {
   type CallResult,
   decodeCall,

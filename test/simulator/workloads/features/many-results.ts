@@ -1,6 +1,6 @@
 /** A client that waits for the results of many jobs at once. */
 
-import type { Network } from "../../../../src/platform/runtime/environment.ts";
+import type { Network } from "../../../../src/base/environment.ts";
 import type { Worker } from "../../workload.ts";
 import { type FeatureContext, textOf } from "./feature.ts";
 import { CLIENT_GRANT, connectWith } from "./tokens.ts";

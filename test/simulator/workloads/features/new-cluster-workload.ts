@@ -3,10 +3,10 @@
  * also if its `StateMachine` fails to write snapshots.
  */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import { bootstrap, join } from "../../../../src/join/index.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
-import { ActorSystem } from "../../../../src/transport/mailbox/index.ts";
+import { MemoryDisk } from "../../../../src/tools/testing/memory-disk.ts";
+import { ActorSystem } from "../../../../src/transport/actor-system/index.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../../../../src/transport/protocol/directory.ts";
 import { createNodeSecurity } from "../../cluster/secrets.ts";
 import { getUrl } from "../../cluster/settings.ts";

@@ -1,10 +1,10 @@
 /** Clients that compete for jobs of `runOnce`. When the job of one name is done, they go on to the next name. */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { LeaderContext } from "../../../../src/client.ts";
 import { ONCE } from "../../../../src/features/key-value/spaces.ts";
 import { CLAIM, MARK } from "../../../../src/features/once/client.ts";
 import { nameOf } from "../../../../src/features/shared/checks.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 import { GrantChecker, type GrantLog } from "./grant-checker.ts";

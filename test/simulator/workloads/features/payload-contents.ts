@@ -1,8 +1,8 @@
 /** The bytes of every payload that a command has added, so that checkers need not read the disk of a node. */
 
+import type { Hole, PayloadHandle } from "../../../../src/base/codec/payload.ts";
+import { fillHoles } from "../../../../src/base/codec/value-codec.ts";
 import type { RawMachine } from "../../../../src/machine/index.ts";
-import type { Hole, PayloadHandle } from "../../../../src/platform/codec/payload.ts";
-import { fillHoles } from "../../../../src/platform/codec/value-codec.ts";
 import { payloadsOf } from "../../checkers/observed-machine.ts";
 
 export class PayloadContents {

@@ -5,11 +5,11 @@
  */
 
 import { saveBackup } from "../../../../src/backup.ts";
+import { encodeText } from "../../../../src/base/codec/bytes.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { Job, JobInfo, Queue } from "../../../../src/client.ts";
 import { encodeData } from "../../../../src/features/queue/data.ts";
-import { encodeText } from "../../../../src/platform/codec/bytes.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
+import { MemoryDisk } from "../../../../src/tools/testing/memory-disk.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload } from "./feature.ts";
 import { createLargeString } from "./large-strings.ts";

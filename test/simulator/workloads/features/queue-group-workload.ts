@@ -1,9 +1,9 @@
 /** Producers, workers and operators of queues with groups, limits and flows. `QueueModel` checks their commands. */
 
+import { MIN_PAYLOAD_BYTES } from "../../../../src/base/codec/payload.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { BulkJob, ChildJob, FlowNode, Job, JobLimits, Queue, QueueWorker } from "../../../../src/client.ts";
 import { queues } from "../../../../src/features/queue/machine/machine.ts";
-import { MIN_PAYLOAD_BYTES } from "../../../../src/platform/codec/payload.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Prng } from "../../engine/prng.ts";
 import type { Worker } from "../../workload.ts";
 import {

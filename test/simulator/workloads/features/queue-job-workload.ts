@@ -1,8 +1,8 @@
 /** Clients that follow single jobs from `push` to their end. Each operation uses a new queue. */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import { type Job, type JobInfo, type Queue, UnrecoverableError } from "../../../../src/client.ts";
 import { MAX_BULK_SIZE } from "../../../../src/features/queue/machine/arguments.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import { UNSTARTED } from "../../../support/job-states.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";

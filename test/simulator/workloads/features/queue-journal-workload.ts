@@ -3,12 +3,12 @@
  * files, and cut the power while they are written. At times, the journals take more capacity than is free.
  */
 
+import { MIN_PAYLOAD_BYTES } from "../../../../src/base/codec/payload.ts";
 import type { Job, Queue, QueueWorker } from "../../../../src/client.ts";
 import { encodeData } from "../../../../src/features/queue/data.ts";
 import type { JournalPage } from "../../../../src/features/queue/journal.ts";
 import type { JobResponse } from "../../../../src/features/queue/machine/queries.ts";
 import type { JobState } from "../../../../src/features/queue/records.ts";
-import { MIN_PAYLOAD_BYTES } from "../../../../src/platform/codec/payload.ts";
 import type { Worker } from "../../workload.ts";
 import type { FeatureContext, FeatureWorkload } from "./feature.ts";
 import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";

@@ -1,7 +1,7 @@
 /** Clients that add jobs and wait for their results, and workers whose function fails for some of them. */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { Job, Queue, QueueEvent, QueueWorker } from "../../../../src/client.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, hasAllowedClock, isExpected } from "./feature.ts";
 import { StartCounter } from "./start-counter.ts";

@@ -4,10 +4,10 @@
  */
 
 import { keyvStore } from "../../../../src/adapters/keyv.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { Client } from "../../../../src/client.ts";
 import { defineMachine } from "../../../../src/machine/typed/definition.ts";
 import { NO_NAME, Tables } from "../../../../src/machine/typed/tables.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 import { createFullActorWorkload } from "./full-actor-workload.ts";

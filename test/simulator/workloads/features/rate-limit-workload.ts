@@ -2,9 +2,9 @@
 
 import { RateLimitStore } from "../../../../src/adapters/express-rate-limit.ts";
 import { rateLimitClient } from "../../../../src/adapters/rate-limiter-flexible.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
 import { RATE_LIMITS } from "../../../../src/features/key-value/spaces.ts";
 import { Windows } from "../../../../src/features/rate-limit/windows.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 

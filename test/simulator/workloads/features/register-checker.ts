@@ -3,7 +3,7 @@
  * latest.
  */
 
-import { hasCode } from "../../../../src/platform/errors.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { FeatureContext } from "./feature.ts";
 
 /** Null stands for a key that does not exist. */

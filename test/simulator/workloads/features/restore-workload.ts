@@ -5,14 +5,14 @@
  */
 
 import { saveBackup } from "../../../../src/backup.ts";
+import type { Environment, Network } from "../../../../src/base/environment.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
 import { type Client, connect } from "../../../../src/client.ts";
 import type { ClusterNode, FixedHostsOptions } from "../../../../src/join/index.ts";
 import { defineMachine } from "../../../../src/machine/typed/definition.ts";
 import { Tables } from "../../../../src/machine/typed/tables.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
-import type { Environment, Network } from "../../../../src/platform/runtime/environment.ts";
 import type { NodeEvent } from "../../../../src/server/index.ts";
+import { MemoryDisk } from "../../../../src/tools/testing/memory-disk.ts";
 import { joinWithMachines, type WithMachines } from "../../../support/machines.ts";
 import { getPayloadFiles } from "../../cluster/host.ts";
 import { createClientSecurity, createNodeSecurity, createSecretWith } from "../../cluster/secrets.ts";

@@ -6,16 +6,16 @@
  * quota is too small for all rows, so that saves are rejected.
  */
 
+import { decodeValue } from "../../../../src/base/codec/value-codec.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
+import { DEFAULT_LIMITS } from "../../../../src/base/limits.ts";
 import type { LeaseHandle } from "../../../../src/client/lease.ts";
 import { Actors } from "../../../../src/features/actors/client.ts";
 import { actors, type SaveRequest } from "../../../../src/features/actors/machine/machine.ts";
-import { MAX_LOADED_BYTES, unpackRows } from "../../../../src/features/actors/machine/pages.ts";
+import { MAX_LOADED_BYTES, unpackRows } from "../../../../src/features/actors/machine/row-pages.ts";
 import { splitName } from "../../../../src/features/actors/machine/state.ts";
 import type { LoadedPages } from "../../../../src/features/actors/machine/stored-rows.ts";
 import { Rejection } from "../../../../src/machine/typed/definition.ts";
-import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
-import { DEFAULT_LIMITS } from "../../../../src/platform/limits.ts";
 import type { Worker } from "../../workload.ts";
 import { loadActor } from "./actor-log.ts";
 import { type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload, isExpected } from "./feature.ts";

@@ -1,6 +1,6 @@
 /** A worker that gets each response of the cluster only after its job has expired. */
 
-import type { Environment, Network } from "../../../../src/platform/runtime/environment.ts";
+import type { Environment, Network } from "../../../../src/base/environment.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type FeatureContext } from "./feature.ts";
 import { CLIENT_GRANT, connectWith } from "./tokens.ts";

@@ -3,9 +3,9 @@
  * cluster stores, because a job that is given back by mistake keeps its number.
  */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { Job, Queue, QueueWorker, WorkOptions } from "../../../../src/client.ts";
 import { joinNames } from "../../../../src/features/shared/checks.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import type { FeatureContext } from "./feature.ts";
 

@@ -1,7 +1,7 @@
 /** An ordered group whose first two jobs hang. One has `maxRunMs`, and the other is cancelled. */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { Job } from "../../../../src/client.ts";
-import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import type { FeatureContext } from "./feature.ts";
 

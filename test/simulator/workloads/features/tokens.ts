@@ -1,11 +1,11 @@
 /** Clients with their own secret, and pages with tokens, in the process of a worker. */
 
+import type { Network } from "../../../../src/base/environment.ts";
+import { PageClient } from "../../../../src/browser/client.ts";
 import { Client } from "../../../../src/features/client.ts";
-import { PageClient } from "../../../../src/pages/client/client.ts";
-import { PageGateway, type PageGatewayOptions } from "../../../../src/pages/gateway/gateway.ts";
-import type { Network } from "../../../../src/platform/runtime/environment.ts";
-import type { Grant, SecretGrant } from "../../../../src/platform/security/rights.ts";
-import type { Security } from "../../../../src/platform/security/security.ts";
+import { PageGateway, type PageGatewayOptions } from "../../../../src/gateway/gateway.ts";
+import type { Grant, SecretGrant } from "../../../../src/security/rights.ts";
+import type { Security } from "../../../../src/security/security.ts";
 import { createClientSecurity, createSecretWith, createToken, type SimulatedGrant } from "../../cluster/secrets.ts";
 import { CLUSTER, getUrl } from "../../cluster/settings.ts";
 import { listen } from "../../engine/process.ts";

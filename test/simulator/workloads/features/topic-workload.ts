@@ -1,6 +1,6 @@
 /** Clients that publish messages, and subscribe to them for a while or for as long as they run. */
 
-import { hasCode } from "../../../../src/platform/errors.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
 import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 

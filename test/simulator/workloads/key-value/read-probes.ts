@@ -4,9 +4,9 @@
  * key has changed.
  */
 
+import { ByteReader, ByteWriter } from "../../../../src/base/codec/bytes.ts";
 import { decodeQuery } from "../../../../src/features/key-value/commands.ts";
 import type { RawMachine } from "../../../../src/machine/index.ts";
-import { ByteReader, ByteWriter } from "../../../../src/platform/codec/bytes.ts";
 import { observeCommands } from "../../checkers/observed-machine.ts";
 
 const PREFIX = "probe-";

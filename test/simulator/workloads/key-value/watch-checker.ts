@@ -3,12 +3,12 @@
  * does not trust the changes that the store remembers.
  */
 
+import { decodeValue } from "../../../../src/base/codec/value-codec.ts";
 import { type Command, decodeCommand, keysOf, type Operation } from "../../../../src/features/key-value/commands.ts";
 import { type Change, decodeResult, decodeTransactionOutcome } from "../../../../src/features/key-value/responses.ts";
 import { isEncoded, type Value } from "../../../../src/features/key-value/values.ts";
 import { ownIdOfDeferred } from "../../../../src/machine/deferred-sizes.ts";
 import type { ApplyContext, RawMachine } from "../../../../src/machine/index.ts";
-import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
 import { observeCommands, overrideMachine } from "../../checkers/observed-machine.ts";
 import { areEqual } from "../../history/key-value-state.ts";
 import type { Worker } from "../../workload.ts";

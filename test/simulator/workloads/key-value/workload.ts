@@ -1,8 +1,8 @@
 /** Clients that use the key-value store, and the checks of their results. */
 
+import { ConclaveError, hasCode } from "../../../../src/base/errors.ts";
 import type { CallOptions, ReadOptions } from "../../../../src/client.ts";
 import { KeyValueMachine } from "../../../../src/features/key-value/machine.ts";
-import { ConclaveError, hasCode } from "../../../../src/platform/errors.ts";
 import { INACCURATE_CLOCKS } from "../../engine/process.ts";
 import { isUnavailable } from "../../expected-errors.ts";
 import { type Call, History, type Moment } from "../../history/history.ts";

@@ -1,8 +1,8 @@
 /** The demo's errors name the demo's remedies. */
 
 import * as assert from "uvu/assert";
+import { ConclaveError, type ErrorCode, hasCode } from "../../../../src/base/errors.ts";
 import type { ProcessState } from "../../../../src/live-page/protocol.ts";
-import { ConclaveError, type ErrorCode, hasCode } from "../../../../src/platform/errors.ts";
 import { Remedies } from "../../../../src/tools/cli/demo/remedies.ts";
 import { logEntry } from "../../../../src/tools/cli/output/log.ts";
 import { suite } from "../../../support/suite.ts";

@@ -3,7 +3,7 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
-import { hasCode } from "../../../../src/platform/errors.ts";
+import { hasCode } from "../../../../src/base/errors.ts";
 import { splitLine } from "../../../../src/tools/cli/repl/command.ts";
 import { suite } from "../../../support/suite.ts";
 

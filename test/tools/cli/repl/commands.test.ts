@@ -4,18 +4,18 @@
 
 import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
+import { standardClock } from "../../../../src/base/async/clock.ts";
+import { ConclaveError } from "../../../../src/base/errors.ts";
 import type { Change, Client, LeaderInfo, NodeReport } from "../../../../src/client.ts";
 import { KeyValueMachine } from "../../../../src/features/key-value/machine.ts";
 import { ReplicatedState } from "../../../../src/machine/index.ts";
-import { ConclaveError } from "../../../../src/platform/errors.ts";
-import { standardClock } from "../../../../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { clusterSaltOf } from "../../../../src/storage/identity.ts";
 import { encodeBackupHeader, SnapshotStore, verifyBackup } from "../../../../src/storage/index.ts";
 import { Remedies } from "../../../../src/tools/cli/demo/remedies.ts";
 import { errorText } from "../../../../src/tools/cli/output/text.ts";
 import { type ReplContext, splitLine } from "../../../../src/tools/cli/repl/command.ts";
 import { CLIENT_COMMANDS, runCommand } from "../../../../src/tools/cli/repl/commands.ts";
+import { MemoryDisk } from "../../../../src/tools/testing/memory-disk.ts";
 import { suite } from "../../../support/suite.ts";
 
 const LEADER: LeaderInfo = { term: 3, id: "n1", url: "ws://127.0.0.1:7101" };

@@ -7,11 +7,11 @@ import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { standardClock } from "../../../../src/base/async/clock.ts";
 import type { Client } from "../../../../src/client.ts";
-import { standardClock } from "../../../../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { type ReplCommand, untilCtrlC, waitForAbort } from "../../../../src/tools/cli/repl/command.ts";
 import { type Repl, startRepl } from "../../../../src/tools/cli/repl/repl.ts";
+import { MemoryDisk } from "../../../../src/tools/testing/memory-disk.ts";
 import { suite } from "../../../support/suite.ts";
 import { Screen } from "./screen.ts";
 

@@ -3,11 +3,11 @@
 // @slow
 
 import * as assert from "uvu/assert";
+import { standardClock } from "../../../../src/base/async/clock.ts";
 import { type Client, type StepInfo, UnrecoverableError } from "../../../../src/client.ts";
-import { standardClock } from "../../../../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { JOB_LISTINGS } from "../../../../src/tools/cli/repl/job-listings.ts";
 import { QUEUE_LISTINGS } from "../../../../src/tools/cli/repl/queue-listings.ts";
+import { MemoryDisk } from "../../../../src/tools/testing/memory-disk.ts";
 import { secretFor } from "../../../support/secrets.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";

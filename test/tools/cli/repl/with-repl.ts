@@ -1,16 +1,16 @@
 /** Runs commands of the REPL against a cluster with a secret. */
 
 import { stripVTControlCharacters } from "node:util";
+import { standardClock } from "../../../../src/base/async/clock.ts";
 import type { Client, ConnectOptions } from "../../../../src/client.ts";
 import type { FixedHostsOptions } from "../../../../src/index.ts";
-import { standardClock } from "../../../../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { demoCommands } from "../../../../src/tools/cli/demo/commands.ts";
 import { jsonText } from "../../../../src/tools/cli/output/text.ts";
 import { Supervisor } from "../../../../src/tools/cli/processes/supervisor.ts";
 import { type ReplContext, splitLine } from "../../../../src/tools/cli/repl/command.ts";
 import { CLIENT_COMMANDS, runCommand } from "../../../../src/tools/cli/repl/commands.ts";
 import { complete } from "../../../../src/tools/cli/repl/repl.ts";
+import { MemoryDisk } from "../../../../src/tools/testing/memory-disk.ts";
 import { type Nodes, withNodes } from "../../../support/nodes.ts";
 import { SECRET } from "../../../support/secrets.ts";
 

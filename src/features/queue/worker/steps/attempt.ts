@@ -1,9 +1,9 @@
 /** Calls the function of a step or of an undo once. */
 
-import { encodeText } from "../../../../platform/codec/bytes.ts";
-import { sha256 } from "../../../../platform/codec/sha256.ts";
-import { ConclaveError } from "../../../../platform/errors.ts";
-import { linkAbort, onAbort } from "../../../../platform/runtime/async/abort.ts";
+import { linkAbort, onAbort } from "../../../../base/async/abort.ts";
+import { encodeText } from "../../../../base/codec/bytes.ts";
+import { sha256 } from "../../../../base/codec/sha256.ts";
+import { ConclaveError } from "../../../../base/errors.ts";
 import { keyOfStep, type Step, type StepName } from "../../journal.ts";
 import { isUnrecoverable } from "../unrecoverable.ts";
 import type { Request, RunRequest } from "./calls.ts";

@@ -1,5 +1,5 @@
-import type { Moment } from "../../../../platform/runtime/async/moment.ts";
-import type { Clock } from "../../../../platform/runtime/environment.ts";
+import type { Moment } from "../../../../base/async/moment.ts";
+import type { Clock } from "../../../../base/environment.ts";
 import type { JournalStart } from "../../protocol.ts";
 import type { Job } from "../job.ts";
 import type { JournalAccess } from "./journal-client.ts";

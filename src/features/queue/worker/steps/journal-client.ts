@@ -1,12 +1,12 @@
 /** Reads and writes the journal of a taken job. It runs in the main thread, even if the job runs in another thread. */
 
+import { delayOf, type When } from "../../../../base/api/when.ts";
+import { sleep } from "../../../../base/async/abort.ts";
+import { type Resolvers, withResolvers } from "../../../../base/async/resolvers.ts";
+import type { Timer } from "../../../../base/environment.ts";
+import { ConclaveError } from "../../../../base/errors.ts";
+import { type TraceContexts, tracing } from "../../../../base/tracing.ts";
 import { OWN_REQUEST } from "../../../../client/call.ts";
-import { ConclaveError } from "../../../../platform/errors.ts";
-import { sleep } from "../../../../platform/runtime/async/abort.ts";
-import { type Resolvers, withResolvers } from "../../../../platform/runtime/async/resolvers.ts";
-import type { Timer } from "../../../../platform/runtime/environment.ts";
-import { type TraceContexts, tracing } from "../../../../platform/runtime/process/tracing.ts";
-import { delayOf, type When } from "../../../../platform/when.ts";
 import { MAX_BYTES, MAX_JOBS, MAX_STEPS_PER_COMMAND } from "../../bounds.ts";
 import { decodeData, limitData } from "../../data.ts";
 import type { QueueAccess } from "../../feed.ts";

@@ -1,9 +1,9 @@
 /** The calls of one run whose promises have not settled. It runs and stores them when `replay.ts` says so. */
 
-import { newContextVariable } from "../../../../platform/runtime/async/async-context.ts";
-import { type Resolvers, withResolvers } from "../../../../platform/runtime/async/resolvers.ts";
-import { emptyTree } from "../../../../platform/runtime/collections/tree.ts";
-import { describeThrown } from "../../../../platform/stack.ts";
+import { newContextVariable } from "../../../../base/async/async-context.ts";
+import { type Resolvers, withResolvers } from "../../../../base/async/resolvers.ts";
+import { emptyTree } from "../../../../base/collections/tree.ts";
+import { describeThrown } from "../../../../base/stack.ts";
 import { MAX_JOURNAL_BYTES, MAX_STEPS } from "../../bounds.ts";
 import { keyOfStep, type Step, type StepName } from "../../journal.ts";
 import { hashOf, runAttempt, toFailedStep } from "./attempt.ts";

@@ -1,7 +1,7 @@
 /** Undoes the steps of a failing job. `machine/undo.ts` decides when a job gets such a run. */
 
-import { isObject, isPlainObject } from "../../../../platform/codec/plain-value.ts";
-import { describeThrown } from "../../../../platform/stack.ts";
+import { isObject, isPlainObject } from "../../../../base/codec/plain-value.ts";
+import { describeThrown } from "../../../../base/stack.ts";
 import type { Step } from "../../journal.ts";
 import type { StepContext, StepOutcome, UndoContext } from "../job.ts";
 import { markUnrecoverable, UnrecoverableError } from "../unrecoverable.ts";

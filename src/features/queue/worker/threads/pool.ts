@@ -1,14 +1,14 @@
 /** The threads of a worker whose function is the default export of a module. Each runs one job at a time. */
 
+import { isAborted, onAbort } from "../../../../base/async/abort.ts";
+import { Bridge, decodeError } from "../../../../base/async/thread-bridge.ts";
+import type { ClientEnvironment, ProgramThread, Timer } from "../../../../base/environment.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../../../../base/errors.ts";
+import { formatStack } from "../../../../base/stack.ts";
+import { warn } from "../../../../base/warning.ts";
 import { closedError } from "../../../../client/errors.ts";
 import { waitAtMost } from "../../../../client/lease.ts";
-import { ConclaveError, invalidArgument, messageOf } from "../../../../platform/errors.ts";
-import { isAborted, onAbort } from "../../../../platform/runtime/async/abort.ts";
-import type { ClientEnvironment, ProgramThread, Timer } from "../../../../platform/runtime/environment.ts";
-import { warn } from "../../../../platform/runtime/process/warning.ts";
-import { Bridge, decodeError } from "../../../../platform/runtime/thread/bridge.ts";
-import { startJobThread } from "../../../../platform/runtime/thread/job-thread.ts";
-import { formatStack } from "../../../../platform/stack.ts";
+import { startJobThread } from "../../../../os/thread/job-thread.ts";
 import { rejectOnAbort } from "../../../shared/waiting.ts";
 import { decodeData, type EncodedResult, encodeAgain } from "../../data.ts";
 import type { Thrown } from "../failures.ts";

@@ -1,7 +1,7 @@
 /** The calls between a worker and a thread that runs its jobs. */
 
-import { isObject } from "../../../../platform/codec/plain-value.ts";
-import type { SentError } from "../../../../platform/runtime/thread/bridge.ts";
+import type { SentError } from "../../../../base/async/thread-bridge.ts";
+import { isObject } from "../../../../base/codec/plain-value.ts";
 import type { EncodedResult } from "../../data.ts";
 import type { Step } from "../../journal.ts";
 import type { ChildJob } from "../../options.ts";

@@ -1,5 +1,6 @@
 /** The rules that the tables and the indexes of a queue keep after every command. */
 
+import { payloadBytesOf } from "../../../../../src/base/codec/payload.ts";
 import { rowIdOf } from "../../../../../src/features/queue/machine/garbage.ts";
 import type { JobList } from "../../../../../src/features/queue/machine/job-list.ts";
 import type { QueueState, State } from "../../../../../src/features/queue/machine/state.ts";
@@ -18,7 +19,6 @@ import {
   sumOfBytes,
 } from "../../../../../src/features/queue/records.ts";
 import { type Row, sizeOfRow, type Table } from "../../../../../src/machine/typed/tables.ts";
-import { payloadBytesOf } from "../../../../../src/platform/codec/payload.ts";
 import type { Invariant } from "../../../invariants.ts";
 import { OPEN_STATES } from "../queue-model/model-job.ts";
 

@@ -3,9 +3,9 @@
  * for BullMQ uses, because BullMQ itself has real timers, and can't run in a simulation.
  */
 
+import { hasCode } from "../../../../../src/base/errors.ts";
 import { queues } from "../../../../../src/features/queue/machine/machine.ts";
 import { translateRejections } from "../../../../../src/features/shared/rejections.ts";
-import { hasCode } from "../../../../../src/platform/errors.ts";
 import type { Worker } from "../../../workload.ts";
 import { type CreateFeatureWorkload, isExpected } from "../feature.ts";
 import { CommandChecker } from "./checker.ts";

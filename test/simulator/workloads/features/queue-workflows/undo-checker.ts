@@ -1,8 +1,8 @@
 /** Checks the undos of one job against the steps that have really run. */
 
+import { hasCode } from "../../../../../src/base/errors.ts";
 import { keyOfStep } from "../../../../../src/features/queue/journal.ts";
 import type { UndoContext } from "../../../../../src/features/queue/worker/job.ts";
-import { hasCode } from "../../../../../src/platform/errors.ts";
 import { isCompleted, type JournalModel, type StoredCall } from "./journal-model.ts";
 import { type Execution, outcomeOfStep, type Run } from "./run.ts";
 

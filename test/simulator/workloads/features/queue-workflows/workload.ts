@@ -3,12 +3,12 @@
  * of them have old code, or code with a bug.
  */
 
+import { hasCode } from "../../../../../src/base/errors.ts";
 import type { Job, Queue, QueueWorker } from "../../../../../src/client.ts";
 import { decodeData } from "../../../../../src/features/queue/data.ts";
 import type { JobResponse } from "../../../../../src/features/queue/machine/queries.ts";
 import type { TakeResponse } from "../../../../../src/features/queue/machine/take.ts";
 import { type AssignedJob, consumerOf } from "../../../../../src/features/queue/protocol.ts";
-import { hasCode } from "../../../../../src/platform/errors.ts";
 import { UNSTARTED } from "../../../../support/job-states.ts";
 import type { Worker } from "../../../workload.ts";
 import { type FeatureContext, type FeatureWorkload, isExpected } from "../feature.ts";

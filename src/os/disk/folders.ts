@@ -1,0 +1,89 @@
+/** Creates and flushes folders durably. Operating systems differ most in these operations. */
+
+import * as fsp from "node:fs/promises";
+import * as path from "node:path";
+import { sleep } from "../../base/async/abort.ts";
+import { standardClock } from "../../base/async/clock.ts";
+import { hasSystemCode } from "../../base/errors.ts";
+import { isPermitted, requirePermissions } from "../process/permissions.ts";
+
+/** Only the owner can open a new folder. On Windows it has the permissions of its parent instead. */
+const FOLDER_MODE = 0o700;
+
+/** The errors of file systems that can't flush a folder, such as those that a virtual machine shares with its host. */
+const NO_FLUSH = ["EINVAL", "ENOTSUP"];
+/**
+ * Windows flushes a folder only on some file systems, and only if it is open for writing, which not all runtimes do.
+ */
+const NO_FLUSH_ON_WINDOWS = [...NO_FLUSH, "EPERM", "EACCES", "EISDIR", "EBADF"];
+
+/** The errors of Windows for a file that is open elsewhere, or deleted but still open. */
+const IN_USE = ["EPERM", "EACCES", "EBUSY"];
+/**
+ * The delays between attempts, about five seconds in all. A missing permission has the same error codes, so it is
+ * reported only after that time.
+ */
+const IN_USE_DELAYS_MS = [10, 20, 40, 80, 160, 320, 640, 1_000, 1_000, 1_000, 1_000];
+
+const isWindows = (): boolean => process.platform === "win32";
+
+/**
+ * Creates a folder and its missing parents. It avoids `recursive`, because Deno would ask for the permission to read
+ * existing parents.
+ */
+export async function makeFolder(folder: string): Promise<void> {
+  requirePermissions("use a folder", [
+    { name: "read", path: folder },
+    { name: "write", path: folder },
+  ]);
+  const parent = path.dirname(path.resolve(folder));
+  const isNew = await createIfMissing(folder).catch(async (error: unknown) => {
+    if (!hasSystemCode(error, ["ENOENT"]) || parent === path.resolve(folder)) throw error;
+    await makeFolder(parent);
+    return createIfMissing(folder);
+  });
+  // Skip the flush if Deno permits no access to the parent. Journaling file systems then store the folder's name at the
+  // first flush inside it.
+  if (isNew && isPermitted({ name: "read", path: parent })) await syncFolder(parent);
+}
+
+/** Returns false if the folder exists. Systems report that with different codes. */
+async function createIfMissing(folder: string): Promise<boolean> {
+  try {
+    await fsp.mkdir(folder, { mode: FOLDER_MODE });
+    return true;
+  } catch (error) {
+    if ((await fsp.stat(folder).catch(() => null))?.isDirectory()) return false;
+    throw error;
+  }
+}
+
+/** Does nothing where folders can't be flushed. */
+export async function syncFolder(folder: string): Promise<void> {
+  try {
+    const handle = await fsp.open(folder, isWindows() ? "r+" : "r");
+    try {
+      await handle.sync();
+    } finally {
+      await handle.close();
+    }
+  } catch (error) {
+    if (!hasSystemCode(error, isWindows() ? NO_FLUSH_ON_WINDOWS : NO_FLUSH)) throw error;
+  }
+}
+
+/**
+ * Runs an operation that opens, creates, renames or removes a file. Retries it on Windows, where it fails while another
+ * program, such as a virus scanner, has the file open.
+ */
+export async function retryWhileInUse<T>(operation: () => Promise<T>): Promise<T> {
+  for (const delayMs of isWindows() ? IN_USE_DELAYS_MS : []) {
+    try {
+      return await operation();
+    } catch (error) {
+      if (!hasSystemCode(error, IN_USE)) throw error;
+    }
+    await sleep(standardClock, delayMs);
+  }
+  return operation();
+}

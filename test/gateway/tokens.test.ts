@@ -1,0 +1,248 @@
+/** A gateway accepts only valid tokens, and only until they expire or are revoked. */
+
+import * as assert from "uvu/assert";
+import { PageGateway } from "../../src/gateway/gateway.ts";
+import { createSecret, defineActor, type Grant } from "../../src/index.ts";
+import { createSecurity } from "../../src/security/create-security.ts";
+import { deriveBytes, deriveSecret, parseSecret } from "../../src/security/secret.ts";
+import { connectTo } from "../support/browsers.ts";
+import { eventually } from "../support/network.ts";
+import { outcomeOf, SECRET, secretFor, tokenFor } from "../support/secrets.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
+import { collectWarningsStartingWith } from "../support/warnings.ts";
+import { ALL, RawPage, withGateway } from "./raw-browser.ts";
+
+const test = virtualSuite("gateway: tokens");
+
+const PREFIX = "conclave-access-";
+const room = defineActor({ name: "room", state: () => ({}), methods: { greet: ({ caller }) => caller } });
+
+function withFields(token: string, fields: object): string {
+  const json = JSON.parse(Buffer.from(token.slice(PREFIX.length), "base64url").toString());
+  return PREFIX + Buffer.from(JSON.stringify({ ...json, ...fields })).toString("base64url");
+}
+
+/** Returns a token with a valid HMAC, as the holder of a token or secret can compute it. */
+function append(token: string, grant: object): string {
+  const [{ grants, bytes }, added] = [parseSecret(token), JSON.stringify(grant)];
+  return withFields(token, { grants: [...grants, added], bytes: deriveBytes(bytes, [added]).toString("base64url") });
+}
+
+test(
+  "a gateway rejects a token that is changed, extended or of another cluster, and a secret in place of a token",
+  withGateway(async ({ greet }) => {
+    const token = tokenFor("eve", { keys: ["a"] });
+    const ofEve = secretFor({ right: "write", subject: "eve" });
+    const forged = [
+      ...["", "invented", token.slice(0, -9), deriveSecret(parseSecret(createSecret()), { allow: ALL })],
+      ...[[], parseSecret(tokenFor("eve", ALL)).grants].map((grants) => withFields(token, { grants })),
+      ...[{ right: "write", allow: "all" }, { allow: ALL }, { subject: "ann" }].map((grant) => append(token, grant)),
+      ...[SECRET, ofEve, append(ofEve, { subject: "ann" }), append(ofEve, { right: "admin", allow: ALL })],
+    ];
+    for (const text of forged) assert.is(await greet(text), "WRONG_SECRET", text);
+    for (const text of [token, append(ofEve, { allow: ALL })]) assert.is(await greet(text), "accepted");
+  }),
+);
+
+test(
+  "a gateway with a derived secret accepts only the tokens of that secret, and a token has no higher right than its secret",
+  withGateway(async ({ cluster, connectPage }) => {
+    const [shop, other] = [secretFor({ right: "read" }), secretFor({ right: "read" })];
+    const gateway = new PageGateway(await cluster.connect({ secret: shop }));
+    const tokens = [shop, other, SECRET].map((secret) => deriveSecret(parseSecret(secret), { allow: ALL }));
+    const outcomes = await Promise.all(tokens.map((token) => new RawPage(gateway).greet(token)));
+    assert.equal(outcomes, ["accepted", "WRONG_SECRET", "WRONG_SECRET"]);
+    const shown = defineActor({ ...room, name: "shown", forViewers: ["greet"] });
+    await cluster.connect({ secret: SECRET, actors: [room, shown] });
+    const page = await connectPage(tokens[0] ?? "");
+    assert.is(await outcomeOf(page.actor("room", "1")["greet"]()), "FORBIDDEN");
+    assert.is(await outcomeOf(page.actor("shown", "1")["greet"]()), "done");
+    const warnings = collectWarningsStartingWith("The request of a page has failed");
+    const limited = await connectTo(gateway, { accessToken: tokens[0] ?? "" });
+    assert.equal([await outcomeOf(limited.actor("shown", "1")["greet"]()), warnings.length], ["FORBIDDEN", 1]);
+  }),
+);
+
+test(
+  "the caller is the subject of the token or of its secret, or else the id of the token",
+  withGateway(
+    async ({ connectPage }) => {
+      const greetWith = async (secret: string, grant: Grant) =>
+        (await connectPage(deriveSecret(parseSecret(secret), { ...grant, allow: ALL })))
+          .actor<typeof room>("room", "1")
+          .greet();
+      assert.is(await greetWith(SECRET, { id: "t", subject: "ann" }), "ann");
+      assert.is(await greetWith(secretFor({ right: "write", subject: "bob" }), { id: "t" }), "bob");
+      assert.is(await greetWith(secretFor({ right: "write" }), { id: "t" }), "t");
+    },
+    { actors: [room] },
+  ),
+);
+
+test(
+  "requests that come with a token that is not valid get no response",
+  withGateway(async ({ gateway }) => {
+    const [withHello, withoutHello] = [new RawPage(gateway), new RawPage(gateway)];
+    const greeted = withHello.greet("invented");
+    for (const page of [withHello, withoutHello]) page.start({ type: "get", key: "a" });
+    await Promise.all([greeted, sleep(100)]);
+    assert.equal([withHello.ending, withHello.received], ["WRONG_SECRET", []]);
+    assert.equal([withoutHello.ending, withoutHello.received], ["BAD_MESSAGE", []]);
+  }),
+);
+
+test(
+  "a page gets nothing after its token has expired, and that token is not accepted again",
+  withGateway(async ({ server, open, greet }) => {
+    const token = tokenFor("eve", ALL, { expiresAt: Date.now() + 1_000 });
+    const [listening, idle] = [await open(token), await open(token)];
+    await listening.ask({ type: "subscribe", name: "news", isActor: false });
+    await server.publish("news", "early");
+    await sleep(1_000);
+    await server.publish("news", "late");
+    await eventually("the end of both connections", () => listening.ending !== null && idle.ending !== null);
+    assert.equal(listening.itemsOf(1), ["early"]);
+    assert.equal([listening.ending, idle.ending, await greet(token)], new Array(3).fill("SECRET_EXPIRED"));
+  }),
+);
+
+test(
+  "a page gets nothing after its token was revoked, until the revocation ends, and other pages go on",
+  withGateway(async ({ server, open, greet }) => {
+    const [eve, ann] = [await open(tokenFor("eve", ALL)), await open(tokenFor("ann", ALL))];
+    for (const page of [eve, ann]) {
+      await page.ask({ type: "subscribe", name: "news", isActor: false });
+      await page.ask({ type: "watch", prefix: "", isExact: false });
+    }
+    await server.cluster.revokeSecret("eve", { expiresInMs: 1_000 });
+    await Promise.all([server.publish("news", "late"), server.put("a", "late")]);
+    await eventually("the messages", () => ann.itemsOf(1).length + ann.itemsOf(2).length === 2);
+    assert.equal([eve.ending, eve.itemsOf(1), eve.itemsOf(2)], ["SECRET_EXPIRED", [], []]);
+    assert.is(await greet(tokenFor("eve", ALL)), "SECRET_EXPIRED");
+    await sleep(1_000);
+    assert.is(await greet(tokenFor("eve", ALL)), "accepted");
+  }),
+);
+
+test(
+  "revoking a secret ends its tokens, sessions, locks and leased keys at once, and those of no other secret",
+  withGateway(async ({ server, cluster, connectPage, greet }) => {
+    const connectAs = (id: string) => cluster.connect({ secret: secretFor({ right: "write", id }) });
+    const [shop, other] = [await connectAs("shop"), await connectAs("other")];
+    const user = await connectPage(shop.accessToken({ allow: ALL, expiresInMs: 600_000 }));
+    const options = { ttlMs: 86_400_000 };
+    const held = await Promise.all([shop.lock("a", options), other.lock("b", options)]);
+    await shop.put("leased", "1", { lease: await shop.lease(options) });
+    assert.ok(await user.get("leased"));
+    await server.cluster.revokeSecret("shop");
+    const free = await Promise.all(["a", "b"].map(async (name) => (await server.tryLock(name)) !== null));
+    const sessions = cluster.nodes.get("n1")?.status().sessions;
+    assert.equal([free, await server.get("leased"), sessions], [[true, false], null, 2]);
+    assert.is(await outcomeOf(user.get("leased")), "SECRET_EXPIRED");
+    await eventually("the signal", () => held[0].signal.aborted);
+    assert.not(held[1].signal.aborted);
+    // A revoked token must not affect the secret from which it was derived.
+    await server.cluster.revokeSecret("eve");
+    const greetAs = (id: string) => greet(other.accessToken({ id, expiresInMs: 600_000 }));
+    assert.equal([await greetAs("eve"), await greetAs("ann")], ["SECRET_EXPIRED", "accepted"]);
+  }),
+);
+
+const MANY_ROOMS = Array.from({ length: 5_000 }, (_, i) => `room/${i}`);
+const SESSIONS: Readonly<Record<string, unknown>> = {
+  ann: { subject: "ann", allow: { actors: MANY_ROOMS } },
+  expired: { subject: "ann", expiresAt: 1 },
+  revoked: { id: "revoked" },
+  program: { right: "write", allow: "all" },
+  administrator: { right: "admin" },
+  misspelled: { alow: {} },
+};
+
+async function authenticate(token: string): Promise<Grant | null> {
+  if (token === "failing") throw new Error("the password of the database is wrong");
+  return (SESSIONS[token] as Grant | undefined) ?? null;
+}
+
+test(
+  "`authenticate` decides about the tokens of other issuers, and can't give more rights than a token has",
+  withGateway(
+    async ({ server, gateway, greet, connectPage }) => {
+      const warnings = collectWarningsStartingWith("`authenticate` has failed");
+      const ann = await connectPage("ann");
+      assert.is(await ann.actor<typeof room>("room", "4999").greet(), "ann");
+      assert.is(await outcomeOf(ann.actor<typeof room>("room", "5000").greet()), "FORBIDDEN");
+      assert.is(await greet("invented"), "WRONG_SECRET");
+      await server.cluster.revokeSecret("revoked");
+      for (const token of ["expired", "revoked"]) assert.is(await greet(token), "SECRET_EXPIRED");
+      for (const token of ["failing", "program", "administrator", "misspelled"]) {
+        const page = new RawPage(gateway);
+        assert.equal([await page.greet(token), page.reason], ["UNREACHABLE", "The server can't check the token now."]);
+      }
+      assert.match(warnings[0] ?? "", "the password of the database is wrong");
+    },
+    { actors: [room], authenticate },
+  ),
+);
+
+test(
+  "a grant with neither a subject nor an id is rejected, because all its users would count as one",
+  withGateway(
+    async ({ greet }) => {
+      const warnings = collectWarningsStartingWith("`authenticate` has failed");
+      assert.is(await greet("session"), "UNREACHABLE");
+      assert.match(warnings[0] ?? "", "Return a `subject` or an `id`");
+      const secret = secretFor({ right: "write" });
+      assert.is(await greet(append(secret, { allow: ALL })), "WRONG_SECRET");
+      assert.is(await greet(append(secret, { allow: ALL, id: "ann" })), "accepted");
+    },
+    { authenticate: async () => ({ allow: ALL }) },
+  ),
+);
+
+test(
+  "at most 500 calls of a slow `authenticate` are open, and the tokens of the cluster pass them",
+  withGateway(async ({ server }) => {
+    collectWarningsStartingWith("`authenticate` has failed");
+    const open: ((grant: null) => void)[] = [];
+    const gateway = new PageGateway(server, { authenticate: () => new Promise((resolve) => open.push(resolve)) });
+    for (let round = 0; round < 2; round++) {
+      const pages = Array.from({ length: 600 }, () => new RawPage(gateway));
+      const greetings = Promise.all(pages.map((page) => page.greet("invented")));
+      assert.is(await new RawPage(gateway).greet(tokenFor("ann", {})), "accepted");
+      assert.is(open.length, 500);
+      for (const resolve of open.splice(0)) resolve(null);
+      await greetings;
+    }
+  }),
+);
+
+test(
+  "a page never sends the secret of a cluster, or an empty text, as its token",
+  withGateway(async ({ connectPage, events }) => {
+    for (const [token, code] of [
+      [SECRET, "SECRET_INVALID"],
+      [`"${SECRET}"`, "SECRET_INVALID"],
+      ["", "SECRET_REQUIRED"],
+      [undefined as never, "SECRET_REQUIRED"],
+    ] as const) {
+      assert.is(await outcomeOf((await connectPage(() => token)).get("a")), code);
+    }
+    assert.equal(events, []);
+  }),
+);
+
+test(
+  "a page connects with its next token after the text of an error, an expired token, and a token of a replaced secret",
+  withGateway(async ({ server }) => {
+    const secret = createSecret();
+    const gateway = new PageGateway(server, { security: createSecurity({ secret }) });
+    const derive = (expiresAt: number): string => deriveSecret(parseSecret(secret), { allow: ALL, expiresAt });
+    const tokens = ["502 Bad Gateway", derive(1), tokenFor("ann", ALL), derive(Date.now() + 600_000)];
+    const page = await connectTo(gateway, { accessToken: () => tokens.shift() ?? null });
+    await eventually("the connection", () => page.state === "connected");
+    assert.equal([await page.get("a"), tokens], [null, []]);
+  }),
+);
+
+test.run();

@@ -1,0 +1,109 @@
+/** Listeners and dialers in a process whose `Object.prototype` is polluted. */
+
+// @own-process: it changes `Object.prototype`.
+
+import { once } from "node:events";
+import { createServer, get } from "node:http";
+import * as https from "node:https";
+import type { AddressInfo } from "node:net";
+import * as os from "node:os";
+import * as path from "node:path";
+import * as assert from "uvu/assert";
+import { environmentOf } from "../../src/join/environment.ts";
+import { configOfSettings } from "../../src/join/options.ts";
+import { network } from "../../src/os/network/network.ts";
+import { acceptOn } from "../../src/os/network/shared-server.ts";
+import { realEnvironment } from "../../src/os/real-environment.ts";
+import { createSecurity } from "../../src/security/create-security.ts";
+import { CERTIFICATE_NAME } from "../../src/security/encryption.ts";
+import { readSecretVariables } from "../../src/security/secret-variables.ts";
+import { closed, closeServers, connect, LISTEN, NO_PAGES, serve, statusOf, upgradeFrom } from "../support/network.ts";
+import { SECRET, secretFor } from "../support/secrets.ts";
+import { afterTest, suite } from "../support/suite.ts";
+
+const test = suite("runtime: inherited fields");
+
+const security = createSecurity({ secret: SECRET, insecure: true });
+const page = { right: "read", respond: () => ({ body: "" }) } as const;
+
+function pollute(fields: object): void {
+  for (const [name, value] of Object.entries(fields)) {
+    Object.defineProperty(Object.prototype, name, { value, writable: true, configurable: true });
+    afterTest(() => void Reflect.deleteProperty(Object.prototype, name));
+  }
+}
+
+test("an inherited header does not authorize a request", async () => {
+  const { listener } = await serve({ security, pages: { "/": page } });
+  pollute({ authorization: `Bearer ${secretFor({ right: "read" })}` });
+  assert.is(await statusOf(listener.port, {}), 401);
+});
+
+for (const fields of [
+  { host: "localhost" },
+  { encrypted: true },
+  { allowsAnyHost: true },
+  { url: "ws://evil.example" },
+]) {
+  test(`an inherited ${Object.keys(fields)} does not let the name of another web site pass`, async () => {
+    const { listener } = await serve({ pages: { "/": page } });
+    pollute(fields);
+    assert.is(await statusOf(listener.port, { host: "evil.example" }), 403);
+  });
+}
+
+for (const fields of [{ isTrusted: true }, { security: { allowsNoSecret: true, isInsecure: true } }]) {
+  test(`an inherited ${Object.keys(fields)} does not admit a proxy to a process without a secret`, async () => {
+    const { listener } = await serve();
+    pollute(fields);
+    assert.is(await statusOf(listener.port, { ...upgradeFrom(), via: "proxy" }), 403);
+  });
+}
+
+test("an inherited address does not turn a Unix socket into loopback", async () => {
+  const server = createServer();
+  const shared = acceptOn(server, "/node", NO_PAGES);
+  server.on("request", shared.handleRequest);
+  const listener = await shared.listen({ ...LISTEN, pages: { "/page": page } }, () => {});
+  afterTest(() => void listener.close().then(() => server.close()));
+  const socketPath = path.join(process.platform === "win32" ? "\\\\.\\pipe" : os.tmpdir(), `conclave-${process.pid}`);
+  await once(server.listen(socketPath), "listening");
+  pollute({ address: "127.0.0.1" });
+  const [response] = await once(get({ socketPath, path: "/node/page" }), "response");
+  assert.is(response.resume().statusCode, 403);
+});
+
+test("inherited TLS options do not make a dialer trust a server", async () => {
+  const server = https.createServer({ ...security?.encryption?.certificate }, (_request, response) => response.end());
+  afterTest(() => void server.close());
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  pollute({ ca: security?.encryption?.authorities, servername: CERTIFICATE_NAME, rejectUnauthorized: false });
+  const { reason } = await closed(connect(network, `wss://127.0.0.1:${(server.address() as AddressInfo).port}`));
+  assert.match(reason, "not trusted");
+});
+
+test("an inherited variable is not the secret of the process", () => {
+  const before = readSecretVariables();
+  pollute({ CONCLAVE_SECRET: SECRET, CONCLAVE_SECRET_FILE: "secret" });
+  assert.equal(readSecretVariables(), before);
+});
+
+test("a configuration inherits no allowed origins", () => {
+  const allowedOrigins = ["https://evil.example"];
+  pollute({ allowedOrigins, config: { allowedOrigins } });
+  assert.equal(configOfSettings({}).allowedOrigins, []);
+});
+
+test("inherited options do not weaken the security of a node", () => {
+  pollute({ insecure: true, proxies: ["192.0.2.1"], security: { allowsNoSecret: true } });
+  const own = environmentOf({ secret: SECRET }).security;
+  assert.equal([own?.isInsecure, own?.allowsNoSecret, own?.encryption?.allowsPlainText], [false, false, false]);
+});
+
+test("an environment keeps the security that it inherits from another environment", () => {
+  const environment = Object.create({ ...realEnvironment, security });
+  assert.is(environmentOf({ environment }).security, security);
+});
+
+test.after(closeServers);
+test.run();
