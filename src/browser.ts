@@ -22,28 +22,31 @@
 import { standardClock, standardRandom } from "./base/async/clock.ts";
 import { invalidArgument } from "./base/errors.ts";
 import { ownFields } from "./base/own-fields.ts";
-import { checkArguments, PageClient } from "./browser/client.ts";
-import type { PageEnvironment } from "./browser/connection.ts";
-import { listenToPage, pageNetwork, toSocketUrl } from "./browser/network.ts";
+import { BrowserClient, checkArguments } from "./browser/client.ts";
+import type { BrowserEnvironment } from "./browser/connection.ts";
+import { browserNetwork, listenToBrowser, toSocketUrl } from "./browser/network.ts";
 
 export { ConclaveError, type ErrorCode, hasCode } from "./base/errors.ts";
-export type { PageActor, PageClient, PageListOptions } from "./browser/client.ts";
-export type { PageState } from "./browser/connection.ts";
-export type { PageSubscribeOptions, Sender, VolatileOptions } from "./browser/subscription.ts";
+export type { BrowserActor, BrowserClient, BrowserListOptions } from "./browser/client.ts";
+export type { ConnectionState } from "./browser/connection.ts";
+export type { BrowserSubscribeOptions, Sender, VolatileOptions } from "./browser/subscription.ts";
 export type { CallOptions, SignalOptions } from "./client/options.ts";
 export type { Change, KeyValueEntry, KeyValuePage } from "./features/key-value/responses.ts";
 export type { Subscription } from "./features/topics/client.ts";
 export { Rejection } from "./machine/typed/definition.ts";
 
-/** The options of `connect` in a page. */
-export interface PageOptions {
+/** The options of `connect` in a browser. */
+export interface BrowserOptions {
   /**
    * The user's token, from `client.accessToken` on your server, or a token that its option `authenticate` accepts. Pass a
-   * function, so that the page can get a new token: before the token expires, when it is rejected, and once when it does
-   * not allow a request. The function returns null if the user is logged out, and throws if it can't tell.
+   * function, so that the browser can get a new token: before the token expires, when it is rejected, and once when it
+   * does not allow a request. The function returns null if the user is logged out, and throws if it can't tell.
    */
   readonly accessToken: string | (() => string | null | Promise<string | null>);
-  /** The URLs at which your servers accept pages, which are tried in turn. Default: `["/conclave"]`, at the page's origin. */
+  /**
+   * The URLs at which your servers accept browsers, which are tried in turn. Default: `["/conclave"]`, at the origin of
+   * the web page.
+   */
   readonly nodes?: readonly string[] | undefined;
   /**
    * The timeout of requests that have no `timeoutMs` of their own. Default: 30,000 ms for the calls of actors, and
@@ -52,11 +55,11 @@ export interface PageOptions {
    */
   readonly timeoutMs?: number | undefined;
   /** @internal Replaces the clock, random numbers and network, for tests and the simulator. */
-  readonly environment?: PageEnvironment;
+  readonly environment?: BrowserEnvironment;
 }
 
 /**
- * Creates the client of a page. Resolves at once, without waiting for the connection.
+ * Creates the client of a browser. Resolves at once, without waiting for the connection.
  *
  * @example
  * ```ts
@@ -69,23 +72,23 @@ export interface PageOptions {
  *
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
-export async function connect(options: PageOptions): Promise<PageClient> {
+export async function connect(options: BrowserOptions): Promise<BrowserClient> {
   const {
     accessToken,
     nodes = ["/conclave"],
     timeoutMs,
     environment,
     ...rest
-  }: Partial<PageOptions> = ownFields(options);
+  }: Partial<BrowserOptions> = ownFields(options);
   checkArguments("connect", [], rest, ["accessToken", "nodes", "timeoutMs"]);
   if (typeof accessToken !== "string" && typeof accessToken !== "function") {
     throw invalidArgument("connect needs `accessToken`: a function that fetches a token from your server.");
   }
   const getToken = typeof accessToken === "string" ? () => accessToken : accessToken;
   const settings = { urls: toUrls(nodes), getToken, timeoutMs };
-  if (environment !== undefined) return new PageClient({ ...settings, environment });
-  const standard = { clock: standardClock, random: standardRandom, network: pageNetwork };
-  return new PageClient({ ...settings, environment: standard }, listenToPage);
+  if (environment !== undefined) return new BrowserClient({ ...settings, environment });
+  const standard = { clock: standardClock, random: standardRandom, network: browserNetwork };
+  return new BrowserClient({ ...settings, environment: standard }, listenToBrowser);
 }
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */

@@ -342,6 +342,30 @@ test("code that runs on the thread of a program makes no blocking calls", () => 
   }
 });
 
+/** The names that several files export on purpose, each with a pattern for these files. */
+const CONVENTIONS: Readonly<Record<string, RegExp>> = {
+  State: /^features\/.*(machine|state)\.ts$/, // The state of a feature's machine.
+  connect: /^(client|browser|join\/connect|backends\/etcd\/index)\.ts$/, // Each entry point has its own.
+  define: /^tools\/cli\/[\w-]+\.ts$/, // The options of a command.
+  run: /^tools\/cli\/[\w-]+\.ts$/,
+  Lock: /^(features\/lock\/client|adapters\/redlock)\.ts$/, // The adapter has the names of the package `redlock`.
+};
+
+test("each exported name has one meaning", () => {
+  const declaredIn = new Map<string, string>();
+  for (const file of files) {
+    const declarations = codeOf(file).matchAll(
+      /^export (?:async |abstract )?(?:function\*?|const|class|interface|type) (\w+)/gm,
+    );
+    for (const [, name = ""] of declarations) {
+      const other = declaredIn.get(name) ?? file;
+      const isConvention = [file, other].every((one) => CONVENTIONS[name]?.test(one));
+      assert.ok(other === file || isConvention, `${other} and ${file} both export ${name}: rename one of them`);
+      declaredIn.set(name, file);
+    }
+  }
+});
+
 test("the sources suppress no type errors", () => {
   for (const file of allFiles) assert.not.match(textOf(file), /@ts-(ignore|nocheck|expect-error)/, file);
 });

@@ -4,7 +4,7 @@ import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import { Option } from "commander";
 import { invalidArgument } from "../../src/base/errors.ts";
-import { createCommand, integer } from "../../src/tools/cli/processes/command.ts";
+import { createCommand, integerOption } from "../../src/tools/cli/processes/command.ts";
 import { measureBacklog } from "./backlog/measure.ts";
 import { type BacklogResults, type BacklogRow, backlogText, resultsOf } from "./backlog/results.ts";
 import { type QueueSystem, SYSTEMS } from "./backlog/systems.ts";
@@ -16,8 +16,8 @@ const options = createCommand("npm run bench -- backlog")
     "Fills a queue, kills and restarts its servers, and runs the jobs. It measures memory, disk space and " +
       'time. It needs Linux, "redis-server" on the PATH, and the programs of PostgreSQL.',
   )
-  .option("--jobs <n>", "the number of jobs", integer(1, 10_000_000), 300_000)
-  .option("--bytes <n>", "the size of the data of each job", integer(1, 500_000), 3_000)
+  .option("--jobs <n>", "the number of jobs", integerOption(1, 10_000_000), 300_000)
+  .option("--bytes <n>", "the size of the data of each job", integerOption(1, 500_000), 3_000)
   .addOption(new Option("--only <system...>", "only these systems").choices(Object.keys(SYSTEMS)))
   .option("--save <file>", "also write the results to a file, as JSON. It keeps its results of other systems")
   .parse()

@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { ShortLivedMap } from "../../src/base/collections/short-lived.ts";
-import { createCommand, integer } from "../../src/tools/cli/processes/command.ts";
+import { createCommand, integerOption } from "../../src/tools/cli/processes/command.ts";
 import { failed } from "./failure.ts";
 import type { Figures } from "./job.ts";
 import { runCallers } from "./load/callers.ts";
@@ -18,12 +18,12 @@ export const createComparison = (
   { rounds, seconds = 1.5, warmUp }: { rounds: number; seconds?: number; warmUp: number },
 ) =>
   createCommand(typed)
-    .option("--rounds <n>", "how often each speed is measured", integer(1, 1_000), rounds)
+    .option("--rounds <n>", "how often each speed is measured", integerOption(1, 1_000), rounds)
     .option("--seconds <n>", "the duration of each measurement", duration, seconds)
     .option(
       "--warm-up <n>",
       "the number of calls with which one caller warms a system up",
-      integer(0, 1_000_000),
+      integerOption(0, 1_000_000),
       warmUp,
     )
     .option("--save <file>", "also write the results of all rounds to a file, as JSON");

@@ -1,7 +1,7 @@
 /** `npm run bench -- dbos`: compares jobs with steps with the workflows of DBOS. */
 
 import * as os from "node:os";
-import { integer } from "../../src/tools/cli/processes/command.ts";
+import { integerOption } from "../../src/tools/cli/processes/command.ts";
 import { createComparison, measureSpeed, ONE_PROGRAM, setupText, versionOf } from "./comparison.ts";
 import { CONCLAVE_SYSTEMS, startDbos } from "./dbos/systems.ts";
 import { checkSave, warnAboutMemoryDisk } from "./plan.ts";
@@ -14,7 +14,7 @@ const options = createComparison("npm run bench -- dbos", { rounds: 5, seconds: 
     "Runs workflows of ten steps with Conclave and with DBOS, in about five minutes. It needs the programs of " +
       "PostgreSQL. The data is in the temporary folder, which should be on a real disk.",
   )
-  .option("--connections <n>", "the size of the pool of DBOS", integer(2, 80), 10)
+  .option("--connections <n>", "the size of the pool of DBOS", integerOption(2, 80), 10)
   .parse()
   .opts();
 

@@ -2,7 +2,7 @@
 
 import * as path from "node:path";
 import { createInterface } from "node:readline";
-import { type Child, spawnProgram, stopChild } from "../../src/tools/cli/processes/child.ts";
+import { type PipedProcess, spawnProgram, stopChild } from "../../src/tools/cli/processes/child.ts";
 import { Failure, failed, interrupted } from "./failure.ts";
 import type { LoadJob, LoadReport, LoadRequest } from "./job.ts";
 
@@ -22,7 +22,7 @@ export interface LoadOptions {
 }
 
 export class LoadProcess {
-  readonly #child: Child;
+  readonly #child: PipedProcess;
   readonly #options: LoadOptions;
   /** Reports that `next` has not returned yet, oldest first. */
   readonly #reports: LoadReport[] = [];

@@ -5,7 +5,7 @@ import { statfs } from "node:fs/promises";
 import * as path from "node:path";
 import { type Command, InvalidArgumentError } from "commander";
 import { invalidArgument } from "../../src/base/errors.ts";
-import { integer } from "../../src/tools/cli/processes/command.ts";
+import { integerOption } from "../../src/tools/cli/processes/command.ts";
 import { MIN_VALUE_BYTES } from "./ledger.ts";
 import { COMPARISONS } from "./names.ts";
 import { COMPARED, DEFAULT_WORKLOADS, WORKLOADS, workloadsNamed } from "./workloads.ts";
@@ -48,13 +48,13 @@ export const define = (command: Command) =>
       "Starts a cluster of real processes, measures it under load, and checks every result. Its data is in the " +
         "temporary folder, which should be on a real disk: TMPDIR=DIR selects another one.",
     )
-    .option("--nodes <n>", "the number of nodes", integer(1, MAX_NODES), 3)
-    .option("--value <bytes>", "the size of the values", integer(MIN_VALUE_BYTES, MAX_VALUE_BYTES), 64)
+    .option("--nodes <n>", "the number of nodes", integerOption(1, MAX_NODES), 3)
+    .option("--value <bytes>", "the size of the values", integerOption(MIN_VALUE_BYTES, MAX_VALUE_BYTES), 64)
     .option("--seconds <n>", "the duration of each throughput workload", seconds, 5)
     .option(
       "--warm-up <n>",
       "the number of calls that one caller makes before each workload",
-      integer(0, 1_000_000),
+      integerOption(0, 1_000_000),
       5_000,
     )
     .option("--only <list>", 'only these workloads or groups; "gets" is gets-latency, gets-callers and gets-pipelined')

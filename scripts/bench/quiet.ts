@@ -6,7 +6,7 @@ import { writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createCommand, integer } from "../../src/tools/cli/processes/command.ts";
+import { createCommand, integerOption } from "../../src/tools/cli/processes/command.ts";
 import { type Processes, startNodes, startProcesses } from "./compare/conclave.ts";
 import { setupText, versionOf } from "./comparison.ts";
 import { failed } from "./failure.ts";
@@ -27,8 +27,8 @@ const { seconds, warmUp, save } = createCommand("npm run bench -- quiet")
     "Measures the CPU time and memory of one BullMQ program on Redis and on Conclave, idle and at 5 jobs per second. " +
       'It needs "redis-server" on the PATH, and the programs of PostgreSQL.',
   )
-  .option("--seconds <n>", "the duration of each measurement, and of the pause before it", integer(1, 3_600), 120)
-  .option("--warm-up <n>", "the number of jobs that each system runs first", integer(0, 1_000_000), 5_000)
+  .option("--seconds <n>", "the duration of each measurement, and of the pause before it", integerOption(1, 3_600), 120)
+  .option("--warm-up <n>", "the number of jobs that each system runs first", integerOption(0, 1_000_000), 5_000)
   .option("--save <file>", "also write the results to a file, as JSON")
   .parse()
   .opts();

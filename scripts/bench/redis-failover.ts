@@ -1,7 +1,7 @@
 /** `npm run bench -- redis-failover`: counts the locks and jobs that Conclave and Redis lose when their leader or primary fails. */
 
 import { table } from "../../src/tools/cli/output/layout.ts";
-import { createCommand, fail, integer } from "../../src/tools/cli/processes/command.ts";
+import { createCommand, fail, integerOption } from "../../src/tools/cli/processes/command.ts";
 import { grouped, onProgress, setupText } from "./comparison.ts";
 import { startConclave } from "./redis/conclave.ts";
 import { countDamage, type Damage } from "./redis/failures.ts";
@@ -15,8 +15,8 @@ const values = createCommand("npm run bench -- redis-failover")
     "Counts the locks and jobs that Conclave, and Redis with redlock and BullMQ, lose when a server fails. " +
       'It needs "redis-server" on the PATH.',
   )
-  .option("--failures <n>", "how often the primary or leader of each system is killed", integer(1, 1_000), 20)
-  .option("--interval <n>", "the seconds before each failure, and after each repair", integer(0, 1_000), 3)
+  .option("--failures <n>", "how often the primary or leader of each system is killed", integerOption(1, 1_000), 20)
+  .option("--interval <n>", "the seconds before each failure, and after each repair", integerOption(0, 1_000), 3)
   .option("--freeze", "freeze it instead: nothing closes its connections, as if its host was lost", false)
   .parse()
   .opts();

@@ -7,7 +7,7 @@ import * as path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { invalidArgument } from "../../src/base/errors.ts";
 import { createSecret } from "../../src/index.ts";
-import { createCommand, integer } from "../../src/tools/cli/processes/command.ts";
+import { createCommand, integerOption } from "../../src/tools/cli/processes/command.ts";
 import { type Processes, startProcesses } from "./compare/conclave.ts";
 import { onProgress, setupText, versionOf } from "./comparison.ts";
 import { failed } from "./failure.ts";
@@ -37,16 +37,16 @@ const MOVES_PER_ROUND = 10;
 
 const options = createCommand("npm run bench -- socket.io")
   .description("Measures what many pages cost their servers, with Conclave and with Socket.IO. It needs Linux.")
-  .option("--pages <n>", "the number of pages", integer(10, 100_000), 1_000)
-  .option("--restart-pages <n>", "the number of pages whose server restarts", integer(10, 100_000), 2_000)
-  .option("--rounds <n>", "the broadcasts in each room", integer(1, 1_000), 20)
+  .option("--pages <n>", "the number of pages", integerOption(10, 100_000), 1_000)
+  .option("--restart-pages <n>", "the number of pages whose server restarts", integerOption(10, 100_000), 2_000)
+  .option("--rounds <n>", "the broadcasts in each room", integerOption(1, 1_000), 20)
   .option(
     "--warm-up <n>",
     "the number of broadcasts in small rooms that each system sends first",
-    integer(0, 1_000_000),
+    integerOption(0, 1_000_000),
     10_000,
   )
-  .option("--idle-seconds <n>", "the duration of the idle crowd; 25 s cover one heartbeat", integer(1, 3_600), 25)
+  .option("--idle-seconds <n>", "the duration of the idle crowd; 25 s cover one heartbeat", integerOption(1, 3_600), 25)
   .option("--only <text>", 'only the setups whose names contain a text, such as "Conclave:3" or ":1"', "")
   .option("--save <file>", "also write the results to a file, as JSON")
   .parse()

@@ -9,7 +9,7 @@ import * as path from "node:path";
 import { fileURLToPath } from "node:url";
 import { invalidArgument } from "../../src/base/errors.ts";
 import { join } from "../../src/index.ts";
-import { createCommand, fail, integer } from "../../src/tools/cli/processes/command.ts";
+import { createCommand, fail, integerOption } from "../../src/tools/cli/processes/command.ts";
 import { judge, nameOf, type Report, type Run } from "./verdict.ts";
 
 /** The files that BullMQ shares between its backends. The others test Redis, its clients, or the SQL of PostgreSQL. */
@@ -33,7 +33,7 @@ const command = createCommand("npm run test:bullmq --")
   .argument("<checkout>", "the folder of a checkout that is already built")
   .option("--files <name...>", "only these files, such as flow")
   .option("--name <pattern>", "only the tests whose names match")
-  .option("--parallel <n>", "the number of files that run at once", integer(1, 16), 2)
+  .option("--parallel <n>", "the number of files that run at once", integerOption(1, 16), 2)
   .option("--save <file>", "also write vitest's report to a file, as JSON")
   .parse();
 const options = command.opts();

@@ -47,7 +47,7 @@ const cluster = await testCluster({ actors: [race], secret: createSecret() });
 /** Connects as the page of a player does. The subject of the token is the `caller` of the methods. */
 async function connectPlayer(subject) {
   const accessToken = cluster.client.accessToken({ subject, allow: { actors: ["race/today"] }, expiresInMs: 600_000 });
-  return (await cluster.connectPage({ accessToken })).actor("race", "today");
+  return (await cluster.connectBrowser({ accessToken })).actor("race", "today");
 }
 
 const [ann, bob] = [await connectPlayer("ann"), await connectPlayer("bob")];

@@ -19,7 +19,7 @@ import type { BackendFactory, RedisQueueBackend } from "bullmq";
 import { checkOptions } from "../base/api/options.ts";
 import { bindContext } from "../base/async/async-context.ts";
 import type { Client } from "../features/client.ts";
-import { Backend } from "./bullmq/backend.ts";
+import { QueueBackend } from "./bullmq/backend.ts";
 import { checkClient, DeferredBackend, SharedClient } from "./bullmq/deferred.ts";
 import { withVersionCheck } from "./bullmq/version.ts";
 
@@ -64,9 +64,9 @@ export function createBackend(
   const client = toClient(source);
   const factory: BackendFactory = (name, ofObject, { withBlockingConnection: isWorker = false, blocking } = {}) => {
     const all = { ...ofObject, fakeTimers };
-    if (!(client instanceof SharedClient)) return new Backend(client, name, all, isWorker);
+    if (!(client instanceof SharedClient)) return new QueueBackend(client, name, all, isWorker);
     const role = isWorker ? "worker" : blocking ? "listener" : "producer";
-    return new DeferredBackend(client, name, all, role) as unknown as Backend;
+    return new DeferredBackend(client, name, all, role) as unknown as QueueBackend;
   };
   // `Queue` and `Worker<Data>` default to the type of Redis's backend, and would not compile with any other type.
   return withVersionCheck(factory) as BackendFactory<RedisQueueBackend>;

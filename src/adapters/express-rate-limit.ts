@@ -11,7 +11,7 @@
  */
 
 import type { EtcdClient } from "../backends/etcd/client.ts";
-import { nameCallers } from "../base/api/async-stacks.ts";
+import { addAsyncStacks } from "../base/api/async-stacks.ts";
 import { checkOptions } from "../base/api/options.ts";
 import { standardClock } from "../base/async/clock.ts";
 import type { Client } from "../client.ts";
@@ -50,7 +50,7 @@ export class RateLimitStore {
   #windowMs = 60_000;
 
   static {
-    nameCallers(RateLimitStore.prototype);
+    addAsyncStacks(RateLimitStore.prototype);
   }
 
   constructor(client: Client | EtcdClient, options: RateLimitStoreOptions = {}) {

@@ -18,7 +18,7 @@ import { checkOptions } from "../base/api/options.ts";
 import type { Client } from "../client.ts";
 import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
-import { checkVersion } from "../os/process/package-versions.ts";
+import { checkPackageVersion } from "../os/process/package-versions.ts";
 
 type Callback = (error: Error | null, result?: { readonly current: number; readonly ttl: number }) => void;
 
@@ -66,7 +66,7 @@ export function rateLimitStore(
   options: StoreOptions,
 ) => Store {
   checkOptions("rateLimitStore", { name }, { name: "string" });
-  checkVersion("@fastify/rate-limit", "10"); // Earlier versions pass `max` in the place of `timeWindow`.
+  checkPackageVersion("@fastify/rate-limit", "10"); // Earlier versions pass `max` in the place of `timeWindow`.
   const windows = new Windows(client.space(RATE_LIMITS), name);
   return class ClusterStore implements Store {
     readonly #options: StoreOptions;

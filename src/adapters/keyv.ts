@@ -11,7 +11,7 @@
  */
 
 import type { EtcdClient } from "../backends/etcd/client.ts";
-import { nameCallers } from "../base/api/async-stacks.ts";
+import { addAsyncStacks } from "../base/api/async-stacks.ts";
 import { checkOptions } from "../base/api/options.ts";
 import { type ConclaveError, invalidArgument } from "../base/errors.ts";
 import type { Client } from "../client.ts";
@@ -61,7 +61,7 @@ class KeyvStore {
   #isKeyv5 = false;
 
   static {
-    nameCallers(KeyvStore.prototype);
+    addAsyncStacks(KeyvStore.prototype);
   }
 
   /** @internal Use `keyvStore`. */
@@ -157,7 +157,7 @@ class KeyvStore {
   get iterator(): <Value>() => AsyncGenerator<[string, Value], void, undefined> {
     const count = this.#instanceCount;
     const getKeyPrefix = (): string => (count === this.#instanceCount ? `${this.namespace}:` : "");
-    return nameCallers({ iterate: <Value>() => this.#iterate<Value>(getKeyPrefix()) }).iterate;
+    return addAsyncStacks({ iterate: <Value>() => this.#iterate<Value>(getKeyPrefix()) }).iterate;
   }
 
   async *#iterate<Value>(keyPrefix: string): AsyncGenerator<[string, Value], void, undefined> {

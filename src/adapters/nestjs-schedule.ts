@@ -31,7 +31,7 @@ import {
   type ScheduledRun,
 } from "../features/schedule/client.ts";
 import { isName } from "../features/shared/checks.ts";
-import { checkVersion, unsupportedVersion } from "../os/process/package-versions.ts";
+import { checkPackageVersion, unsupportedVersion } from "../os/process/package-versions.ts";
 
 export type { OneProcessOptions, ScheduledRun } from "../features/schedule/client.ts";
 
@@ -109,7 +109,7 @@ export function oneProcessModule(options: OneProcessModuleOptions): NestModule {
     { application: "string?", client: "object or Promise", registry: "function", onError: "function?" },
   );
   const { application, client, registry } = options;
-  checkVersion(PACKAGE, LOWEST_VERSION);
+  checkPackageVersion(PACKAGE, LOWEST_VERSION);
   const { doesExist, getCronJob } = registry.prototype ?? {};
   if (!doesExist || !getCronJob) throw unsupportedVersion(PACKAGE, LOWEST_VERSION);
   const useFactory = async (jobs: NestRegistry): Promise<OneProcessScheduler> => {

@@ -28,7 +28,7 @@ import {
   ScheduledJob,
   type ScheduledRun,
 } from "../features/schedule/client.ts";
-import { checkVersion, unsupportedVersion } from "../os/process/package-versions.ts";
+import { checkPackageVersion, unsupportedVersion } from "../os/process/package-versions.ts";
 
 export type { OneProcessOptions } from "../features/schedule/client.ts";
 
@@ -93,7 +93,7 @@ const KEY = /^(.+):(\d{4}-\d\d-\d\dT[\d:.]+Z)$/s;
  */
 export function cronCoordinator(client: Client | EtcdClient, options: CronCoordinatorOptions = {}): CronCoordinator {
   checkOptions("cronCoordinator", options, { ...ONE_PROCESS_OPTIONS, noOverlap: "boolean?" });
-  checkVersion("node-cron", LOWEST_VERSION);
+  checkPackageVersion("node-cron", LOWEST_VERSION);
   const bound = bindCallbacks(options);
   const tasks = new Map<string, CoordinatedTask>();
   const getTask = (name: string): CoordinatedTask => {

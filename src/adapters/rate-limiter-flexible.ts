@@ -17,7 +17,7 @@ import { checkOptions } from "../base/api/options.ts";
 import type { Client } from "../client.ts";
 import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
-import { checkVersion } from "../os/process/package-versions.ts";
+import { checkPackageVersion } from "../os/process/package-versions.ts";
 
 /** The results of a Redis transaction, each with an error: a count, and its time to live in milliseconds. */
 type Results = readonly (readonly [null, number | null])[];
@@ -65,7 +65,7 @@ interface StoreClient {
  */
 export function rateLimitClient(client: Client | EtcdClient, name = "rate-limiter-flexible"): StoreClient {
   checkOptions("rateLimitClient", { name }, { name: "string" });
-  checkVersion("rate-limiter-flexible", "3"); // Earlier versions pass other arguments to `rlflxIncr`.
+  checkPackageVersion("rate-limiter-flexible", "3"); // Earlier versions pass other arguments to `rlflxIncr`.
   const windows = new Windows(client.space(RATE_LIMITS), name);
   // The package puts the `keyPrefix` of a limiter and a colon before each key.
   const limiterOf = (key: unknown): Windows =>

@@ -156,26 +156,26 @@ export interface ListenOptions extends SocketOptions {
   readonly upgradeTimeoutMs?: number;
   /** The URL of the process begins with wss://, so it must be reached over TLS. */
   readonly isSecure?: boolean;
-  /** Pages by path, such as `/health`. */
-  readonly pages?: Readonly<Record<string, Page>>;
+  /** The handlers of HTTP requests, by path, such as `/health`. */
+  readonly handlers?: Readonly<Record<string, HttpHandler>>;
 }
 
-/** A page that handles HTTP requests. */
-export interface Page {
+/** Handles the HTTP requests for one path. */
+export interface HttpHandler {
   /** Default: GET. */
   readonly method?: "GET" | "POST";
   /** The right that a request needs. Its secret is the bearer token in the header `Authorization`. */
   readonly right: Right;
   /**
-   * Skips the check of the header `Host`, because load balancers send arbitrary names. Only for pages that reveal
+   * Skips the check of the header `Host`, because load balancers send arbitrary names. Only for handlers that reveal
    * nothing.
    */
   readonly allowsAnyHost?: boolean;
-  /** Returns the content of the page. If it throws, the response has the status 500. */
-  readonly respond: (request: PageRequest) => PageContent | Promise<PageContent>;
+  /** If this function throws, the response has the status 500. */
+  readonly respond: (request: HandlerRequest) => HandlerResponse | Promise<HandlerResponse>;
 }
 
-export interface PageRequest {
+export interface HandlerRequest {
   readonly query: URLSearchParams;
   /** The header `Host`: the address in the browser, such as localhost:7100. */
   readonly host: string;
@@ -185,7 +185,7 @@ export interface PageRequest {
   readonly body: string;
 }
 
-export interface PageContent {
+export interface HandlerResponse {
   /** Default: 200. */
   readonly status?: number;
   /** Names in lower case. The default `content-type` is text/plain. */

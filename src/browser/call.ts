@@ -1,11 +1,10 @@
-/** A page's call of an actor, and its stream if the method has one. */
+/** A browser's call of an actor, and its stream if the method has one. */
 
-import { textBytes } from "../base/codec/bytes.ts";
+import { NO_BYTES, utf8Length } from "../base/codec/bytes.ts";
 import { decodeValue, encodeValue } from "../base/codec/value-codec.ts";
 import { invalidArgument } from "../base/errors.ts";
-import { NO_VALUE } from "../gateway/protocol.ts";
 import { Items } from "./items.ts";
-import type { RequestOptions, Requests } from "./requests.ts";
+import type { GatewayRequestOptions, GatewayRequests } from "./requests.ts";
 
 export interface Method {
   /** The actor, such as `room/7`. */
@@ -15,23 +14,27 @@ export interface Method {
   readonly isLoad: boolean;
 }
 
-/** The page reports its progress after this many items or bytes: a quarter of the window in `stream-messages.ts`. */
+/** The browser reports its progress after this many items or bytes: a quarter of the window in `stream-messages.ts`. */
 const REPORTED_ITEMS = 64;
 const REPORTED_BYTES = 32 * 1024;
 
-export class Calls {
-  readonly #requests: Requests;
+export class BrowserCalls {
+  readonly #requests: GatewayRequests;
   readonly #createId: () => string;
   /** The conversations whose most recent call has its result. See `features/actors/machine/saved-calls.ts`. */
   readonly #free: string[] = [];
 
-  constructor(requests: Requests, createId: () => string) {
+  constructor(requests: GatewayRequests, createId: () => string) {
     this.#requests = requests;
     this.#createId = createId;
   }
 
-  /** The result is also an async iterable, because the page does not know which methods stream. */
-  call(method: Method, args: readonly unknown[], options: RequestOptions): Promise<unknown> & AsyncIterable<unknown> {
+  /** The result is also an async iterable, because the browser does not know which methods stream. */
+  call(
+    method: Method,
+    args: readonly unknown[],
+    options: GatewayRequestOptions,
+  ): Promise<unknown> & AsyncIterable<unknown> {
     const result = new Promise((resolve, reject) => this.#open(method, args, options, { resolve, reject }));
     const iterate = (): AsyncIterator<unknown> => {
       const opened = result.then((items) => {
@@ -54,7 +57,7 @@ export class Calls {
   #open(
     { name, method, isLoad }: Method,
     args: readonly unknown[],
-    options: RequestOptions,
+    options: GatewayRequestOptions,
     { resolve, reject }: { resolve(value: unknown): void; reject(error: unknown): void },
   ): void {
     const requests = this.#requests;
@@ -80,11 +83,11 @@ export class Calls {
       {
         title,
         isCall: true,
-        bytes: textBytes(title) + value.length,
+        bytes: utf8Length(title) + value.length,
         toMessage: ({ id, repetition, sinceMs, hasEnded, isExpired, wasOpen }, timeoutMs) => ({
           ...{ type: "call", id, conversation, repetition, sinceMs, name, method, isLoad, timeoutMs },
           ...{ isCancelled: hasEnded || isExpired, isStreaming: wasOpen, received: consumed + sizes.length, consumed },
-          value: hasEnded || wasOpen ? NO_VALUE : value,
+          value: hasEnded || wasOpen ? NO_BYTES : value,
         }),
         onOpened: () => {
           const onWaiting = (isWaiting: boolean): void => requests.setWaiting(request, isWaiting);

@@ -1,8 +1,8 @@
-/** The client of a page. It talks only to the page's own server, which acts for it. */
+/** The client of a browser. It talks only to the server of its web page, which acts for it. */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { isWellFormed, textBytes } from "../base/codec/bytes.ts";
+import { isWellFormed, utf8Length } from "../base/codec/bytes.ts";
 import { decodeValue } from "../base/codec/value-codec.ts";
 import { ConclaveError, invalidArgument } from "../base/errors.ts";
 import { callListener } from "../client/call-listener.ts";
@@ -14,24 +14,28 @@ import type { Change, KeyValueEntry, KeyValuePage } from "../features/key-value/
 import { decodeItem, type Value } from "../features/key-value/values.ts";
 import { checkWholePage, MAX_WHOLE_LIST } from "../features/shared/whole-list.ts";
 import type { Subscription } from "../features/topics/client.ts";
-import { type FromPage, MAX_VOLATILE_BYTES, TAB_ID_LENGTH } from "../gateway/protocol.ts";
-import { Calls, encodeArguments } from "./call.ts";
-import type { ConnectionOptions, PageEnvironment, PageState } from "./connection.ts";
-import { type RequestOptions, Requests } from "./requests.ts";
-import { type PageSubscribeOptions, subscribe, type VolatileOptions } from "./subscription.ts";
+import { type FromBrowser, MAX_VOLATILE_BYTES, TAB_ID_LENGTH } from "../gateway/protocol.ts";
+import { BrowserCalls, encodeArguments } from "./call.ts";
+import type { BrowserEnvironment, ConnectionOptions, ConnectionState } from "./connection.ts";
+import { type GatewayRequestOptions, GatewayRequests } from "./requests.ts";
+import { type BrowserSubscribeOptions, subscribe, type VolatileOptions } from "./subscription.ts";
 import { watch } from "./watch.ts";
 
-/** The result of a page's `actor`, as in `PageActor<typeof room>`: the public methods of the actor, and two functions. */
-export type PageActor<A extends AnyActor = AnyActor> = PublicMethods<A> & {
+/**
+ * The result of a browser's `actor`, as in `BrowserActor<typeof room>`: the public methods of the actor, and two
+ * functions.
+ */
+export type BrowserActor<A extends AnyActor = AnyActor> = PublicMethods<A> & {
   /** Calls a function for each message that the actor broadcasts. With `load`, it first loads the current data. */
   readonly subscribe: Subscribe<
     MessageOf<A>,
-    PageSubscribeOptions & VolatileOptions & (LoadOptions<PublicMethods<A>> | NoLoad)
+    BrowserSubscribeOptions & VolatileOptions & (LoadOptions<PublicMethods<A>> | NoLoad)
   >;
   /**
-   * Sends a message, such as the position of a cursor, to `onVolatile` of the other pages that subscribe to the actor.
-   * The actor's definition needs `volatile: true`, and the token has to allow calls. Otherwise the console shows an error.
-   * The message is dropped while a page is offline or behind, under load, and beyond 60 a second for each user.
+   * Sends a message, such as the position of a cursor, to `onVolatile` of the other browsers that subscribe to the
+   * actor. The actor's definition needs `volatile: true`, and the token has to allow calls. Otherwise the console shows
+   * an error. The message is dropped while a browser is offline or behind, under load, and beyond 60 a second for each
+   * user.
    *
    * @throws ConclaveError `INVALID_ARGUMENT`; `TOO_LARGE` above 4 KiB
    */
@@ -65,8 +69,8 @@ interface NoLoad {
   readonly onLoad?: undefined;
 }
 
-/** Options of `list` in a page. */
-export interface PageListOptions extends Omit<ListOptions, "consistency" | "node"> {}
+/** Options of `list` in a browser. */
+export interface BrowserListOptions extends Omit<ListOptions, "consistency" | "node"> {}
 
 const READ_TIMEOUT_MS = 10_000;
 const CALL_TIMEOUT_MS = 30_000;
@@ -74,18 +78,18 @@ const CALL_OPTIONS = ["timeoutMs", "signal"];
 const SUBSCRIBE_OPTIONS = [...CALL_OPTIONS, "onGap", "onError"];
 
 /**
- * A page's connection to its server, as returned by `connect` of `conclave/browser`.
+ * A browser's connection to its server, as returned by `connect` of `conclave/browser`.
  *
- * A request fails with `FORBIDDEN` if neither the token nor a new token allows it. While the page is not connected,
+ * A request fails with `FORBIDDEN` if neither the token nor a new token allows it. While the browser is not connected,
  * requests wait until their timeout. They fail at once with `SECRET_REQUIRED`, `WRONG_SECRET` or `SECRET_EXPIRED` if the
- * page gets no valid token.
+ * browser gets no valid token.
  */
-export class PageClient {
-  readonly #requests: Requests;
-  readonly #calls: Calls;
-  readonly #environment: PageEnvironment;
+export class BrowserClient {
+  readonly #requests: GatewayRequests;
+  readonly #calls: BrowserCalls;
+  readonly #environment: BrowserEnvironment;
   readonly #timeoutMs: number | undefined;
-  readonly #listeners = new Set<(state: PageState) => void>();
+  readonly #listeners = new Set<(state: ConnectionState) => void>();
   #tabId: string | undefined;
   readonly #stopListening: (() => void) | undefined;
 
@@ -97,11 +101,11 @@ export class PageClient {
     options: Omit<ConnectionOptions, "onState"> & { readonly timeoutMs?: number | undefined },
     listen?: (onChange: () => void) => () => void,
   ) {
-    const onState = (state: PageState): void => {
+    const onState = (state: ConnectionState): void => {
       for (const listener of [...this.#listeners]) callListener(listener, state);
     };
-    this.#requests = new Requests({ ...options, onState });
-    this.#calls = new Calls(this.#requests, () => options.environment.random.id());
+    this.#requests = new GatewayRequests({ ...options, onState });
+    this.#calls = new BrowserCalls(this.#requests, () => options.environment.random.id());
     this.#environment = options.environment;
     this.#timeoutMs = options.timeoutMs;
     this.#stopListening = listen?.(() => this.#requests.connection.hurry());
@@ -109,11 +113,11 @@ export class PageClient {
 
   /** @internal With a tag, Vue does not wrap this object in a proxy, through which private fields can't be read. */
   get [Symbol.toStringTag](): string {
-    return "PageClient";
+    return "BrowserClient";
   }
 
   /** The state of the connection. In every state but `connected`, the client keeps trying until it is closed. */
-  get state(): PageState {
+  get state(): ConnectionState {
     return this.#requests.connection.state;
   }
 
@@ -123,9 +127,9 @@ export class PageClient {
   }
 
   /** Calls a listener with the current `state`, and after each change. Returns a function that removes the listener. */
-  on(event: "state", listener: (state: PageState) => void): () => void {
+  on(event: "state", listener: (state: ConnectionState) => void): () => void {
     if (event !== "state") throw invalidArgument(`A page's client has only the event "state", and not "${event}".`);
-    const own = (state: PageState): void => listener(state);
+    const own = (state: ConnectionState): void => listener(state);
     this.#listeners.add(own);
     callListener(own, this.state);
     return () => void this.#listeners.delete(own);
@@ -138,13 +142,13 @@ export class PageClient {
   }
 
   /** Lists the keys with a prefix, in order, as `Client.list` does. The default timeout is 10 seconds. */
-  async list<T = unknown>(prefix: string, options: PageListOptions = {}): Promise<KeyValuePage<NoInfer<T>>> {
+  async list<T = unknown>(prefix: string, options: BrowserListOptions = {}): Promise<KeyValuePage<NoInfer<T>>> {
     const { after = "", limit = MAX_WHOLE_LIST } = options ?? {};
     checkArguments("list", [prefix, after], options, [...CALL_OPTIONS, "limit", "after"]);
     const toMessage = (id: number) => ({ type: "list", id, prefix, after, limit }) as const;
-    const page: KeyValuePage<Value> = await this.#read("list", prefix + after, options, toMessage);
-    checkWholePage(page, options.limit);
-    return { ...page, entries: page.entries.map(decodeItem<KeyValueEntry<T>>) };
+    const browser: KeyValuePage<Value> = await this.#read("list", prefix + after, options, toMessage);
+    checkWholePage(browser, options.limit);
+    return { ...browser, entries: browser.entries.map(decodeItem<KeyValueEntry<T>>) };
   }
 
   /**
@@ -181,24 +185,24 @@ export class PageClient {
   subscribe<T = unknown>(
     topic: string,
     onMessage: (message: T) => void,
-    options: PageSubscribeOptions = {},
+    options: BrowserSubscribeOptions = {},
   ): Promise<Subscription> {
     return this.#subscribe(topic, false, onMessage, options);
   }
 
   /**
    * Returns an object whose methods call the actor with this type and id. Each call takes effect once, and in the order
-   * of this page's calls to the actor, even if the page connects to another server in between.
+   * of this browser's calls to the actor, even if the browser connects to another server in between.
    *
    * In TypeScript, write `client.actor<typeof room>("room", id)`, and import `room` with `import type`, so that the
-   * page does not load the server's code. Without the type argument, any method is allowed.
+   * browser does not load the server's code. Without the type argument, any method is allowed.
    *
    * @param type the `name` in the actor's definition
    * @param options apply to each call; the default timeout is 30 seconds
    * @throws ConclaveError `INVALID_ARGUMENT`. Calls also throw the `Rejection` of a method, `ACTOR_FAILED`, `FORBIDDEN`,
    * `TIMEOUT` and `UNKNOWN_OUTCOME`
    */
-  actor<A extends AnyActor = AnyActor>(type: A["name"], id: string, options: CallOptions = {}): PageActor<A> {
+  actor<A extends AnyActor = AnyActor>(type: A["name"], id: string, options: CallOptions = {}): BrowserActor<A> {
     if (typeof type !== "string") {
       throw invalidArgument('In a page, actor needs the name of the type, as in client.actor("room", id).');
     }
@@ -211,7 +215,7 @@ export class PageClient {
         sendVolatile: (message: unknown) => this.#sendVolatile(name, message),
       },
       (method, args) => this.#calls.call({ name, method, isLoad: false }, args, settings),
-    ) as PageActor<A>;
+    ) as BrowserActor<A>;
   }
 
   /** Closes the connection. Open requests fail with `CLOSED`, and calls that were sent with `UNKNOWN_OUTCOME`. */
@@ -237,15 +241,15 @@ export class PageClient {
     this.#requests.connection.sendVolatile({ type: "volatile", name, tabId: this.#tabId, value });
   }
 
-  #optionsOf({ timeoutMs = this.#timeoutMs, signal }: CallOptions, defaultMs: number): RequestOptions {
+  #optionsOf({ timeoutMs = this.#timeoutMs, signal }: CallOptions, defaultMs: number): GatewayRequestOptions {
     return { timeoutMs: timeoutMs ?? defaultMs, hasDefaultTimeout: timeoutMs === undefined, signal };
   }
 
-  #read<T>(title: string, text: string, options: CallOptions, toMessage: (id: number) => FromPage): Promise<T> {
+  #read<T>(title: string, text: string, options: CallOptions, toMessage: (id: number) => FromBrowser): Promise<T> {
     return new Promise((resolve, onError) => {
       const onResult = (value: Uint8Array): void => resolve(decodeValue(value) as T);
       this.#requests.open(
-        { title, isCall: false, bytes: textBytes(text), toMessage: ({ id }) => toMessage(id), onResult, onError },
+        { title, isCall: false, bytes: utf8Length(text), toMessage: ({ id }) => toMessage(id), onResult, onError },
         this.#optionsOf(options, READ_TIMEOUT_MS),
       );
     });
@@ -255,7 +259,7 @@ export class PageClient {
     name: string,
     isActor: boolean,
     onMessage: (message: T) => void,
-    options: PageSubscribeOptions & VolatileOptions & Partial<Load<string, unknown>>,
+    options: BrowserSubscribeOptions & VolatileOptions & Partial<Load<string, unknown>>,
   ): Promise<Subscription> {
     checkArguments("subscribe", [name], options, [
       ...SUBSCRIBE_OPTIONS,

@@ -1,6 +1,6 @@
 /**
- * The one socket of a page, and its token. The connection never gives up: after each failure it dials again, with one
- * back-off for all causes.
+ * The one socket of a browser, and its token. The connection never gives up: after each failure it dials again, with
+ * one back-off for all causes.
  *
  * A hidden tab runs its timers only once a minute, but gets its messages at once. So everything that the server waits
  * for, which is a heartbeat and a new token, is also sent in response to a message.
@@ -10,54 +10,54 @@ import { Alarm } from "../base/async/alarm.ts";
 import type { ClientEnvironment, Network, Socket, Timer } from "../base/environment.ts";
 import { ConclaveError, type ErrorCode } from "../base/errors.ts";
 import {
+  ChunkReader,
+  ChunkWriter,
   CLOSE_CODES,
-  FROM_PAGE_CODEC,
-  type FromPage,
+  FROM_BROWSER_CODEC,
+  type FromBrowser,
   HEARTBEAT_MS,
-  Inbox,
   MARK_BYTES,
   MAX_CHUNK_BYTES,
   MIN_WINDOW_BYTES,
-  Outbox,
   PROTOCOL_VERSION,
-  TO_PAGE_CODEC,
-  type ToPage,
+  TO_BROWSER_CODEC,
+  type ToBrowser,
   wireBytesOf,
 } from "../gateway/protocol.ts";
 
 /**
- * The state of a page's connection.
+ * The state of a browser's connection.
  *
  * - `connecting`: the first attempt to connect has not ended.
  * - `connected`: the server has accepted the token.
  * - `offline`: the network, the server or the function `accessToken` has failed, or the client is closed.
  * - `unauthorized`: the server has rejected a new token, or the function `accessToken` has returned null.
  */
-export type PageState = "connecting" | "connected" | "offline" | "unauthorized";
+export type ConnectionState = "connecting" | "connected" | "offline" | "unauthorized";
 
-export interface PageEnvironment extends Pick<ClientEnvironment, "clock" | "random"> {
+export interface BrowserEnvironment extends Pick<ClientEnvironment, "clock" | "random"> {
   readonly network: Pick<Network, "connect">;
 }
 
 export interface ConnectionOptions {
-  readonly environment: PageEnvironment;
+  readonly environment: BrowserEnvironment;
   readonly urls: readonly string[];
   getToken(): unknown;
-  onState(state: PageState): void;
+  onState(state: ConnectionState): void;
 }
 
-/** The page's requests. */
+/** The browser's requests. */
 export interface ConnectionUser {
   /** Whether a response is due, so that a short silence is suspicious. */
   readonly isWaiting: boolean;
   /** Passes the requests that can be sent now to `Connection.add`. */
   fill(): void;
-  receive(message: ToPage): void;
+  receive(message: ToBrowser): void;
   /** The attempt to get a newer token has ended without one. */
   handleNoToken(): void;
   /**
    * @param mayHaveStarted false if the gateway has rejected the connection, and so has started none of its requests
-   * @param rejection the reason if the page is unauthorized
+   * @param rejection the reason if the browser is unauthorized
    */
   handleLost(mayHaveStarted: boolean, rejection: ConclaveError | null): void;
 }
@@ -74,7 +74,7 @@ interface Token {
 interface Attempt {
   socket: Socket | null;
   phase: "dialing" | "open" | "accepted";
-  readonly outbox: Outbox<FromPage>;
+  readonly outbox: ChunkWriter<FromBrowser>;
   readonly startMs: number;
   sentMs: number;
   /** The time at which the silence of the server leads to a probe, or after a probe to a new connection. */
@@ -96,7 +96,7 @@ const STABLE_MS = 10_000;
 /** The time limit for the function `accessToken`. It is long, so that retries add no load to a slow login. */
 const TOKEN_MS = 60_000;
 const DIAL_MS = 20_000;
-/** A page that waits for a response probes the server after this silence. An idle page waits for a heartbeat. */
+/** A browser that waits for a response probes the server after this silence. An idle browser waits for a heartbeat. */
 const PROBE_AFTER_MS = 4_000;
 const IDLE_PROBE_AFTER_MS = HEARTBEAT_MS + 10_000;
 const PROBE_MS = 8_000;
@@ -107,15 +107,15 @@ const MAX_TOKEN_LENGTH = 15 * 1024;
 /** RFC 6455, section 7.4.1. */
 const NORMAL_CLOSURE = 1000;
 
-/** Browsers hide from pages why a connection has failed. */
+/** Browsers hide from scripts why a connection has failed. */
 const DIAL_REMEDY =
   "Check the network, that the server passes this path to Conclave, and that its proxies pass WebSockets on. If the server rejects this page, it prints a warning.";
 
 const isTokenError = ({ code }: ConclaveError): boolean => code.includes("SECRET");
 
 export class Connection {
-  state: PageState = "connecting";
-  /** The reason why the page is not connected. Null while it is connected, and during its first attempt. */
+  state: ConnectionState = "connecting";
+  /** The reason why the browser is not connected. Null while it is connected, and during its first attempt. */
   error: ConclaveError | null = null;
   token: Token | null = null;
   /** The number of calls of the function `accessToken`. */
@@ -149,12 +149,12 @@ export class Connection {
   }
 
   /** Queues a message for the next flush. Without an open socket, the message is dropped. */
-  add(message: FromPage): void {
+  add(message: FromBrowser): void {
     if (this.#attempt?.phase !== "dialing") this.#attempt?.outbox.add(message);
   }
 
-  /** Sends a message unless the page is offline, or its link is so slow that the message would delay others. */
-  sendVolatile(message: Extract<FromPage, { type: "volatile" }>): void {
+  /** Sends a message unless the browser is offline, or its link is so slow that the message would delay others. */
+  sendVolatile(message: Extract<FromBrowser, { type: "volatile" }>): void {
     const attempt = this.#attempt;
     if (attempt?.phase !== "accepted" || attempt.unconfirmedBytes >= MIN_WINDOW_BYTES) return;
     const bytes = wireBytesOf(message.value) + message.name.length + message.tabId.length;
@@ -222,7 +222,7 @@ export class Connection {
     const attempt: Attempt = {
       socket: null,
       phase: "dialing",
-      outbox: new Outbox(FROM_PAGE_CODEC),
+      outbox: new ChunkWriter(FROM_BROWSER_CODEC),
       startMs: this.#nowMs,
       sentMs: 0,
       silentAtMs: Number.POSITIVE_INFINITY,
@@ -238,10 +238,10 @@ export class Connection {
     if (token instanceof ConclaveError) return this.#fail(attempt, token);
     this.token = token;
     const url = urls[this.#attemptCount++ % urls.length] as string;
-    const inbox = new Inbox(TO_PAGE_CODEC, Number.POSITIVE_INFINITY);
+    const inbox = new ChunkReader(TO_BROWSER_CODEC, Number.POSITIVE_INFINITY);
     const fail = (code: ErrorCode, message: string): void => this.#fail(attempt, new ConclaveError(code, message));
     const onMessage = (chunk: Uint8Array | null): void => {
-      let messages: ToPage[];
+      let messages: ToBrowser[];
       try {
         messages = inbox.add(chunk as Uint8Array);
       } catch {
@@ -300,7 +300,7 @@ export class Connection {
     return new ConclaveError("SECRET_INVALID", `\`accessToken\` has given the secret of the server. ${remedy}`);
   }
 
-  #receive(attempt: Attempt, message: ToPage): void {
+  #receive(attempt: Attempt, message: ToBrowser): void {
     if (message.type === "confirm") attempt.unconfirmedBytes -= message.bytes;
     if (message.type === "mark") {
       this.add({ type: "confirm", bytes: message.bytes });
@@ -394,7 +394,7 @@ export class Connection {
     this.#setState(isUnauthorized ? "unauthorized" : "offline", error);
   }
 
-  #setState(state: PageState, error: ConclaveError | null): void {
+  #setState(state: ConnectionState, error: ConclaveError | null): void {
     const before = this.state;
     this.state = state;
     this.error = error;

@@ -1,4 +1,4 @@
-/** The iterators of a page's streams and watches. */
+/** The iterators of a browser's streams and watches. */
 
 const DONE: IteratorResult<never> = { done: true, value: undefined };
 
@@ -24,7 +24,7 @@ export class Items<T> implements AsyncIterableIterator<T> {
     this.#options = options;
   }
 
-  /** See the tag of `PageClient`. */
+  /** See the tag of `BrowserClient`. */
   get [Symbol.toStringTag](): string {
     return "Items";
   }

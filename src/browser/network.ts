@@ -3,9 +3,9 @@
 import type { Network } from "../base/environment.ts";
 
 /** The globals of a browser, which other runtimes lack. */
-const page = globalThis as Partial<EventTarget> & { location?: { href: string }; document?: EventTarget };
+const browser = globalThis as Partial<EventTarget> & { location?: { href: string }; document?: EventTarget };
 
-export const pageNetwork: Pick<Network, "connect"> = {
+export const browserNetwork: Pick<Network, "connect"> = {
   connect(url, _options, { onOpen, onMessage, onText, onClose }) {
     const socket = new WebSocket(url);
     socket.binaryType = "arraybuffer";
@@ -25,15 +25,15 @@ export const pageNetwork: Pick<Network, "connect"> = {
   },
 };
 
-/** Returns the URL of a WebSocket. A relative URL starts at the page. @throws TypeError if the URL is not valid */
-export const toSocketUrl = (url: string): string => new URL(url, page.location?.href).href.replace(/^http/, "ws");
+/** Returns the URL of a WebSocket. A relative URL starts at the web page. @throws TypeError if the URL is not valid */
+export const toSocketUrl = (url: string): string => new URL(url, browser.location?.href).href.replace(/^http/, "ws");
 
 /** Calls a listener when the device is online again, or the tab is shown or hidden. Returns a function that stops this. */
-export function listenToPage(listener: () => void): () => void {
-  page.addEventListener?.("online", listener);
-  page.document?.addEventListener("visibilitychange", listener);
+export function listenToBrowser(listener: () => void): () => void {
+  browser.addEventListener?.("online", listener);
+  browser.document?.addEventListener("visibilitychange", listener);
   return () => {
-    page.removeEventListener?.("online", listener);
-    page.document?.removeEventListener("visibilitychange", listener);
+    browser.removeEventListener?.("online", listener);
+    browser.document?.removeEventListener("visibilitychange", listener);
   };
 }

@@ -1,20 +1,20 @@
 /**
- * The open requests of a page. They are sent in their order, and are sent again only on a new connection, or with a
+ * The open requests of a browser. They are sent in their order, and are sent again only on a new connection, or with a
  * new token if the old token has not allowed them.
  */
 
 import { Alarm } from "../base/async/alarm.ts";
-import { textBytes } from "../base/codec/bytes.ts";
+import { utf8Length } from "../base/codec/bytes.ts";
 import { decodeValue } from "../base/codec/value-codec.ts";
 import type { Clock } from "../base/environment.ts";
 import { ConclaveError, type ErrorCode, invalidArgument } from "../base/errors.ts";
 import {
   type Failure,
-  type FromPage,
+  type FromBrowser,
   MAX_OPENING_BYTES,
   MAX_REQUEST_BYTES,
   REQUEST_WINDOW,
-  type ToPage,
+  type ToBrowser,
 } from "../gateway/protocol.ts";
 import { Rejection } from "../machine/typed/definition.ts";
 import { Connection, type ConnectionOptions, type ConnectionUser } from "./connection.ts";
@@ -27,7 +27,7 @@ export interface RequestHandler {
   readonly isCall: boolean;
   /** At least the size of the message, without its fixed fields. */
   readonly bytes: number;
-  toMessage(request: Request, leftMs: number): FromPage;
+  toMessage(request: GatewayRequest, leftMs: number): FromBrowser;
   onOpened?(value: Uint8Array): void;
   onItem?(value: Uint8Array): void;
   onVolatile?(value: Uint8Array): void;
@@ -35,14 +35,14 @@ export interface RequestHandler {
   onError(error: Error): void;
 }
 
-export interface RequestOptions {
+export interface GatewayRequestOptions {
   readonly timeoutMs: number;
   /** A default timeout restarts while a large message is being transferred. */
   readonly hasDefaultTimeout: boolean;
   readonly signal: AbortSignal | undefined;
 }
 
-export interface Request extends RequestOptions {
+export interface GatewayRequest extends GatewayRequestOptions {
   readonly id: number;
   readonly handler: RequestHandler;
   /** `Connection.fetchCount` when the request was made. Only a later token can know what the request needs. */
@@ -66,7 +66,7 @@ export interface Request extends RequestOptions {
   user: string;
 }
 
-/** A page waits this long for the response to the cancellation of a call, which says whether the call was sent. */
+/** A browser waits this long for the response to the cancellation of a call, which says whether the call was sent. */
 const GRACE_MS = 500;
 const WINDOW_BYTES = 2 * MAX_REQUEST_BYTES;
 const SMALL_CALL_BYTES = 2 * 1024;
@@ -78,13 +78,13 @@ const abortedError = (signal: AbortSignal): ConclaveError =>
 
 export const logError = (error: ConclaveError): void => console.error(error);
 
-export class Requests implements ConnectionUser {
+export class GatewayRequests implements ConnectionUser {
   readonly connection: Connection;
   readonly #clock: Clock;
-  readonly #all = new Map<number, Request>();
+  readonly #all = new Map<number, GatewayRequest>();
   readonly #alarm: Alarm;
   /** The requests that the program waits for. */
-  readonly #waiting = new Set<Request>();
+  readonly #waiting = new Set<GatewayRequest>();
   #lastId = 0;
   #subject = "";
   #sinceMs = 0;
@@ -102,7 +102,7 @@ export class Requests implements ConnectionUser {
   }
 
   /** @throws ConclaveError `CLOSED`, `ABORTED`, `TOO_LARGE`, `BUSY`, `INVALID_ARGUMENT` */
-  open(handler: RequestHandler, options: RequestOptions): Request {
+  open(handler: RequestHandler, options: GatewayRequestOptions): GatewayRequest {
     const { signal, timeoutMs } = options;
     const { connection } = this;
     if (this.#closedError !== null) throw this.#closedError;
@@ -113,7 +113,7 @@ export class Requests implements ConnectionUser {
     }
     if (this.#all.size >= MAX_REQUESTS) throw new ConclaveError("BUSY", `This page has ${MAX_REQUESTS} open requests.`);
     const onAbort = (): void => this.cancel(request, abortedError(signal as AbortSignal));
-    const request: Request = {
+    const request: GatewayRequest = {
       ...options,
       ...{ id: ++this.#lastId, handler, serial: connection.fetchCount, onAbort, phase: "unsent", refusal: null },
       ...{ waitsSinceMs: null, wasOpen: false, hasEnded: false, isExpired: false, repetition: 0, sinceMs: 0, user: "" },
@@ -127,7 +127,7 @@ export class Requests implements ConnectionUser {
   }
 
   /** Starts or stops the timeout of a request. */
-  setWaiting(request: Request, isWaiting: boolean): void {
+  setWaiting(request: GatewayRequest, isWaiting: boolean): void {
     request.waitsSinceMs = isWaiting && !request.hasEnded ? this.#clock.nowMs() : null;
     this.#waiting.delete(request);
     if (request.waitsSinceMs === null) return;
@@ -137,7 +137,7 @@ export class Requests implements ConnectionUser {
   }
 
   /** Ends a request before its response. A call that might have run fails with `UNKNOWN_OUTCOME`. */
-  cancel(request: Request, error: ConclaveError | null): void {
+  cancel(request: GatewayRequest, error: ConclaveError | null): void {
     const { id, handler, phase } = request;
     if (request.hasEnded) return;
     if (phase !== "unsent") this.connection.add({ type: "end", id });
@@ -166,7 +166,7 @@ export class Requests implements ConnectionUser {
     const { isAccepted } = connection;
     const token = connection.token?.text ?? "";
     let count = 0;
-    let bytesLeft = isAccepted ? WINDOW_BYTES : MAX_OPENING_BYTES - FIXED_BYTES - textBytes(token);
+    let bytesLeft = isAccepted ? WINDOW_BYTES : MAX_OPENING_BYTES - FIXED_BYTES - utf8Length(token);
     for (const request of this.#all.values()) {
       const { handler, phase, repetition, waitsSinceMs } = request;
       if (phase === "open" || request.refusal !== null) continue;
@@ -185,7 +185,7 @@ export class Requests implements ConnectionUser {
     }
   }
 
-  receive(message: ToPage): void {
+  receive(message: ToBrowser): void {
     if (message.type === "accepted" || message.type === "heartbeat") {
       this.#sinceMs = message.sinceMs;
       if (message.type === "accepted") this.#handleAccepted(message.subject);
@@ -211,7 +211,10 @@ export class Requests implements ConnectionUser {
     this.#volatileReason = reason;
   }
 
-  #handleResponse(request: Request, message: Extract<ToPage, { type: "opened" | "result" | "failed" }>): void {
+  #handleResponse(
+    request: GatewayRequest,
+    message: Extract<ToBrowser, { type: "opened" | "result" | "failed" }>,
+  ): void {
     const { id, handler, hasEnded: wasCancelled } = request;
     // The cancellation closes the stream, which must not look complete.
     if (message.type === "opened" && request.isExpired) this.#timeOut(request);
@@ -262,7 +265,7 @@ export class Requests implements ConnectionUser {
     this.connection.flush();
   }
 
-  #handleForbidden(request: Request, reason: string): void {
+  #handleForbidden(request: GatewayRequest, reason: string): void {
     const error = new ConclaveError("FORBIDDEN", reason);
     request.phase = "unsent";
     request.refusal = error;
@@ -272,16 +275,16 @@ export class Requests implements ConnectionUser {
   }
 
   /** Ends a request that no gateway can continue. */
-  #drop(request: Request, error: ConclaveError): void {
+  #drop(request: GatewayRequest, error: ConclaveError): void {
     this.cancel(request, error);
     this.#all.delete(request.id);
   }
 
-  #mayHaveRun({ handler, phase, repetition }: Request): boolean {
+  #mayHaveRun({ handler, phase, repetition }: GatewayRequest): boolean {
     return handler.isCall && (phase !== "unsent" || repetition > 0);
   }
 
-  #end(request: Request, error: Error | null): void {
+  #end(request: GatewayRequest, error: Error | null): void {
     if (request.hasEnded) return;
     request.hasEnded = true;
     request.signal?.removeEventListener("abort", request.onAbort);
@@ -289,7 +292,7 @@ export class Requests implements ConnectionUser {
     if (error !== null) request.handler.onError(error);
   }
 
-  #extendedMs({ hasDefaultTimeout }: Request): number {
+  #extendedMs({ hasDefaultTimeout }: GatewayRequest): number {
     return hasDefaultTimeout ? this.connection.transferMs : Number.NEGATIVE_INFINITY;
   }
 
@@ -310,7 +313,7 @@ export class Requests implements ConnectionUser {
     }
   }
 
-  #timeOut(request: Request): void {
+  #timeOut(request: GatewayRequest): void {
     const { handler, timeoutMs, wasOpen, refusal } = request;
     const { code = "UNREACHABLE", message = "The server or the network is slow." } =
       refusal ?? this.connection.error ?? {};

@@ -1,9 +1,9 @@
-/** A page's subscription to a topic or an actor. */
+/** A browser's subscription to a topic or an actor. */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { BasicBackoff } from "../base/async/retry.ts";
-import { textBytes } from "../base/codec/bytes.ts";
+import { utf8Length } from "../base/codec/bytes.ts";
 import { decodeValue } from "../base/codec/value-codec.ts";
 import type { Timer } from "../base/environment.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../base/errors.ts";
@@ -11,39 +11,39 @@ import { callListener } from "../client/call-listener.ts";
 import type { Positioned } from "../features/actors/messages.ts";
 import type { SubscribeOptions, Subscription } from "../features/topics/client.ts";
 import type { Volatile } from "../gateway/protocol.ts";
-import type { PageEnvironment } from "./connection.ts";
+import type { BrowserEnvironment } from "./connection.ts";
 import { Items } from "./items.ts";
-import { logError, type RequestOptions, type Requests } from "./requests.ts";
+import { type GatewayRequestOptions, type GatewayRequests, logError } from "./requests.ts";
 
-/** The options of a page's `subscribe`. */
-export interface PageSubscribeOptions extends SubscribeOptions {
+/** The options of a browser's `subscribe`. */
+export interface BrowserSubscribeOptions extends SubscribeOptions {
   /**
-   * Called if the subscription ends although the page has not closed it: with `FORBIDDEN` if a new token does not allow
-   * it, with `BUSY`, or with the error of the method in `load`. Default: the error is written to the console.
+   * Called if the subscription ends although the browser has not closed it: with `FORBIDDEN` if a new token does not
+   * allow it, with `BUSY`, or with the error of the method in `load`. Default: the error is written to the console.
    */
   readonly onError?: (error: ConclaveError) => void;
 }
 
-/** The page that has sent a volatile message. The server has added both fields, so they can be trusted. */
+/** The browser that has sent a volatile message. The server has added both fields, so they can be trusted. */
 export interface Sender {
-  /** The subject of the page's token. */
+  /** The subject of the browser's token. */
   readonly user: string;
-  /** An id of the page's client, which stays the same when it reconnects. No other user has the same id. */
+  /** An id of the browser's client, which stays the same when it reconnects. No other user has the same id. */
   readonly tab: string;
 }
 
 /** The options that only the subscription to an actor has. */
 export interface VolatileOptions {
-  /** Gets the messages that other pages pass to `sendVolatile`. Another user has chosen the content, so check it. */
+  /** Gets the messages that other browsers pass to `sendVolatile`. Another user has chosen the content, so check it. */
   readonly onVolatile?: (message: unknown, sender: Sender) => void;
 }
 
 interface Source {
-  readonly requests: Requests;
+  readonly requests: GatewayRequests;
   /** A topic, or an actor such as `room/7`. */
   readonly name: string;
   readonly isActor: boolean;
-  /** A gateway knows the tab only after the page has sent a volatile message on the current connection. */
+  /** A gateway knows the tab only after the browser has sent a volatile message on the current connection. */
   isOwnTab(tab: string): boolean;
   readonly loading?: Pick<LoaderOptions, "environment" | "load"> & { onLoad(data: unknown): void };
 }
@@ -51,7 +51,7 @@ interface Source {
 export function subscribe<T>(
   { requests, name, isActor, isOwnTab, loading }: Source,
   onMessage: (message: T) => void,
-  options: Pick<PageSubscribeOptions, "onGap" | "onError"> & VolatileOptions & RequestOptions,
+  options: Pick<BrowserSubscribeOptions, "onGap" | "onError"> & VolatileOptions & GatewayRequestOptions,
 ): Promise<Subscription> {
   const warnOfGap = (): void => {
     if (!isActor) console.warn(`Conclave: messages of "${name}" might be missing. Pass onGap to subscribe.`);
@@ -90,7 +90,7 @@ export function subscribe<T>(
       {
         title: "subscribe",
         isCall: false,
-        bytes: textBytes(name),
+        bytes: utf8Length(name),
         toMessage: ({ id }) => ({ type: "subscribe", id, name, isActor }),
         onOpened: () => (loader === undefined ? activate() : loader.load()),
         onItem,
@@ -111,7 +111,7 @@ export function subscribe<T>(
 }
 
 interface LoaderOptions {
-  readonly environment: PageEnvironment;
+  readonly environment: BrowserEnvironment;
   /** Calls the method that returns the data. @param waitsIndefinitely if true, the timeout restarts while data is transferred */
   load(signal: AbortSignal, waitsIndefinitely: boolean): Promise<unknown>;
   /** Whether the program waits for the first load without a time limit. Later loads never have a limit. */
@@ -136,7 +136,8 @@ const isFinal = (error: unknown): boolean =>
 
 /**
  * Keeps the data of a subscription to an actor current. A broadcast can overtake the result of a load, or the other way
- * round. Both have a position in the actor's history, so the page skips the broadcasts that the result already reflects.
+ * round. Both have a position in the actor's history, so the browser skips the broadcasts that the result already
+ * reflects.
  */
 class Loader {
   readonly #options: LoaderOptions;

@@ -1,28 +1,28 @@
 /**
- * A page's watch. The gateway sends all entries at the start and after each gap, and the page turns them into the
- * changes that its program has missed. So a page never reads the history of the store.
+ * A browser's watch. The gateway sends all entries at the start and after each gap, and the browser turns them into the
+ * changes that its program has missed. So a browser never reads the history of the store.
  */
 
-import { textBytes } from "../base/codec/bytes.ts";
+import { utf8Length } from "../base/codec/bytes.ts";
 import { decodeValue } from "../base/codec/value-codec.ts";
 import type { Change, KeyValueEntry } from "../features/key-value/responses.ts";
 import { decodeItem, type Value } from "../features/key-value/values.ts";
 import { Items } from "./items.ts";
-import type { Request, Requests } from "./requests.ts";
+import type { GatewayRequest, GatewayRequests } from "./requests.ts";
 
 /** With more unread changes than this, the watch pauses, and continues as after a gap when the program reads again. */
 const MAX_UNREAD = 20_000;
 
 /** @param check throws if an argument is wrong, which the first `next` then reports */
 export function watch<T>(
-  requests: Requests,
+  requests: GatewayRequests,
   { prefix, isExact }: { readonly prefix: string; readonly isExact: boolean },
   signal: AbortSignal | undefined,
   check: () => void,
 ): AsyncIterableIterator<Change<T>> {
   /** The most recent revision of each key that the program has read. */
   const revisions = new Map<string, number>();
-  let request: Request | null = null;
+  let request: GatewayRequest | null = null;
   const pause = (): void => {
     if (request !== null) requests.cancel(request, null);
     request = null;
@@ -55,8 +55,16 @@ export function watch<T>(
   const open = (): void => {
     try {
       check();
-      const toMessage = ({ id }: Request) => ({ type: "watch", id, prefix, isExact }) as const;
-      const handler = { title: "watch", isCall: false, bytes: textBytes(prefix), toMessage, onOpened, onItem, onError };
+      const toMessage = ({ id }: GatewayRequest) => ({ type: "watch", id, prefix, isExact }) as const;
+      const handler = {
+        title: "watch",
+        isCall: false,
+        bytes: utf8Length(prefix),
+        toMessage,
+        onOpened,
+        onItem,
+        onError,
+      };
       request = requests.open(handler, { timeoutMs: Number.POSITIVE_INFINITY, hasDefaultTimeout: false, signal });
     } catch (error) {
       onError(error);

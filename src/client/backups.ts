@@ -3,7 +3,7 @@
  * again. If the node fails, the download starts over with a snapshot of another node.
  */
 
-import { Backoff, isNodeFault, isRetryable } from "../base/async/retry.ts";
+import { isNodeFault, isRetryable, RetryBackoff } from "../base/async/retry.ts";
 import { ByteWriter } from "../base/codec/bytes.ts";
 import type { ClientEnvironment } from "../base/environment.ts";
 import { hasCode } from "../base/errors.ts";
@@ -51,12 +51,12 @@ const AHEAD = { maxFailures: 1, timeoutMs: Number.POSITIVE_INFINITY };
 type KeptSnapshot = ResponseTo<{ type: "take-snapshot" }> & { readonly url: string };
 
 /** See `ClusterAdmin.backup`. */
-export async function* readBackup(
+export async function* downloadBackup(
   options: BackupsOptions,
   { node, signal, timeoutMs: stallMs = MAX_STALL_MS }: BackupOptions,
 ): AsyncGenerator<BackupPart, void, undefined> {
   const { environment, leaderTracker } = options;
-  const backoff = new Backoff(environment);
+  const backoff = new RetryBackoff(environment);
   let progressMs = environment.clock.nowMs();
   const leftMs = (): number => Math.max(0, progressMs + stallMs - environment.clock.nowMs());
   let preferred: string | null = null;

@@ -11,7 +11,7 @@ import { DEFAULT_LIMITS, MAX_VALUE_BYTES } from "../base/limits.ts";
 import { type TraceContexts, tracing } from "../base/tracing.ts";
 import type { AnyMachine, Machine } from "../machine/typed/definition.ts";
 import { REVOKED } from "../security/security.ts";
-import { type ActorContext, ActorSystem, type Behaviour, type Peer } from "../transport/actor-system/index.ts";
+import { ActorSystem, type Behaviour, type MailboxContext, type Peer } from "../transport/actor-system/index.ts";
 import { ANY_CLUSTER, CloseCode, DEFAULT_BACKOFF } from "../transport/link/index.ts";
 import { CLIENT_ACTOR, type ClientMessage, clientProtocol } from "../transport/protocol/client.ts";
 import { isSuccessor } from "../transport/protocol/cluster-id.ts";
@@ -26,7 +26,7 @@ import { LastSeenIndex } from "./last-seen-index.ts";
 import { type LeaderInfo, LeaderTracker, type LinkFailure } from "./leader-tracker.ts";
 import { checkTtl, clusterLeases, Leases, submitWithLease } from "./leases.ts";
 import { type MachineClient, machineClient, type StateMachineClient, withOptions } from "./machine-client.ts";
-import type { CommandOptions, ConnectOptions, ReadOptions, WatchOptions } from "./options.ts";
+import type { ClientOptions, CommandOptions, ReadOptions, WatchOptions } from "./options.ts";
 import { Queries } from "./queries.ts";
 import { Requests } from "./requests.ts";
 import { checkMaxClose } from "./started-work.ts";
@@ -43,7 +43,7 @@ export interface ClientEvents {
 export interface LeaderAccess extends CallsOptions {
   readonly environment: ClientEnvironment;
   readonly system: ActorSystem;
-  readonly context: ActorContext;
+  readonly context: MailboxContext;
   readonly leaderTracker: LeaderTracker;
   readonly requests: Requests;
   readonly listeners: Set<{ leaderFound(): void; leaderLost(): void }>;
@@ -76,7 +76,7 @@ const MAX_BYTES_AHEAD = 64 * 1024;
 
 /** Checks the options that `connect` shares with `join`. @throws ConclaveError `INVALID_ARGUMENT` */
 export function checkClientOptions(
-  options: Pick<ConnectOptions, "ttlMs" | "timeoutMs" | "maxCloseMs" | "maxValueBytes">,
+  options: Pick<ClientOptions, "ttlMs" | "timeoutMs" | "maxCloseMs" | "maxValueBytes">,
 ): void {
   const { ttlMs, timeoutMs, maxCloseMs, maxValueBytes = 1 } = options;
   checkMaxClose(maxCloseMs);
@@ -87,7 +87,7 @@ export function checkClientOptions(
   throw invalidArgument(`${problem} Store larger content elsewhere, and pass a reference to it.`);
 }
 
-export class ClientActor implements StateMachineClient {
+export class ClientCore implements StateMachineClient {
   /** The client's environment. Its signal `closed` is aborted when this client is closed. */
   readonly environment: ClientEnvironment;
   readonly cluster: ClusterAdmin;
@@ -115,7 +115,7 @@ export class ClientActor implements StateMachineClient {
   #clusterId = "";
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */
-  constructor(options: ConnectOptions, given: ClientEnvironment) {
+  constructor(options: ClientOptions, given: ClientEnvironment) {
     const environment = { ...given, closed: this.#closing.signal };
     this.environment = environment;
     const { directories = [], nodes = [] } = options;
@@ -283,7 +283,7 @@ export class ClientActor implements StateMachineClient {
     else for (const [id, nextRevision] of message.polls) this.#watches.handleProgress(id, nextRevision);
   }
 
-  #spawn(): ActorContext {
+  #spawn(): MailboxContext {
     const behaviour: Behaviour<ClientMessage, never> = (batch) => {
       for (const delivery of batch) {
         if (delivery.type === "message") this.#handleMessage(delivery.message, delivery.sender.peer);
@@ -292,7 +292,7 @@ export class ClientActor implements StateMachineClient {
         else this.#leaderTracker.linkLost(delivery.url);
       }
     };
-    let context!: ActorContext;
+    let context!: MailboxContext;
     this.#system.spawn(CLIENT_ACTOR, clientProtocol, (created) => {
       context = created;
       return behaviour;

@@ -13,7 +13,7 @@ import {
 import { commandIn, describeCommand } from "../machine/failure-reports.ts";
 import { isTransferring } from "../transport/link/index.ts";
 import { CUSTOM_MACHINE } from "../transport/protocol/machine-calls.ts";
-import { describeOwner, type QuotaOwner } from "../transport/protocol/outcome.ts";
+import { describeQuotaOwner, type QuotaOwner } from "../transport/protocol/outcome.ts";
 
 export const abortedError = (signal: AbortSignal): ConclaveError =>
   new ConclaveError("ABORTED", "The call was aborted.", { cause: signal.reason });
@@ -74,7 +74,7 @@ export function checkBytes(name: string, bytes: unknown): void {
 
 /** The error of a command that would exceed the quota. @param note the leader's explanation of the memory quota */
 export function quotaExceeded({ machine, name, isDisk }: QuotaOwner, note?: string): ConclaveError {
-  const message = `The ${isDisk ? "disk quota" : "quota"} of the cluster has no capacity for more data of ${describeOwner({ machine, name })}.`;
+  const message = `The ${isDisk ? "disk quota" : "quota"} of the cluster has no capacity for more data of ${describeQuotaOwner({ machine, name })}.`;
   const details = { machine, name, quota: isDisk ? "disk" : "memory" };
   const remedy =
     (isDisk ? DISK_QUOTA_REMEDY : QUOTA_REMEDY) +

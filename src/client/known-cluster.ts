@@ -5,7 +5,7 @@
  * its sessions and locks end with a clear error.
  */
 
-import { type ActorSystem, normalUrl, type Peer } from "../transport/actor-system/index.ts";
+import { type ActorSystem, normalizeUrl, type Peer } from "../transport/actor-system/index.ts";
 import { CloseCode, type Hello, type LinkRejection } from "../transport/link/index.ts";
 import { isSuccessor } from "../transport/protocol/cluster-id.ts";
 
@@ -23,7 +23,7 @@ export class KnownCluster {
   /** @param ownNode the URL of the node in this process, if there is one */
   constructor(system: Pick<ActorSystem, "replaceLinks">, ownNode: string | null) {
     this.#system = system;
-    this.#ownNode = ownNode === null ? null : normalUrl(ownNode);
+    this.#ownNode = ownNode === null ? null : normalizeUrl(ownNode);
   }
 
   /** Binds the client to the cluster of a node that has reported itself as the leader. */

@@ -7,7 +7,7 @@
 
 import type { Closing } from "../transport/link/index.ts";
 import { type LeaderView, NO_LEADER } from "../transport/protocol/leader.ts";
-import type { Member } from "../transport/protocol/node.ts";
+import type { MemberAddress } from "../transport/protocol/node.ts";
 
 /** The leader of the cluster. */
 export interface LeaderInfo {
@@ -88,7 +88,7 @@ export type SearchEvent =
   /** The leader rejected a request because it does not lead, or did not respond. */
   | { readonly type: "suspect" }
   | { readonly type: "report"; readonly from: string | null; readonly view: LeaderView }
-  | { readonly type: "members"; readonly members: readonly Member[] }
+  | { readonly type: "members"; readonly members: readonly MemberAddress[] }
   | { readonly type: "link-up"; readonly url: string; readonly name: string; readonly isAlias?: boolean }
   | { readonly type: "link-failed"; readonly url: string; readonly closing: Closing }
   /** A link is "lost" if it broke, and "closed" if the client has closed it because it was no longer needed. */
@@ -365,7 +365,7 @@ function subscribe(step: Step, url: string, { isDirectory, linkedTo }: Source): 
   connect(step);
 }
 
-const isLinked = ({ sources }: Search, { id, url }: Member): boolean => sources.get(url)?.linkedTo === id;
+const isLinked = ({ sources }: Search, { id, url }: MemberAddress): boolean => sources.get(url)?.linkedTo === id;
 
 /** Requests a link to the reported leader. If the link is already up, marks the leader as connected. */
 function connect(step: Step): void {
@@ -440,7 +440,7 @@ function checkCalls({ search, nowMs, openSinceMs }: Step): void {
  * One node is enough, preferably the node in this process. With directories, no other node is needed. Returns all nodes
  * while no other node is linked, or while the leader seems to hang.
  */
-function observersBeside(search: Search, leader: Member): string[] {
+function observersBeside(search: Search, leader: MemberAddress): string[] {
   const others = nodesOf(search).filter(([url, { id, isSeed }]) => url !== leader.url && (isSeed || id !== leader.id));
   if (!search.isHanging) {
     if (search.ownNode !== null) return [search.ownNode];

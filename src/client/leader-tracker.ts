@@ -6,12 +6,12 @@
 import { Alarm } from "../base/async/alarm.ts";
 import type { ClientEnvironment } from "../base/environment.ts";
 import { ConclaveError } from "../base/errors.ts";
-import { type ActorContext, type ActorRef, normalUrl, type Peer } from "../transport/actor-system/index.ts";
+import { type ActorRef, type MailboxContext, normalizeUrl, type Peer } from "../transport/actor-system/index.ts";
 import type { Closing, Routes } from "../transport/link/index.ts";
 import { DIRECTORY_ACTOR, type DirectoryResponse, directoryProtocol } from "../transport/protocol/directory.ts";
 import type { LeaderView } from "../transport/protocol/leader.ts";
 import {
-  type Member,
+  type MemberAddress,
   NODE_ACTOR,
   type NodeMessage,
   type NodeResponse,
@@ -47,13 +47,13 @@ export interface ConnectedLeader extends LeaderInfo {
 
 export interface LeaderTrackerOptions {
   readonly environment: ClientEnvironment;
-  readonly context: ActorContext;
+  readonly context: MailboxContext;
   readonly directories: readonly string[];
   readonly nodes: readonly string[];
   /** The URL of the node in this process, if there is one. */
   readonly ownNode: string | null;
   readonly knownCluster: Pick<KnownCluster, "remember" | "isForeign">;
-  /** See `ConnectOptions`. */
+  /** See `ClientOptions`. */
   readonly explainTimeout?: (() => string) | undefined;
   readonly explainBusy?: (() => string | undefined) | undefined;
   /** See `Readings`. */
@@ -107,7 +107,11 @@ export class LeaderTracker {
   constructor(options: LeaderTrackerOptions) {
     const { directories, nodes, ownNode } = options;
     this.#options = options;
-    this.#search = createSearch(directories.map(normalUrl), nodes.map(normalUrl), ownNode && normalUrl(ownNode));
+    this.#search = createSearch(
+      directories.map(normalizeUrl),
+      nodes.map(normalizeUrl),
+      ownNode && normalizeUrl(ownNode),
+    );
     const isHeld = (url: string): boolean => (this.#links.get(url)?.holds ?? 0) > 0;
     this.#routes = new ClientRoutes(this.#search, isHeld);
     this.#alarm = new Alarm(options.environment.clock, () => this.#step({ type: "tick" }));
@@ -246,8 +250,8 @@ export class LeaderTracker {
     if (this.#leader === leader) this.#step({ type: "suspect" });
   }
 
-  addMembers(members: readonly Member[]): void {
-    this.#step({ type: "members", members: members.map(({ id, url }) => ({ id, url: normalUrl(url) })) });
+  addMembers(members: readonly MemberAddress[]): void {
+    this.#step({ type: "members", members: members.map(({ id, url }) => ({ id, url: normalizeUrl(url) })) });
   }
 
   /** Handles a report of the leader, from a directory or a node. */
@@ -262,7 +266,7 @@ export class LeaderTracker {
     if (isFromLeader) this.hasSharedNode = isSharedNode(leader.url);
     // Keeps a link that already leads to the leader, whichever URL the client has dialed for it.
     const isLinked = isFromLeader && this.#links.get(from.url ?? "")?.peer === from;
-    const view = { term, leader: leader && { id: leader.id, url: (isLinked && from.url) || normalUrl(leader.url) } };
+    const view = { term, leader: leader && { id: leader.id, url: (isLinked && from.url) || normalizeUrl(leader.url) } };
     this.#step({ type: "report", from: from.url, view });
   }
 

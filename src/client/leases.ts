@@ -4,7 +4,7 @@
  */
 
 import { isAborted, linkAbort } from "../base/async/abort.ts";
-import { Backoff, isRetryable } from "../base/async/retry.ts";
+import { isRetryable, RetryBackoff } from "../base/async/retry.ts";
 import { ByteReader } from "../base/codec/bytes.ts";
 import type { ClientEnvironment } from "../base/environment.ts";
 import { busy, ConclaveError, hasCode, invalidArgument } from "../base/errors.ts";
@@ -154,7 +154,7 @@ export class Leases {
     { ttlMs, signal, wait, what }: AcquireOptions,
     attempt: (lease: LeaseHandle) => Promise<T>,
   ): Promise<Acquired<T>> {
-    let backoff: Backoff | null = null;
+    let backoff: RetryBackoff | null = null;
     for (let count = 1; ; count++) {
       if (isAborted(signal)) throw abortedError(signal);
       const lease = this.create(ttlMs, what);
@@ -176,7 +176,7 @@ export class Leases {
         const { retriesWrites } = this.#context.backend.guarantees;
         const isUndone = count === 1 && !retriesWrites && hasCode(error, "UNKNOWN_OUTCOME");
         if (!isEarly && !isUndone && (!wait || !isRetryable(error))) throw error;
-        backoff ??= new Backoff(this.#context.environment);
+        backoff ??= new RetryBackoff(this.#context.environment);
         const waited = new AbortController();
         await backoff.wait(error, linkAbort(waited, signal, this.#closed.signal));
         waited.abort();
@@ -231,12 +231,12 @@ export class Leases {
 
   async #repeat(call: () => Promise<boolean>): Promise<void> {
     const { signal } = this.#closed;
-    for (let backoff: Backoff | null = null; !signal.aborted; ) {
+    for (let backoff: RetryBackoff | null = null; !signal.aborted; ) {
       try {
         if (await call()) return;
       } catch (error) {
         if (!isRetryable(error)) throw error;
-        backoff ??= new Backoff(this.#context.environment);
+        backoff ??= new RetryBackoff(this.#context.environment);
         await backoff.wait(error, signal);
       }
     }

@@ -8,7 +8,7 @@ import type { TlsFiles } from "../security/encryption.ts";
 import type { Consistency } from "../transport/protocol/node.ts";
 
 /** Options of `connect`. At least one URL in `nodes` or `directories` is needed. */
-export interface ConnectOptions {
+export interface ClientOptions {
   /**
    * The URLs of directories, as `ws://host:port`. A directory is an optional name server that knows the leader. It is
    * enough if one of them responds.

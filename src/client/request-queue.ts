@@ -9,7 +9,7 @@
 
 import { Alarm } from "../base/async/alarm.ts";
 import { runSoon } from "../base/async/clock.ts";
-import { Backoff, isNodeFault, isRetryable, mayHaveEffect } from "../base/async/retry.ts";
+import { isNodeFault, isRetryable, mayHaveEffect, RetryBackoff } from "../base/async/retry.ts";
 import { List, type ListNode } from "../base/collections/short-lived.ts";
 import type { ClientEnvironment } from "../base/environment.ts";
 import { ConclaveError, hasCode, retryAfterMs } from "../base/errors.ts";
@@ -163,7 +163,7 @@ export interface RouteOptions {
   readonly staysOpen?: boolean;
 }
 
-export interface QueueOptions<R> extends RouteOptions {
+export interface RequestQueueOptions<R> extends RouteOptions {
   /** The maximum number of requests in one attempt. Default 1. */
   readonly maxBatchSize?: number;
   /** The maximum number of open attempts. By default there is no limit. */
@@ -184,7 +184,7 @@ export interface QueueContext {
 
 export class RequestQueue<R extends Request> {
   readonly #context: QueueContext;
-  readonly #options: QueueOptions<R>;
+  readonly #options: RequestQueueOptions<R>;
   /** All open requests, the oldest first. */
   readonly #requests = new List<R>();
   /** The next request to consider for sending. All earlier requests are already in attempts. */
@@ -194,7 +194,7 @@ export class RequestQueue<R extends Request> {
   #entry: ListNode<RequestQueue<Request>> | null = null;
   #isScheduled = false;
   readonly #alarm: Alarm;
-  #backoff: Backoff;
+  #backoff: RetryBackoff;
   /** The leader for which `#backoff` counts. A new leader ends the back-off. */
   #leader: ConnectedLeader | null = null;
   /** The errors of the nodes that have failed in the current round, by URL. */
@@ -202,11 +202,11 @@ export class RequestQueue<R extends Request> {
   #lastErrors: readonly ConclaveError[] = [];
   #failures = 0;
 
-  constructor(context: QueueContext, options: QueueOptions<R>) {
+  constructor(context: QueueContext, options: RequestQueueOptions<R>) {
     this.#context = context;
     this.#options = options;
     this.#alarm = new Alarm(context.environment.clock, () => this.#send());
-    this.#backoff = new Backoff(context.environment);
+    this.#backoff = new RetryBackoff(context.environment);
   }
 
   /** The open requests, the oldest first. */
@@ -319,7 +319,7 @@ export class RequestQueue<R extends Request> {
     if (to === "leader" && leader === null) return;
     if (leader !== null && leader !== this.#leader) {
       this.#leader = leader;
-      this.#backoff = new Backoff(environment);
+      this.#backoff = new RetryBackoff(environment);
       this.#round.clear();
     }
     const { remainingMs } = this.#backoff;

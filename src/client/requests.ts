@@ -11,9 +11,9 @@ import type { ConnectedLeader, LeaderTracker } from "./leader-tracker.ts";
 import {
   type Attempt,
   type QueueContext,
-  type QueueOptions,
   Request,
   RequestQueue,
+  type RequestQueueOptions,
   type RouteOptions,
 } from "./request-queue.ts";
 
@@ -71,7 +71,7 @@ export class Requests {
     });
   }
 
-  createQueue<R extends Request>(options: QueueOptions<R>): RequestQueue<R> {
+  createQueue<R extends Request>(options: RequestQueueOptions<R>): RequestQueue<R> {
     return new RequestQueue(this.#context, options);
   }
 

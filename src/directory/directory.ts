@@ -6,10 +6,10 @@
 
 import { busy, ConclaveError, messageOf } from "../base/errors.ts";
 import {
-  type ActorContext,
   type Behaviour,
   type Delivery,
-  normalUrl,
+  type MailboxContext,
+  normalizeUrl,
   type Peer,
 } from "../transport/actor-system/index.ts";
 import { isSuccessor } from "../transport/protocol/cluster-id.ts";
@@ -53,7 +53,7 @@ const MAX_NAMES = 10_000;
 const NAMES_RETRY_MS = 1_000;
 
 export function directoryActor(
-  context: ActorContext<DirectoryInput>,
+  context: MailboxContext<DirectoryInput>,
   { ownerOf, onEvent }: DirectoryParts,
 ): Behaviour<DirectoryMessage, DirectoryResponse, DirectoryInput> {
   /**
@@ -161,7 +161,7 @@ export function directoryActor(
   const setNodes = (index: number, reported: readonly DirectoryEntry[], peer: Peer | null): void => {
     checkSender(peer?.hello.name ?? "", null, peer);
     if (index <= (nodes?.index ?? 0)) return;
-    nodes = { index, urls: new Map(reported.map(({ name, url }) => [name, normalUrl(url)])) };
+    nodes = { index, urls: new Map(reported.map(({ name, url }) => [name, normalizeUrl(url)])) };
     for (const name of incarnations.keys()) if (!nodes.urls.has(name)) incarnations.delete(name);
   };
 

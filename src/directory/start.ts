@@ -3,9 +3,9 @@
 import type { ClientEnvironment } from "../base/environment.ts";
 import { ConclaveError, hasCode } from "../base/errors.ts";
 import type { Limits } from "../base/limits.ts";
-import { type ActorEvent, ActorSystem, harmless, normalUrl, routeTo } from "../transport/actor-system/index.ts";
+import { type ActorEvent, ActorSystem, ignoreErrors, normalizeUrl, routeTo } from "../transport/actor-system/index.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../transport/protocol/directory.ts";
-import type { Member } from "../transport/protocol/node.ts";
+import type { MemberAddress } from "../transport/protocol/node.ts";
 import { type DirectoryEvent, directoryActor } from "./directory.ts";
 
 /** The options of `startDirectory`. */
@@ -20,7 +20,7 @@ export interface DirectoryOptions {
    * The configured nodes. Only they can register their names and claim to be the leader, until one of them reports
    * other members.
    */
-  readonly members: readonly Member[];
+  readonly members: readonly MemberAddress[];
   readonly allowedOrigins: readonly string[];
   readonly limits: Limits;
   readonly onEvent: (event: ActorEvent | DirectoryEvent) => void;
@@ -42,12 +42,12 @@ export async function startDirectory(options: DirectoryOptions): Promise<Running
   const { environment, cluster, url, limits, members } = options;
   /** The URLs of the registered nodes, by name. The directory relays clients only to these URLs. */
   const registered = new Map<string, string>();
-  const onEvent: DirectoryOptions["onEvent"] = harmless((event) => {
+  const onEvent: DirectoryOptions["onEvent"] = ignoreErrors((event) => {
     if (event.type === "member-registered") registered.set(event.name, event.url);
     if (event.type === "member-unregistered") registered.delete(event.name);
     options.onEvent(event);
   });
-  const nodes = new Map(members.map(({ id, url: at }) => [id, { name: id, url: normalUrl(at) }]));
+  const nodes = new Map(members.map(({ id, url: at }) => [id, { name: id, url: normalizeUrl(at) }]));
   const system = new ActorSystem({
     environment,
     cluster,

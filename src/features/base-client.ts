@@ -2,7 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { nameCallers } from "../base/api/async-stacks.ts";
+import { addAsyncStacks } from "../base/api/async-stacks.ts";
 import { checkOptions, rejectInvalid } from "../base/api/options.ts";
 import type { ClientEnvironment } from "../base/environment.ts";
 import { closableIterator } from "../client/closable-iterator.ts";
@@ -63,7 +63,7 @@ export abstract class BaseClient extends KeyValueMethods {
   readonly #reloads: Reloads | undefined;
 
   static {
-    nameCallers(BaseClient.prototype);
+    addAsyncStacks(BaseClient.prototype);
   }
 
   /** @internal */
@@ -255,7 +255,7 @@ export abstract class BaseClient extends KeyValueMethods {
    */
   rateLimiter(name: string, limit: RateLimit): RateLimiter {
     checkOptions("rateLimiter", limit, RATE_LIMIT_OPTIONS);
-    return nameCallers(rateLimiter(this.space(RATE_LIMITS), name, limit));
+    return addAsyncStacks(rateLimiter(this.space(RATE_LIMITS), name, limit));
   }
 
   /**

@@ -2,7 +2,7 @@
 
 import type { OptionTypes } from "../base/api/options.ts";
 import { invalidArgument } from "../base/errors.ts";
-import type { ConnectOptions as ClientOptions } from "../client/options.ts";
+import type { ClientOptions } from "../client/options.ts";
 import { TLS_OPTIONS } from "../security/encryption.ts";
 import type { Grant } from "../security/rights.ts";
 import { ACTOR_OPTIONS, type AnyActor } from "./actors/definition.ts";
@@ -40,7 +40,7 @@ export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
   zone: "string?",
 };
 
-/** @throws ConclaveError `INVALID_ARGUMENT` if these are the options of a page's `connect` */
+/** @throws ConclaveError `INVALID_ARGUMENT` if these are the options of a browser's `connect` */
 export function rejectAccessToken(options: object): void {
   if (!Object.hasOwn(Object(options), "accessToken")) return;
   throw invalidArgument('For `accessToken`, use `connect` of "conclave/browser". Programs connect with a `secret`.');

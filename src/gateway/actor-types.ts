@@ -1,10 +1,13 @@
-/** The types of actors that processes run, and what their definitions allow pages. A gateway might have no definitions. */
+/**
+ * The types of actors that processes run, and what their definitions allow browsers. A gateway might have no
+ * definitions.
+ */
 
 import { retryUntilAvailable } from "../base/async/retry.ts";
-import type { PageAccess } from "../features/actors/machine/state.ts";
+import type { BrowserAccess } from "../features/actors/machine/state.ts";
 import type { GatewayContext } from "../features/client.ts";
 
-/** This many types need no process that runs them, because pages can be back before the executors have started. */
+/** This many types need no process that runs them, because browsers can be back before the executors have started. */
 const MAX_UNCHECKED_TYPES = 64;
 /** A deployment that takes a permission away has an effect after about this time. */
 const MAX_AGE_MS = 10_000;
@@ -12,7 +15,7 @@ const MAX_AGE_MS = 10_000;
 export class ActorTypes {
   readonly #context: GatewayContext;
   readonly #admitted = new Set<string>();
-  #running = new Map<string, PageAccess>();
+  #running = new Map<string, BrowserAccess>();
   #readAtMs = Number.NEGATIVE_INFINITY;
   #reading = Promise.resolve();
   /** The read that follows `#reading`; null if none is requested. */
@@ -29,7 +32,7 @@ export class ActorTypes {
   }
 
   /** Returns undefined if no process ran the type at the most recent read. Call `read` before denying a request. */
-  find(type: string): PageAccess | undefined {
+  find(type: string): BrowserAccess | undefined {
     void this.readIfOlder(MAX_AGE_MS);
     return this.#running.get(type);
   }

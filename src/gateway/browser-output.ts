@@ -1,26 +1,33 @@
 /**
- * The messages that wait to be sent to one page.
+ * The messages that wait to be sent to one browser.
  *
- * Kernels and proxies buffer megabytes, so a socket does not show that a page has fallen behind. The items of
- * subscriptions and watches therefore have flow control: the page confirms them, and only about a second of them is in
- * flight. The rest is *held* here, where it can still be skipped. Responses overtake held items.
+ * Kernels and proxies buffer megabytes, so a socket does not show that a browser has fallen behind. The items of
+ * subscriptions and watches therefore have flow control: the browser confirms them, and only about a second of them is
+ * in flight. The rest is *held* here, where it can still be skipped. Responses overtake held items.
  */
 
 import { addToCount } from "../base/collections/counts.ts";
 import type { Clock, Socket } from "../base/environment.ts";
-import { MARK_BYTES, MIN_WINDOW_BYTES, Outbox, TO_PAGE_CODEC, type ToPage, wireBytesOf } from "./protocol.ts";
+import {
+  ChunkWriter,
+  MARK_BYTES,
+  MIN_WINDOW_BYTES,
+  TO_BROWSER_CODEC,
+  type ToBrowser,
+  wireBytesOf,
+} from "./protocol.ts";
 
-/** With this much in the outbox, a page starts no requests. With this much held, items are skipped at once. */
+/** With this much in the outbox, a browser starts no requests. With this much held, items are skipped at once. */
 const CONGESTED_BYTES = 4 * 1024 * 1024;
 /** The held items are then reduced to this much, so that many items can arrive before the next search of them all. */
 const RELIEVED_BYTES = 0.75 * CONGESTED_BYTES;
 /** Items that are held for this long can be skipped. */
 const LATE_MS = 3_000;
-/** The window has grown by what the page has confirmed within about this time. */
+/** The window has grown by what the browser has confirmed within about this time. */
 const WINDOW_MS = 1_000;
 /** The memory of a held item, besides its value. */
 const HELD_BYTES = 128;
-/** The rest waits in the outbox, where pages share their values. */
+/** The rest waits in the outbox, where browsers share their values. */
 const MAX_SOCKET_BYTES = 16 * 1024;
 const MAX_CHUNKS_PER_TURN = 16;
 /** Estimates of the time for sending a message, for searching one held item, and for sending bytes. */
@@ -30,7 +37,7 @@ export const SOCKET_BYTES_PER_MS = 256 * 1024;
 /** Less work than this is not counted yet, because counting each small message would cost a tenth of sending it. */
 const MIN_COUNTED_MS = 0.25;
 
-/** The rate of output of a page's user. */
+/** The rate of output of a browser's user. */
 export interface OutputRate {
   add(workMs: number): void;
   isExceeded(): boolean;
@@ -40,14 +47,16 @@ export interface OutputRate {
 export interface ItemSource {
   /** The size of its held items. */
   heldBytes: number;
-  /** The size of its load, or of the largest message that its items had to wait for. See `PageOutput.#skipIfLate`. */
+  /**
+   * The size of its load, or of the largest message that its items had to wait for. See `BrowserOutput.#skipIfLate`.
+   */
   toleratedBytes: number;
   hasEnded(): boolean;
   /** Ends the source with a gap. */
   skip(): void;
 }
 
-type Item = Extract<ToPage, { type: "item" | "volatile" }>;
+type Item = Extract<ToBrowser, { type: "item" | "volatile" }>;
 
 interface HeldItem {
   readonly item: Item;
@@ -61,13 +70,13 @@ const heldBytesOf = ({ value }: Item): number => HELD_BYTES + value.length;
 /** Returns the bytes of a value that count toward the other users who get it. */
 const sharedBytesOf = ({ value }: Item, userCount: number): number => Math.floor(value.length * (1 - 1 / userCount));
 
-export class PageOutput {
-  /** True while the page sends a large message. Its confirmations wait behind that, so the window does not apply. */
+export class BrowserOutput {
+  /** True while the browser sends a large message. Its confirmations wait behind that, so the window does not apply. */
   isReceiving = false;
   readonly #socket: Socket;
   readonly #clock: Pick<Clock, "nowMs">;
   readonly #rate: OutputRate;
-  readonly #outbox = new Outbox(TO_PAGE_CODEC);
+  readonly #outbox = new ChunkWriter(TO_BROWSER_CODEC);
   /** The part of the outbox that counts toward other users, who share its values. */
   #sharedBytes = 0;
   readonly #held = { items: [] as HeldItem[], sources: new Set<ItemSource>(), bytes: 0, sharedBytes: 0 };
@@ -109,7 +118,7 @@ export class PageOutput {
     return this.#outbox.bufferedBytes - this.#sharedBytes + this.#held.bytes - this.#held.sharedBytes;
   }
 
-  add(message: ToPage): void {
+  add(message: ToBrowser): void {
     this.#outbox.add(message);
     this.#uncountedMs += MESSAGE_MS;
   }
@@ -134,7 +143,7 @@ export class PageOutput {
     return true;
   }
 
-  /** Handles the page's response to a `mark`. A page that lies only fills its own socket. */
+  /** Handles the browser's response to a `mark`. A browser that lies only fills its own socket. */
   confirm(claimedBytes: number): void {
     const bytes = Math.min(claimedBytes, this.#unconfirmedBytes);
     const atMs = this.#clock.nowMs();
@@ -145,7 +154,7 @@ export class PageOutput {
 
   /**
    * Writes what the socket and the rate allow. Returns whether it has written anything. The first write of a connection
-   * never waits, so no request starts without the page getting `accepted` before any close.
+   * never waits, so no request starts without the browser getting `accepted` before any close.
    */
   flush(): boolean {
     if (this.hasHeldItems) this.#releaseHeld();
@@ -194,8 +203,9 @@ export class PageOutput {
   }
 
   /**
-   * Skips only if a gap gets the page ahead. The items that collect during a large load, or behind a large message, are
-   * smaller than that load or message if the link can carry them at all. They are kept, so a load does not cause the next.
+   * Skips only if a gap gets the browser ahead. The items that collect during a large load, or behind a large message,
+   * are smaller than that load or message if the link can carry them at all. They are kept, so a load does not cause
+   * the next.
    */
   #skipIfLate(): void {
     const { items, sources } = this.#held;
@@ -233,7 +243,7 @@ export class PageOutput {
     return [...this.#held.sources].sort((one, other) => sizeOf(other) - sizeOf(one));
   }
 
-  /** Drops the held items of all these sources in one pass, because a page can have a thousand sources. */
+  /** Drops the held items of all these sources in one pass, because a browser can have a thousand sources. */
   #skip(sources: ReadonlySet<ItemSource>): void {
     for (const source of sources) if (!source.hasEnded()) source.skip();
     this.#uncountedMs += SEARCH_MS * this.#held.items.length;

@@ -1,7 +1,7 @@
 /**
- * The connection of one page at its gateway. Messages only change its queues. The gateway calls `work` in turns, which
- * starts the requests that the user's limits allow, and sends what the socket takes. So a page never gets an error for
- * being fast, and no page can keep the process from its other work.
+ * The connection of one browser at its gateway. Messages only change its queues. The gateway calls `work` in turns,
+ * which starts the requests that the user's limits allow, and sends what the socket takes. So a browser never gets an
+ * error for being fast, and no browser can keep the process from its other work.
  */
 
 import type { AcceptedSocket } from "../base/environment.ts";
@@ -12,29 +12,29 @@ import type { TokenLimit } from "../security/token-limits.ts";
 import { ATTEMPT_MS, HANDLED_BYTES_PER_MS, type SharedRate, type TokenRate } from "../security/token-rates.ts";
 import { findDenial, type TokenVerifier, type User } from "../security/tokens.ts";
 import type { ActorEvent } from "../transport/actor-system/index.ts";
-import { PageOutput, SOCKET_BYTES_PER_MS } from "./browser-output.ts";
+import { BrowserOutput, SOCKET_BYTES_PER_MS } from "./browser-output.ts";
 import {
+  ChunkReader,
   CLOSE_CODES,
-  FROM_PAGE_CODEC,
-  type FromPage,
-  Inbox,
+  FROM_BROWSER_CODEC,
+  type FromBrowser,
   MAX_OPENING_BYTES,
   MAX_REQUEST_BYTES,
   MIN_WINDOW_BYTES,
   PROTOCOL_VERSION,
   REQUEST_WINDOW,
-  type ToPage,
+  type ToBrowser,
 } from "./protocol.ts";
 import {
   accessOf,
+  BrowserCall,
+  type BrowserRequest,
   type CallRequest,
   encodeFailure,
   Following,
   isActorName,
   isFromViewer,
   type OpenRequest,
-  PageCall,
-  type PageRequest,
   type Requester,
   type Resource,
   requestBytesOf,
@@ -43,7 +43,7 @@ import {
 } from "./requests.ts";
 import { tabOf, type VolatileMessages, type VolatileRequest } from "./volatile.ts";
 
-/** The page sends a message about once in each interval of heartbeats. */
+/** The browser sends a message about once in each interval of heartbeats. */
 const MAX_SILENT_BEATS = 2;
 /** The memory of a waiting request, besides its strings and its value. */
 const WAITING_BYTES = 256;
@@ -61,9 +61,9 @@ const REVOKED = "The token was revoked.";
 const OUTDATED = "The page and the server are from different releases. Reload the page.";
 const FLOODING = "This user has sent too much. The page connects again soon.";
 
-type Waiting = PageRequest | Extract<FromPage, { type: "token" }>;
+type Waiting = BrowserRequest | Extract<FromBrowser, { type: "token" }>;
 
-/** The parts of a gateway that all its pages use. */
+/** The parts of a gateway that all its browsers use. */
 export interface Shared extends Services {
   readonly verifier: TokenVerifier;
   readonly volatile: VolatileMessages;
@@ -74,30 +74,33 @@ export interface Shared extends Services {
   readonly receiving: TokenRate;
   /** The rate of output, which one request can multiply through subscriptions. Above it, the outbox fills. */
   readonly sending: TokenRate;
-  /** The rate of subscriptions to actors. Only a user's own rate counts, because all pages return at once after a restart. */
+  /**
+   * The rate of subscriptions to actors. Only a user's own rate counts, because all browsers return at once after a
+   * restart.
+   */
   readonly joining: TokenRate;
-  /** Calls `work` of the page soon. */
-  wake(page: Page): void;
-  /** Records `bufferedBytes` of the page. */
-  updateBuffers(page: Page): void;
-  /** Emits an event, unless pages have caused too many, so that they can't fill the log. */
+  /** Calls `work` of the browser soon. */
+  wake(browser: BrowserSession): void;
+  /** Records `bufferedBytes` of the browser. */
+  updateBuffers(browser: BrowserSession): void;
+  /** Emits an event, unless browsers have caused too many, so that they can't fill the log. */
   report(event: ActorEvent): void;
-  handleClosed(page: Page): void;
+  handleClosed(browser: BrowserSession): void;
 }
 
-export class Page implements Requester {
+export class BrowserSession implements Requester {
   readonly shared: Shared;
-  readonly output: PageOutput;
+  readonly output: BrowserOutput;
   /** The time of the next heartbeat. */
   beatAtMs = 0;
   tab: string | null = null;
   readonly #socket: AcceptedSocket;
-  readonly #inbox = new Inbox(FROM_PAGE_CODEC, MAX_REQUEST_BYTES);
+  readonly #inbox = new ChunkReader(FROM_BROWSER_CODEC, MAX_REQUEST_BYTES);
   /** Null until the gateway has accepted a token. */
   #user: User | null = null;
   /** The requests that have not started, in their order. */
   #waiting: Waiting[] = [];
-  /** The memory of the waiting requests, and of the calls whose outcome the page has not confirmed. */
+  /** The memory of the waiting requests, and of the calls whose outcome the browser has not confirmed. */
   #heldBytes = 0;
   /** The request for which the types of actors were read most recently. */
   #checked: Waiting | null = null;
@@ -115,7 +118,7 @@ export class Page implements Requester {
   constructor(shared: Shared, socket: AcceptedSocket) {
     this.shared = shared;
     this.#socket = socket;
-    this.output = new PageOutput(socket, shared.context.environment.clock, {
+    this.output = new BrowserOutput(socket, shared.context.environment.clock, {
       add: (workMs) => shared.sending.add(this.subject ?? "", workMs),
       isExceeded: () => shared.sending.waitMs(this.subject ?? "") > 0,
     });
@@ -136,7 +139,7 @@ export class Page implements Requester {
     return this.#inbox.bufferedBytes + this.#heldBytes + this.output.bufferedBytes;
   }
 
-  send(message: ToPage): void {
+  send(message: ToBrowser): void {
     if (this.#isClosed) return;
     this.output.add(message);
     if (message.type === "result" && message.value.length > MIN_WINDOW_BYTES) this.#tolerate(message);
@@ -147,10 +150,10 @@ export class Page implements Requester {
     this.shared.wake(this);
   }
 
-  /** Any large result can be what the page loads in `onGap`. The result of `load` belongs to its own actor. */
-  #tolerate({ id, value }: Extract<ToPage, { type: "result" }>): void {
+  /** Any large result can be what the browser loads in `onGap`. The result of `load` belongs to its own actor. */
+  #tolerate({ id, value }: Extract<ToBrowser, { type: "result" }>): void {
     const call = this.#open.get(id);
-    const name = call instanceof PageCall && call.isLoad ? call.access[1] : null;
+    const name = call instanceof BrowserCall && call.isLoad ? call.access[1] : null;
     for (const other of this.#open.values()) {
       if (other instanceof Following && (name === null || name === other.access[1])) other.tolerate(value.length);
     }
@@ -212,13 +215,13 @@ export class Page implements Requester {
     return problem === null;
   }
 
-  /** Sends a heartbeat, or breaks the connection of a page that is silent, or has not sent a valid token in time. */
+  /** Sends a heartbeat, or breaks the connection of a browser that is silent, or has not sent a valid token in time. */
   beat(): void {
     if (this.#user === null || ++this.#silentBeats > MAX_SILENT_BEATS) this.terminate();
     else this.#sendHeartbeat(false);
   }
 
-  /** The page gets the reason, which must have at most 120 bytes. */
+  /** The browser gets the reason, which must have at most 120 bytes. */
   close(code: keyof typeof CLOSE_CODES, reason: string): void {
     if (this.#isClosed) return;
     const { address } = this.#socket.channel;
@@ -230,8 +233,9 @@ export class Page implements Requester {
   }
 
   /**
-   * Keeps the page connected while the gateway may send it nothing. A page waits 8 s for the response to a probe. Unlike
-   * a heartbeat, an empty chunk needs no place in the output, which might have stopped in the middle of a message.
+   * Keeps the browser connected while the gateway may send it nothing. A browser waits 8 s for the response to a probe.
+   * Unlike a heartbeat, an empty chunk needs no place in the output, which might have stopped in the middle of a
+   * message.
    */
   keepAlive(): void {
     if (this.#checkToken()) this.#socket.send(new Uint8Array());
@@ -249,7 +253,7 @@ export class Page implements Requester {
     this.#socket.terminate();
   }
 
-  /** Nothing that a page sends may throw into the program. */
+  /** Nothing that a browser sends may throw into the program. */
   #guard(run: () => void): void {
     try {
       run();
@@ -284,14 +288,14 @@ export class Page implements Requester {
   }
 
   /** A `consumed` goes to the executor at once, and an `end` might have to search the waiting requests. */
-  #costMsOf(message: FromPage): number {
+  #costMsOf(message: FromBrowser): number {
     const isCostly =
       message.type === "consumed" || message.type === "mark" || (message.type === "end" && !this.#open.has(message.id));
     return isCostly ? COST_MS.request : COST_MS.message;
   }
 
-  /** @throws RangeError if the page breaks the protocol */
-  #receive(message: FromPage): void {
+  /** @throws RangeError if the browser breaks the protocol */
+  #receive(message: FromBrowser): void {
     if ((message.type === "hello") === this.#hasHello) throw new RangeError("one hello has to come first");
     this.#hasHello = true;
     switch (message.type) {
@@ -305,7 +309,7 @@ export class Page implements Requester {
         break;
       case "consumed": {
         const request = this.#open.get(message.id);
-        if (request instanceof PageCall) request.call.setConsumed(message.consumed);
+        if (request instanceof BrowserCall) request.call.setConsumed(message.consumed);
         break;
       }
       case "end":
@@ -369,7 +373,7 @@ export class Page implements Requester {
     this.addBytes(sizeOf(request), request.type === "call" ? ATTEMPT_MS : COST_MS.request);
     if (request.type === "token") {
       // A new token is checked against all open requests, and might call `authenticate`. It does not count as `work`,
-      // because all pages renew at about the same time after a restart, and the requests of all users would wait.
+      // because all browsers renew at about the same time after a restart, and the requests of all users would wait.
       this.shared.receiving.add(user.subject, COST_MS.connection + this.#open.size * COST_MS.request);
       void this.#check(this.#acceptToken(request.token));
     } else this.#start(user, request);
@@ -377,7 +381,7 @@ export class Page implements Requester {
   }
 
   /** Whether the known types of actors do not allow a request, although the current types might. */
-  #needsActorTypes(user: User, request: PageRequest): boolean {
+  #needsActorTypes(user: User, request: BrowserRequest): boolean {
     const isUnlisted = request.type === "call" && isFromViewer(user, request) && this.#isForViewers(request) !== true;
     return isUnlisted || this.#findUnknownType(user, request) !== null;
   }
@@ -391,7 +395,7 @@ export class Page implements Requester {
    * Returns the type of the request's actor if no process runs it, and the token allows that actor only by the name "".
    * The client of this process watches each type indefinitely, so such a token must not make up many types.
    */
-  #findUnknownType(user: User, request: PageRequest): string | null {
+  #findUnknownType(user: User, request: BrowserRequest): string | null {
     const [action, name] = accessOf(user, request);
     if ((action !== "callActor" && action !== "subscribeToActor") || !isActorName(name)) return null;
     const [type] = splitName(name);
@@ -413,8 +417,8 @@ export class Page implements Requester {
     return work.waitMs(subject) <= 0 && (resource === null || limits[resource].hasCapacity(subject));
   }
 
-  /** @throws RangeError if the page breaks the protocol */
-  #start(user: User, request: PageRequest): void {
+  /** @throws RangeError if the browser breaks the protocol */
+  #start(user: User, request: BrowserRequest): void {
     const { id } = request;
     if (id === 0 || this.#open.has(id)) throw new RangeError("a request has the id of another");
     const isUnlisted = request.type === "call" && isFromViewer(user, request) && this.#isForViewers(request) === false;
@@ -495,7 +499,7 @@ export class Page implements Requester {
     if (before?.subject !== user.subject) this.tab = null;
     for (const [id, request] of [...this.#open].reverse()) {
       const reason = findDenial(user, ...request.access);
-      if (request instanceof PageCall && before?.subject !== user.subject) {
+      if (request instanceof BrowserCall && before?.subject !== user.subject) {
         request.leave();
         this.#open.delete(id);
       } else if (reason !== null) request.deny(encodeFailure(new ConclaveError("FORBIDDEN", reason), true));

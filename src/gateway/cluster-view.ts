@@ -1,13 +1,13 @@
 /**
  * The two things that a gateway has to know about the cluster: the revoked tokens, and a recent generation for the calls
- * of pages. A gateway that can't read them can't serve.
+ * of browsers. A gateway that can't read them can't serve.
  *
  * The leader announces each revocation before any later message. So the list stays current without polling, until the
  * leader or the connection to it changes.
  */
 
 import { type Resolvers, withResolvers } from "../base/async/resolvers.ts";
-import { Backoff } from "../base/async/retry.ts";
+import { RetryBackoff } from "../base/async/retry.ts";
 import type { Timer } from "../base/environment.ts";
 import { OWN_REQUEST } from "../client/call.ts";
 import type { GatewayContext } from "../features/client.ts";
@@ -16,18 +16,18 @@ import { REVOCATIONS } from "../features/topics/protocol.ts";
 import { RevokedIds } from "../security/revoked-ids.ts";
 import type { Revocation } from "../security/rights.ts";
 
-/** Pages wait this long for the cluster, which covers an election. Then another server might serve them better. */
+/** Browsers wait this long for the cluster, which covers an election. Then another server might serve them better. */
 const LOST_AFTER_MS = 5_000;
-/** Connected pages wait longer for a shared node, because during a slow takeover no server can serve them. */
+/** Connected browsers wait longer for a shared node, because during a slow takeover no server can serve them. */
 const TAKEOVER_MS = 20_000;
-/** An older generation is read again, so that a page can repeat its calls for more than a minute. */
+/** An older generation is read again, so that a browser can repeat its calls for more than a minute. */
 const MAX_AGE_MS = 10_000;
 
 export interface ClusterListener {
   onRevoked(): void;
   onCurrent(): void;
-  /** Called after each `LOST_AFTER_MS` in which the list was not current, until `canPagesWait` is false. */
-  onLost(canPagesWait: boolean): void;
+  /** Called after each `LOST_AFTER_MS` in which the list was not current, until `canBrowsersWait` is false. */
+  onLost(canBrowsersWait: boolean): void;
 }
 
 export class ClusterView {
@@ -99,16 +99,16 @@ export class ClusterView {
   /** @param waitedMs the time since the gap at which the timer fires */
   #setLostTimer(waitedMs: number): void {
     this.#lostTimer = this.#context.environment.clock.setTimer(LOST_AFTER_MS, () => {
-      const canPagesWait = waitedMs < TAKEOVER_MS && this.#context.hasSharedNode();
-      if (canPagesWait) this.#setLostTimer(waitedMs + LOST_AFTER_MS);
+      const canBrowsersWait = waitedMs < TAKEOVER_MS && this.#context.hasSharedNode();
+      if (canBrowsersWait) this.#setLostTimer(waitedMs + LOST_AFTER_MS);
       this.isLost = true;
-      this.#listener.onLost(canPagesWait);
+      this.#listener.onLost(canBrowsersWait);
     });
   }
 
   async #readAll(): Promise<void> {
     this.#isReading = true;
-    const backoff = new Backoff(this.#context.environment);
+    const backoff = new RetryBackoff(this.#context.environment);
     while (this.#next !== null && !this.#signal.aborted) {
       const waiting = this.#next;
       this.#next = null;

@@ -2,7 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { nameCaller } from "../base/api/async-stacks.ts";
+import { withAsyncStack } from "../base/api/async-stacks.ts";
 import { checkOptions, type OptionTypes } from "../base/api/options.ts";
 import { onAbort } from "../base/async/abort.ts";
 import { bindCallbacks, withoutContext } from "../base/async/async-context.ts";
@@ -17,7 +17,7 @@ import type { SecurityOptions } from "../security/create-security.ts";
 import { parseProxies } from "../security/proxies.ts";
 import type { Grant } from "../security/rights.ts";
 import { SECURITY_DEFAULTS } from "../security/security.ts";
-import { PageGateway } from "./gateway.ts";
+import { BrowserGateway } from "./gateway.ts";
 import { checkServer, gatewayPathOf, type HttpServer } from "./server-options.ts";
 
 /** The options of `createGateway`. */
@@ -33,8 +33,8 @@ export interface GatewayOptions extends Pick<SecurityOptions, "proxies"> {
   /** Accepts unencrypted connections from all hosts. Use it only in a network that is secure by other means. */
   readonly insecure?: boolean | undefined;
   /**
-   * The origins of other sites whose pages can connect, such as `http://localhost:5173`. A page from the host that it
-   * connects to needs no entry here. With `join`, these origins add to the setting in `config`.
+   * The origins of other sites whose web pages can connect, such as `http://localhost:5173`. A web page from the host
+   * that it connects to needs no entry here. With `join`, these origins add to the setting in `config`.
    */
   readonly allowedOrigins?: readonly string[] | undefined;
   /**
@@ -53,21 +53,21 @@ const GATEWAY_OPTIONS: OptionTypes<Partial<GatewayOptions>> = {
   authenticate: "function?",
 };
 
-/** Serves the pages that connect to one server, as returned by `createGateway`. */
+/** Serves the browsers that connect to one server, as returned by `createGateway`. */
 export interface Gateway {
   /**
    * Whether the gateway reaches the cluster. Use it for the health check of your server. After five seconds without
-   * the cluster, the gateway closes its pages and rejects new ones, so that they connect to another server. On one host
-   * and with PostgreSQL, it keeps its connected pages for 20 seconds.
+   * the cluster, the gateway closes its browsers and rejects new ones, so that they connect to another server. On one
+   * host and with PostgreSQL, it keeps its connected browsers for 20 seconds.
    */
   readonly isReady: boolean;
-  /** Closes the connections of all pages, and stops listening to the server. Closing the client does that too. */
+  /** Closes the connections of all browsers, and stops listening to the server. Closing the client does that too. */
   close(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
 }
 
 /**
- * Creates a gateway, which lets pages connect to an HTTP server: it checks their tokens, and acts for them with this
+ * Creates a gateway, which lets browsers connect to an HTTP server: it checks their tokens, and acts for them with this
  * client. A program that calls `join` can pass its server to `join` instead, whose gateway also relays other programs.
  *
  * @example
@@ -93,7 +93,7 @@ export async function createGateway(client: Client, options: GatewayOptions): Pr
   checkOptions<Partial<GatewayOptions>>("createGateway", options ?? {}, GATEWAY_OPTIONS);
   checkServer("createGateway", options ?? {});
   const bound = bindCallbacks(options);
-  return nameCaller(withoutContext(() => startGateway(client, ownFields(bound))));
+  return withAsyncStack(withoutContext(() => startGateway(client, ownFields(bound))));
 }
 
 async function startGateway(client: Client, options: GatewayOptions): Promise<Gateway> {
@@ -107,27 +107,27 @@ async function startGateway(client: Client, options: GatewayOptions): Promise<Ga
     isInsecure: insecure,
     isProxy: parseProxies(proxies),
   };
-  const pages = new PageGateway(client, { authenticate });
+  const browsers = new BrowserGateway(client, { authenticate });
   const { maxConnections, maxMessageBytes } = DEFAULT_LIMITS;
-  const listener = await acceptOn(server as Parameters<typeof acceptOn>[0], gatewayPathOf(options), pages.receiver)
+  const listener = await acceptOn(server as Parameters<typeof acceptOn>[0], gatewayPathOf(options), browsers.receiver)
     .listen({ host: "", port: 0, security, allowedOrigins, maxConnections, maxMessageBytes }, null)
     .catch((error: unknown) => {
-      pages.close();
+      browsers.close();
       throw error;
     });
-  const { closed } = pages.context;
+  const { closed } = browsers.context;
   const stopped = new Promise<void>((resolve) => {
     const stop = (): void => resolve(listener.close());
     if (closed.aborted) stop();
     else onAbort(closed, stop);
   });
   const close = (): Promise<void> => {
-    pages.close();
+    browsers.close();
     return stopped;
   };
   return {
     get isReady() {
-      return pages.isReady;
+      return browsers.isReady;
     },
     close,
     [Symbol.asyncDispose]: close,

@@ -1,13 +1,13 @@
 /**
- * The subscriptions and watches of a gateway. All pages that follow one topic, actor or prefix share a *feed*, so the
- * leader's work does not grow with their number, and each message is encoded once.
+ * The subscriptions and watches of a gateway. All browsers that follow one topic, actor or prefix share a *feed*, so
+ * the leader's work does not grow with their number, and each message is encoded once.
  *
- * The feed of a watch has its prefix up to the last "/". Otherwise a page could get a large value sent to this process
- * once for each character of its key. A key without a "/" has its own feed, because the shared feed would get
+ * The feed of a watch has its prefix up to the last "/". Otherwise a browser could get a large value sent to this
+ * process once for each character of its key. A key without a "/" has its own feed, because the shared feed would get
  * every change of the store.
  *
- * A feed counts toward the user who has started it, until its last page leaves. If it counted only while that user follows
- * it, two accounts could start feeds for each other without end.
+ * A feed counts toward the user who has started it, until its last browser leaves. If it counted only while that user
+ * follows it, two accounts could start feeds for each other without end.
  */
 
 import { retryUntilAvailable } from "../base/async/retry.ts";
@@ -30,11 +30,13 @@ export interface FeedValue {
   readonly bytes: Uint8Array;
   /** 0 unless the value is a change of a key. */
   readonly revision: number;
-  /** The number of users that get the same bytes. Counting pages would let one user hide the memory of its values. */
+  /**
+   * The number of users that get the same bytes. Counting browsers would let one user hide the memory of its values.
+   */
   readonly userCount: number;
 }
 
-export interface Follower {
+export interface FeedFollower {
   readonly subject: string | null;
   /** The key of a watch for one key. Null for other followers. */
   readonly onlyKey: string | null;
@@ -47,15 +49,15 @@ export interface Follower {
 }
 
 interface VolatileReceiver {
-  receive(followers: ReadonlySet<Follower>, user: string, bytes: Uint8Array): void;
+  receive(followers: ReadonlySet<FeedFollower>, user: string, bytes: Uint8Array): void;
 }
 
 interface Feed {
   /** The user who has started the feed. */
   readonly subject: string | null;
-  readonly followers: Set<Follower>;
+  readonly followers: Set<FeedFollower>;
   /** The watches by their prefix or key, so that a change costs nothing for the others. Null for a subscription. */
-  readonly watches: PrefixIndex<Follower> | null;
+  readonly watches: PrefixIndex<FeedFollower> | null;
   readonly ending: AbortController;
   isActive: boolean;
 }
@@ -82,7 +84,7 @@ export class Feeds {
   }
 
   /** Returns a function that stops following the feed. @throws ConclaveError `BUSY` */
-  follow(wanted: FeedKind, given: string, follower: Follower): () => void {
+  follow(wanted: FeedKind, given: string, follower: FeedFollower): () => void {
     const kind = wanted === "key" && given.includes("/") ? "prefix" : wanted;
     const name = kind === "prefix" ? given.slice(0, given.lastIndexOf("/") + 1) : given;
     const key = `${kind} ${name}`;
@@ -109,7 +111,7 @@ export class Feeds {
     }
     if (kind === "actor") this.#countActor(subject);
     limit.add(subject, 1);
-    const watches = isWatch(kind) ? new PrefixIndex<Follower>() : null;
+    const watches = isWatch(kind) ? new PrefixIndex<FeedFollower>() : null;
     const feed: Feed = { subject, followers: new Set(), watches, ending: new AbortController(), isActive: false };
     (isWatch(kind) ? this.#watch(kind, name, feed) : this.#subscribe(kind, name, feed)).catch((error) => {
       for (const follower of feed.followers) follower.onError(error);
@@ -181,7 +183,7 @@ export class Feeds {
 
 const isWatch = (kind: FeedKind): boolean => kind === "key" || kind === "prefix";
 
-export function countUsers(followers: Iterable<Follower>): number {
+export function countUsers(followers: Iterable<FeedFollower>): number {
   const users = new Set<string | null>();
   for (const { subject } of followers) users.add(subject);
   return users.size;
@@ -194,9 +196,9 @@ function activate(feed: Feed): void {
 
 /** The last change that a follower gets has no `more`, even if the transaction continues with other keys. */
 function passTransaction({ watches }: Feed, changes: readonly Change<Value>[]): void {
-  const followersOf = ({ key }: Change<Value>): Follower[] =>
+  const followersOf = ({ key }: Change<Value>): FeedFollower[] =>
     watches?.find(key).filter(({ onlyKey }) => onlyKey === null || onlyKey === key) ?? [];
-  const lasts = new Map<Follower, Change<Value>>();
+  const lasts = new Map<FeedFollower, Change<Value>>();
   for (const change of changes) for (const follower of followersOf(change)) lasts.set(follower, change);
   for (const change of changes) {
     const { more: _, ...end } = change;
@@ -208,7 +210,7 @@ function passTransaction({ watches }: Feed, changes: readonly Change<Value>[]): 
   }
 }
 
-function pass(followers: readonly Follower[], message: unknown, revision: number): void {
+function pass(followers: readonly FeedFollower[], message: unknown, revision: number): void {
   if (followers.length === 0) return;
   const value = { bytes: compact(encodeValue(message)), revision, userCount: countUsers(followers) };
   for (const follower of followers) follower.onValue(value);

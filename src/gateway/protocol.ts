@@ -1,29 +1,29 @@
 /**
- * The protocol between a page and its gateway. Each direction is a stream of messages:
+ * The protocol between a browser and its gateway. Each direction is a stream of messages:
  *
  *     u32  the size of the rest
  *     u8   the type: its position in `FROM_PAGE` or `TO_PAGE`
  *     ...  the fields of the type, in their order. A `value` is encoded by the value codec, and has the rest of the bytes
  *
- * The stream is cut into WebSocket messages of at most `MAX_CHUNK_BYTES`. Small messages thus share a write, and a page
- * on a slow link sees progress, although a browser delivers only complete WebSocket messages. An empty one shows
- * only that the gateway is alive.
+ * The stream is cut into WebSocket messages of at most `MAX_CHUNK_BYTES`. Small messages thus share a write, and a
+ * browser on a slow link sees progress, although a browser delivers only complete WebSocket messages. An empty one
+ * shows only that the gateway is alive.
  *
- * Open pages outlive a release. A change therefore needs a new `PROTOCOL_VERSION`, and must keep `hello` as it is.
+ * Open tabs outlive a release. A change therefore needs a new `PROTOCOL_VERSION`, and must keep `hello` as it is.
  */
 
-import { allocate, ByteReader, ByteWriter } from "../base/codec/bytes.ts";
+import { allocate, ByteReader, ByteWriter, NO_BYTES } from "../base/codec/bytes.ts";
 
 export const PROTOCOL_VERSION = 1;
 
 /** The gateway sends a heartbeat at this interval. Proxies usually close a connection after 60 s of silence. */
 export const HEARTBEAT_MS = 25_000;
 export const MAX_CHUNK_BYTES = 16 * 1024;
-/** The largest message from a page. */
+/** The largest message from a browser. */
 export const MAX_REQUEST_BYTES = 1024 * 1024;
-/** A page sends at most this much until the gateway has accepted it. */
+/** A browser sends at most this much until the gateway has accepted it. */
 export const MAX_OPENING_BYTES = 24 * 1024;
-/** A page has at most this many requests without a response. */
+/** A browser has at most this many requests without a response. */
 export const REQUEST_WINDOW = 256;
 /** The largest encoded volatile message. */
 export const MAX_VOLATILE_BYTES = 4 * 1024;
@@ -35,13 +35,16 @@ export const MIN_WINDOW_BYTES = 4 * MARK_BYTES;
 /** Returns the approximate size of an item in the stream. */
 export const wireBytesOf = (value: Uint8Array): number => value.length + 8;
 
-/** The name of a tab ends with the page's `tabId`, of this length. So a page can recognize its own messages. */
+/** The name of a tab ends with the browser's `tabId`, of this length. So a browser can recognize its own messages. */
 export const TAB_ID_LENGTH = 8;
 
 /** A volatile message as its receivers get it. */
 export type Volatile = readonly [user: string, tab: string, value: Uint8Array];
 
-/** The WebSocket close codes of a gateway, by the code of the page's error. Before `accepted`, no request has started. */
+/**
+ * The WebSocket close codes of a gateway, by the code of the browser's error. Before `accepted`, no request has
+ * started.
+ */
 export const CLOSE_CODES = {
   BAD_MESSAGE: 4000,
   NOT_SUPPORTED: 4001,
@@ -54,7 +57,7 @@ export const CLOSE_CODES = {
 /** Flow control, in both directions. The receiver of a `mark` responds with a `confirm` for the same bytes. */
 const FLOW_CONTROL = { mark: { bytes: "count" }, confirm: { bytes: "count" } } as const;
 
-const FROM_PAGE = {
+const FROM_BROWSER = {
   hello: { version: "count", token: "text" },
   /** Replaces the token. The response is `accepted`, or `failed` with the id 0. */
   token: { token: "text" },
@@ -82,14 +85,14 @@ const FROM_PAGE = {
   },
   /** The program has read this many items of a stream. It is also sent when the stream has opened. */
   consumed: { id: "count", consumed: "count" },
-  /** Cancels a request. For a call that has its outcome, it says that the page will not repeat the call. */
+  /** Cancels a request. For a call that has its outcome, it says that the browser will not repeat the call. */
   end: { id: "count" },
-  /** `tabId` is the same for all connections of a page. The only response is `forbidden` with the id 0. */
+  /** `tabId` is the same for all connections of a browser. The only response is `forbidden` with the id 0. */
   volatile: { name: "text", tabId: "text", value: "value" },
   ...FLOW_CONTROL,
 } as const;
 
-const TO_PAGE = {
+const TO_BROWSER = {
   /** `sinceMs` is a recent generation, see `features/actors/machine/saved-calls.ts`. */
   accepted: { subject: "text", expiresInMs: "number", sinceMs: "count" },
   /** `isReceiving`: a part of a large message has arrived. */
@@ -108,7 +111,7 @@ const TO_PAGE = {
   ...FLOW_CONTROL,
 } as const;
 
-/** An error as a page gets it: a `Rejection`, or a `ConclaveError`. */
+/** An error as a browser gets it: a `Rejection`, or a `ConclaveError`. */
 export interface Failure {
   readonly isRejection?: boolean;
   readonly code: string;
@@ -130,8 +133,8 @@ type MessageOf<All extends Layouts> = {
   [Type in keyof All]: { readonly type: Type } & { readonly [Field in keyof All[Type]]: FieldTypes[All[Type][Field]] };
 }[keyof All];
 
-export type FromPage = MessageOf<typeof FROM_PAGE>;
-export type ToPage = MessageOf<typeof TO_PAGE>;
+export type FromBrowser = MessageOf<typeof FROM_BROWSER>;
+export type ToBrowser = MessageOf<typeof TO_BROWSER>;
 
 /** The layouts of one direction, by the number of each type. `Message` only carries the type. */
 type Codec<Message> = readonly { type: string; fields: [string, keyof FieldTypes][]; message?: Message }[];
@@ -139,10 +142,8 @@ type Codec<Message> = readonly { type: string; fields: [string, keyof FieldTypes
 const codecOf = (layouts: Layouts) =>
   Object.entries(layouts).map(([type, fields]) => ({ type, fields: Object.entries(fields) }));
 
-export const FROM_PAGE_CODEC: Codec<FromPage> = codecOf(FROM_PAGE);
-export const TO_PAGE_CODEC: Codec<ToPage> = codecOf(TO_PAGE);
-
-export const NO_VALUE: Uint8Array = new Uint8Array();
+export const FROM_BROWSER_CODEC: Codec<FromBrowser> = codecOf(FROM_BROWSER);
+export const TO_BROWSER_CODEC: Codec<ToBrowser> = codecOf(TO_BROWSER);
 
 const SIZE_BYTES = 4;
 /** The memory of a buffered array besides its bytes. */
@@ -155,7 +156,7 @@ const MAX_ON_HEAP_BYTES = 64;
 export const compact = (bytes: Uint8Array): Uint8Array =>
   bytes.length > MAX_ON_HEAP_BYTES && bytes.buffer.byteLength <= 2 * bytes.length ? bytes : new Uint8Array(bytes);
 
-/** A queue of bytes. It does not copy compact arrays, so that many pages can share one value. */
+/** A queue of bytes. It does not copy compact arrays, so that many browsers can share one value. */
 class ByteQueue {
   readonly #pieces: Uint8Array[] = [];
   byteLength = 0;
@@ -194,7 +195,7 @@ class ByteQueue {
 }
 
 /** Encodes messages, and cuts them into chunks. */
-export class Outbox<Message extends { readonly type: string }> extends ByteQueue {
+export class ChunkWriter<Message extends { readonly type: string }> extends ByteQueue {
   readonly #codec: Codec<Message>;
 
   constructor(codec: Codec<Message>) {
@@ -205,7 +206,7 @@ export class Outbox<Message extends { readonly type: string }> extends ByteQueue
   add(message: Message): void {
     const number = this.#codec.findIndex(({ type }) => type === message.type);
     const writer = new ByteWriter(32).u32(0).u8(number);
-    let value = NO_VALUE;
+    let value = NO_BYTES;
     for (const [name, type] of this.#codec[number]?.fields ?? []) {
       const field = message[name as keyof Message];
       if (type === "value") value = field as Uint8Array;
@@ -227,7 +228,7 @@ export class Outbox<Message extends { readonly type: string }> extends ByteQueue
 }
 
 /** Joins chunks, and decodes their messages. It decodes no values, so its time is linear in the input. */
-export class Inbox<Message> extends ByteQueue {
+export class ChunkReader<Message> extends ByteQueue {
   readonly #codec: Codec<Message>;
   readonly #maxBytes: number;
   /** The size of the message that is arriving; null until that size has arrived. */

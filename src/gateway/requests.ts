@@ -1,6 +1,9 @@
-/** Carries out the requests of a page with the client of this process. The page's token has allowed each of them. */
+/**
+ * Carries out the requests of a browser with the client of this process. The browser's token has allowed each of them.
+ */
 
 import { isRetryable, retryUntilAvailable } from "../base/async/retry.ts";
+import { NO_BYTES } from "../base/codec/bytes.ts";
 import { encodeValue } from "../base/codec/value-codec.ts";
 import { ConclaveError, type ErrorCode, hasCode, invalidArgument, messageOf } from "../base/errors.ts";
 import { MAX_TOPIC_LENGTH } from "../base/limits.ts";
@@ -14,14 +17,14 @@ import { lengthOf } from "../features/key-value/values.ts";
 import { Rejection } from "../machine/typed/definition.ts";
 import { type Action, findDenial, type User } from "../security/tokens.ts";
 import type { ActorTypes } from "./actor-types.ts";
-import type { ItemSource, PageOutput } from "./browser-output.ts";
+import type { BrowserOutput, ItemSource } from "./browser-output.ts";
 import type { ClusterView } from "./cluster-view.ts";
-import type { FeedKind, Feeds, FeedValue, Follower } from "./feeds.ts";
-import { type Failure, type FromPage, NO_VALUE, type ToPage } from "./protocol.ts";
+import type { FeedFollower, FeedKind, Feeds, FeedValue } from "./feeds.ts";
+import { type Failure, type FromBrowser, type ToBrowser } from "./protocol.ts";
 import { reportBytesOf, type UserReports } from "./user-reports.ts";
 
-export type PageRequest = Extract<FromPage, { type: "get" | "list" | "watch" | "subscribe" | "call" }>;
-export type CallRequest = Extract<PageRequest, { type: "call" }>;
+export type BrowserRequest = Extract<FromBrowser, { type: "get" | "list" | "watch" | "subscribe" | "call" }>;
+export type CallRequest = Extract<BrowserRequest, { type: "call" }>;
 export type Resource = "requests" | "requestBytes" | "reads" | "subscriptions" | "reportBytes";
 
 /** The services through which a gateway reaches the cluster. */
@@ -33,22 +36,22 @@ export interface Services {
   readonly actorTypes: ActorTypes;
 }
 
-/** The parts of a page that its requests need. */
+/** The parts of a browser that its requests need. */
 export interface Requester {
   readonly shared: Services;
   /** Null until the gateway has accepted a token. */
   readonly subject: string | null;
-  /** The name of the page in its volatile messages; null until it has sent one. */
+  /** The name of the browser in its volatile messages; null until it has sent one. */
   readonly tab: string | null;
-  readonly output: Pick<PageOutput, "canCatchUp" | "addItem" | "addVolatile">;
-  send(message: ToPage): void;
+  readonly output: Pick<BrowserOutput, "canCatchUp" | "addItem" | "addVolatile">;
+  send(message: ToBrowser): void;
   /** Sends soon what was added to `output`. */
   wake(): void;
-  /** Asks for a call of `catchUp` as soon as the page can catch up, and its limits allow it. */
+  /** Asks for a call of `catchUp` as soon as the browser can catch up, and its limits allow it. */
   setBehind(request: Following, isBehind: boolean): void;
-  /** While a subscription is joining, the page's calls to its actor wait. */
+  /** While a subscription is joining, the browser's calls to its actor wait. */
   setJoining(request: OpenRequest, isJoining: boolean): void;
-  /** Counts memory toward the buffers of the page, until the result is called. */
+  /** Counts memory toward the buffers of the browser, until the result is called. */
   hold(bytes: number): () => void;
   /** Counts a resource toward the user's limits, until the result is called. */
   use(resource: Resource, amount?: number): () => void;
@@ -59,7 +62,7 @@ export interface Requester {
 
 export interface OpenRequest {
   readonly access: Access;
-  /** Handles the page's message `end`. */
+  /** Handles the browser's message `end`. */
   end(): void;
   /** Ends the request without a message, because its connection has ended. */
   leave(): void;
@@ -73,7 +76,7 @@ export type Access = readonly [action: Action, name: string];
 export const isFromViewer = (user: User, { name }: CallRequest): boolean =>
   findDenial(user, "callActor", name) !== null && findDenial(user, "subscribeToActor", name) === null;
 
-export function accessOf(user: User, request: PageRequest): Access {
+export function accessOf(user: User, request: BrowserRequest): Access {
   if (request.type === "get") return ["readKey", request.key];
   if (request.type === "call") return [isFromViewer(user, request) ? "subscribeToActor" : "callActor", request.name];
   if (request.type === "watch" && request.isExact) return ["readKey", request.prefix];
@@ -96,8 +99,8 @@ const SMALL_ARGUMENT_BYTES = 8 * 1024;
 export const requestBytesOf = (args: Uint8Array): number => (args.length > SMALL_ARGUMENT_BYTES ? args.length : 0);
 
 /** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`, `BUSY` */
-export function startRequest(page: Requester, user: User, request: PageRequest): OpenRequest {
-  const { client } = page.shared.context;
+export function startRequest(browser: Requester, user: User, request: BrowserRequest): OpenRequest {
+  const { client } = browser.shared.context;
   const access = accessOf(user, request);
   const [action, name] = access;
   if (action.endsWith("Actor") && !isActorName(name)) {
@@ -106,28 +109,29 @@ export function startRequest(page: Requester, user: User, request: PageRequest):
   if (request.type === "watch" && name.length > MAX_PREFIX_LENGTH) {
     throw new ConclaveError("TOO_LARGE", `The prefix of a watch can have at most ${MAX_PREFIX_LENGTH} characters.`);
   }
-  if (request.type === "call") return new PageCall(page, user, request);
-  if (request.type === "watch") return new Following(page, request.id, request.isExact ? "key" : "prefix", access);
-  if (request.type === "subscribe") return new Following(page, request.id, request.isActor ? "actor" : "topic", access);
+  if (request.type === "call") return new BrowserCall(browser, user, request);
+  if (request.type === "watch") return new Following(browser, request.id, request.isExact ? "key" : "prefix", access);
+  if (request.type === "subscribe")
+    return new Following(browser, request.id, request.isActor ? "actor" : "topic", access);
   const { id } = request;
   const stop = read(
-    page,
+    browser,
     (signal): Promise<unknown> =>
       request.type === "get"
         ? client.store.get(name, { ...OWN_REQUEST, signal })
         : client.store.list(name, { ...OWN_REQUEST, limit: request.limit, after: request.after, signal }),
     (outcome) => {
-      page.remove(id);
-      page.send({ id, ...outcome });
+      browser.remove(id);
+      browser.send({ id, ...outcome });
     },
   );
   const end = (): void => {
     stop();
-    page.remove(id);
+    browser.remove(id);
   };
   const deny = (value: Uint8Array): void => {
     end();
-    page.send({ type: "failed", id, value });
+    browser.send({ type: "failed", id, value });
   };
   return { access, end, leave: stop, deny };
 }
@@ -136,19 +140,19 @@ type Outcome = { readonly type: "result" | "failed"; readonly value: Uint8Array 
 
 /** Reads from the cluster until it responds. Returns a function after which `onOutcome` is not called. */
 function read(
-  page: Requester,
+  browser: Requester,
   query: (signal: AbortSignal) => Promise<unknown>,
   onOutcome: (outcome: Outcome) => void,
 ) {
-  const { context, cluster } = page.shared;
-  const release = page.use("reads");
-  // Stopping does not abort a query that was sent, so that a page can't avoid its limits by cancelling.
+  const { context, cluster } = browser.shared;
+  const release = browser.use("reads");
+  // Stopping does not abort a query that was sent, so that a browser can't avoid its limits by cancelling.
   const stopping = new AbortController();
   const run = async (): Promise<Outcome> => {
     const value = encodeValue(
       await retryUntilAvailable(context.environment, () => query(context.closed), stopping.signal),
     );
-    page.addBytes(value.length);
+    browser.addBytes(value.length);
     return { type: "result", value };
   };
   void run()
@@ -162,15 +166,15 @@ function read(
 }
 
 /** A subscription or a watch. After each gap it opens again, and a watch then reads all its entries. */
-export class Following implements OpenRequest, Follower {
+export class Following implements OpenRequest, FeedFollower {
   readonly access: Access;
   readonly isWatch: boolean;
   readonly onlyKey: string | null;
-  readonly #page: Requester;
+  readonly #browser: Requester;
   readonly #id: number;
   readonly #stop: (() => void)[] = [];
   readonly #isActor: boolean;
-  /** Removes the page's user from the actor's users. Null until the feed of an actor is active. */
+  /** Removes the browser's user from the actor's users. Null until the feed of an actor is active. */
   #withdraw: (() => void) | null = null;
   /** `open` has the revision of a watch's entries. `reading` collects the changes that arrive before its entries. */
   #phase:
@@ -179,62 +183,65 @@ export class Following implements OpenRequest, Follower {
     | ({ readonly type: "open"; readonly revision: number } & ItemSource) = { type: "starting" };
 
   /** @throws ConclaveError `BUSY` */
-  constructor(page: Requester, id: number, kind: FeedKind, access: Access) {
+  constructor(browser: Requester, id: number, kind: FeedKind, access: Access) {
     this.access = access;
     this.isWatch = kind === "key" || kind === "prefix";
     this.onlyKey = kind === "key" ? access[1] : null;
-    this.#page = page;
+    this.#browser = browser;
     this.#id = id;
     this.#isActor = kind === "actor";
-    this.#stop.push(page.shared.feeds.follow(kind, access[1], this), page.use("subscriptions"));
+    this.#stop.push(browser.shared.feeds.follow(kind, access[1], this), browser.use("subscriptions"));
     if (!this.#isActor) return;
-    this.#stop.push(page.use("reportBytes", reportBytesOf(access[1], page.subject ?? "")));
-    page.setJoining(this, true);
+    this.#stop.push(browser.use("reportBytes", reportBytesOf(access[1], browser.subject ?? "")));
+    browser.setJoining(this, true);
   }
 
   get subject(): string | null {
-    return this.#page.subject;
+    return this.#browser.subject;
   }
 
-  /** Called when a new token has given the page another user. The page gets a gap, so that it loads that user's data. */
+  /**
+   * Called when a new token has given the browser another user. The browser gets a gap, so that it loads that user's
+   * data.
+   */
   changeUser(): void {
     if (this.#withdraw === null) return;
     this.#report();
     this.onActive();
   }
 
-  /** The page's calls wait for the report, so that the actor's `onJoin` runs before them. */
+  /** The browser's calls wait for the report, so that the actor's `onJoin` runs before them. */
   #report(): void {
-    const page = this.#page;
+    const browser = this.#browser;
     this.#withdraw?.();
-    page.setJoining(this, true);
-    const withdraw = page.shared.users.add(this.access[1], page.subject ?? "", () => {
-      if (this.#withdraw === withdraw) page.setJoining(this, false);
+    browser.setJoining(this, true);
+    const withdraw = browser.shared.users.add(this.access[1], browser.subject ?? "", () => {
+      if (this.#withdraw === withdraw) browser.setJoining(this, false);
     });
     this.#withdraw = withdraw;
   }
 
   onActive(): void {
-    // The report waits for the feed, so that the page gets the broadcasts of its user's own `onJoin`.
+    // The report waits for the feed, so that the browser gets the broadcasts of its user's own `onJoin`.
     if (this.#isActor && this.#withdraw === null) this.#report();
     if (this.#phase.type === "reading") this.#phase.stop();
     this.#phase = { type: "behind" };
-    this.#page.setBehind(this, true);
+    this.#browser.setBehind(this, true);
   }
 
   onValue(value: FeedValue): void {
-    const page = this.#page;
-    if (!this.isWatch && this.#phase.type === "behind" && page.output.canCatchUp) this.catchUp();
+    const browser = this.#browser;
+    if (!this.isWatch && this.#phase.type === "behind" && browser.output.canCatchUp) this.catchUp();
     const phase = this.#phase;
     if (phase.type === "reading") phase.changes.push(value);
     if (phase.type !== "open" || (this.isWatch && value.revision <= phase.revision)) return;
-    page.output.addItem({ type: "item", id: this.#id, value: value.bytes }, value.userCount, phase);
-    page.wake();
+    browser.output.addItem({ type: "item", id: this.#id, value: value.bytes }, value.userCount, phase);
+    browser.wake();
   }
 
   onVolatile(value: Uint8Array, tab: string): void {
-    if (this.#phase.type !== "open" || tab === this.#page.tab) return;
-    if (this.#page.output.addVolatile({ type: "volatile", id: this.#id, value })) this.#page.wake();
+    if (this.#phase.type !== "open" || tab === this.#browser.tab) return;
+    if (this.#browser.output.addVolatile({ type: "volatile", id: this.#id, value })) this.#browser.wake();
   }
 
   /** See `ItemSource.toleratedBytes`. */
@@ -248,31 +255,33 @@ export class Following implements OpenRequest, Follower {
 
   deny(value: Uint8Array): void {
     this.end();
-    this.#page.send({ type: "failed", id: this.#id, value });
+    this.#browser.send({ type: "failed", id: this.#id, value });
   }
 
   catchUp(): void {
-    this.#page.setBehind(this, false);
+    this.#browser.setBehind(this, false);
     if (this.isWatch) this.#readEntries();
-    else this.#open(NO_VALUE, 0);
+    else this.#open(NO_BYTES, 0);
   }
 
   #readEntries(): void {
     const changes: FeedValue[] = [];
     let revision = 0;
     const list = async (signal: AbortSignal) => {
-      const { client } = this.#page.shared.context;
+      const { client } = this.#browser.shared.context;
       // One key is read with `list` too, because `get` does not return the revision of the store.
       const limit = this.onlyKey === null ? MAX_LIST_LIMIT : 1;
-      const page = await client.store.list(this.access[1], { ...OWN_REQUEST, limit, signal });
-      ({ revision } = page);
-      const isWanted = this.onlyKey === null ? !page.more : page.entries[0]?.key === this.onlyKey;
-      if (isWanted) return { entries: page.entries, revision };
-      this.#page.addBytes(page.entries.reduce((bytes, { key, value }) => bytes + key.length + lengthOf(value), 0));
+      const browser = await client.store.list(this.access[1], { ...OWN_REQUEST, limit, signal });
+      ({ revision } = browser);
+      const isWanted = this.onlyKey === null ? !browser.more : browser.entries[0]?.key === this.onlyKey;
+      if (isWanted) return { entries: browser.entries, revision };
+      this.#browser.addBytes(
+        browser.entries.reduce((bytes, { key, value }) => bytes + key.length + lengthOf(value), 0),
+      );
       if (this.onlyKey !== null) return { entries: [], revision };
       throw new ConclaveError("TOO_LARGE", "A page can watch at most 10,000 keys with 2 MiB. Watch a longer prefix.");
     };
-    const stop = read(this.#page, list, ({ type, value }) => {
+    const stop = read(this.#browser, list, ({ type, value }) => {
       if (type === "failed") return this.deny(value);
       this.#open(value, revision, changes);
     });
@@ -281,14 +290,14 @@ export class Following implements OpenRequest, Follower {
 
   end(): void {
     this.leave();
-    this.#page.remove(this.#id);
+    this.#browser.remove(this.#id);
   }
 
   leave(): void {
     if (this.#phase.type === "reading") this.#phase.stop();
     this.#phase = { type: "ended" };
-    this.#page.setBehind(this, false);
-    this.#page.setJoining(this, false);
+    this.#browser.setBehind(this, false);
+    this.#browser.setJoining(this, false);
     this.#withdraw?.();
     for (const stop of this.#stop.splice(0)) stop();
   }
@@ -298,48 +307,48 @@ export class Following implements OpenRequest, Follower {
     const source = { heldBytes: 0, toleratedBytes: value.length, hasEnded, skip: () => this.onActive() };
     const phase = { type: "open" as const, revision, ...source };
     this.#phase = phase;
-    this.#page.send({ type: "opened", id: this.#id, value });
+    this.#browser.send({ type: "opened", id: this.#id, value });
     for (const change of changes) this.onValue(change);
   }
 }
 
 /**
- * The call of an actor. After its outcome, it stays open and counts toward its user, until the page says that it will not
- * repeat it.
+ * The call of an actor. After its outcome, it stays open and counts toward its user, until the browser says that it
+ * will not repeat it.
  */
-export class PageCall implements OpenRequest {
+export class BrowserCall implements OpenRequest {
   readonly access: Access;
   readonly call: ForwardedCall;
   readonly isLoad: boolean;
-  readonly #page: Requester;
+  readonly #browser: Requester;
   readonly #id: number;
   readonly #releaseRequest: () => void;
-  /** The memory counts as `requestBytes` until the outcome, and then toward the buffers of the page. */
+  /** The memory counts as `requestBytes` until the outcome, and then toward the buffers of the browser. */
   #releaseBytes: () => void;
   readonly #argumentBytes: number;
   #isStreaming = false;
   #hasOutcome = false;
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */
-  constructor(page: Requester, user: User, request: CallRequest) {
+  constructor(browser: Requester, user: User, request: CallRequest) {
     const { id, value: args, conversation, method, repetition } = request;
     const isValid = conversation.length <= MAX_CONVERSATION_LENGTH && repetition < ATTEMPTS_PER_REPETITION;
     if (!isValid || method.length > MAX_TOPIC_LENGTH) throw invalidArgument("The name of the call is too long.");
     this.access = accessOf(user, request);
-    this.#page = page;
+    this.#browser = browser;
     this.#id = id;
     this.isLoad = request.isLoad;
     this.#argumentBytes = args.length;
-    this.#releaseRequest = page.use("requests");
-    this.#releaseBytes = page.use("requestBytes", requestBytesOf(args));
-    this.call = page.shared.context.forward(
-      { ...request, user, page, number: id, args, isViewer: this.access[0] !== "callActor" },
+    this.#releaseRequest = browser.use("requests");
+    this.#releaseBytes = browser.use("requestBytes", requestBytesOf(args));
+    this.call = browser.shared.context.forward(
+      { ...request, user, browser, number: id, args, isViewer: this.access[0] !== "callActor" },
       {
         onStream: () => {
           this.#isStreaming = true;
-          page.send({ type: "opened", id, value: NO_VALUE });
+          browser.send({ type: "opened", id, value: NO_BYTES });
         },
-        onItem: (value) => page.send({ type: "item", id, value }),
+        onItem: (value) => browser.send({ type: "item", id, value }),
         onEnd: (error) => this.#finish(error === null ? "result" : "failed", error && encodeFailure(error, true)),
         onResponse: (response: ActorResponse | Error) => {
           if (response instanceof Error)
@@ -354,10 +363,10 @@ export class PageCall implements OpenRequest {
   end(): void {
     this.call.cancel(true);
     if (!this.#hasOutcome && !this.#isStreaming) return;
-    // The page might have cancelled the call before it knew of the stream, and then waits for an outcome.
+    // The browser might have cancelled the call before it knew of the stream, and then waits for an outcome.
     this.#finish("result", null);
     this.leave();
-    this.#page.remove(this.#id);
+    this.#browser.remove(this.#id);
   }
 
   /** A call that has no stream is cancelled, and gets its usual outcome. */
@@ -377,8 +386,8 @@ export class PageCall implements OpenRequest {
     if (this.#hasOutcome) return;
     this.#hasOutcome = true;
     this.#releaseBytes();
-    this.#releaseBytes = this.#page.hold(CALL_BYTES + this.#argumentBytes + (value?.length ?? 0));
-    this.#page.send({ type, id: this.#id, value: value ?? NO_VALUE });
+    this.#releaseBytes = this.#browser.hold(CALL_BYTES + this.#argumentBytes + (value?.length ?? 0));
+    this.#browser.send({ type, id: this.#id, value: value ?? NO_BYTES });
   }
 }
 
@@ -389,7 +398,7 @@ const CALL_CODES: readonly ErrorCode[] = ["TIMEOUT", "UNKNOWN_OUTCOME"];
 const NOT_FOR_SERVER: Failure = { code: "FORBIDDEN", message: "The secret of the server does not allow the request." };
 const NOT_NOW: Failure = { code: "BUSY", message: "The server can't carry out the request now." };
 
-/** Returns an error as a page gets it. */
+/** Returns an error as a browser gets it. */
 export function encodeFailure(error: unknown, isPublic = false): Uint8Array {
   const isKnown = error instanceof ConclaveError || error instanceof Rejection;
   if (isKnown && (isPublic || hasCode(error, ...PUBLIC_CODES))) {

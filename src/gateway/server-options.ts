@@ -6,7 +6,7 @@ import { redact } from "../base/redact.ts";
 
 /** A server of `node:http` or `node:https`, or a secure server of `node:http2` with `allowHTTP1`. */
 export interface HttpServer {
-  // Not imported from `node:http`, so that a page without the types of Node can import the type of an actor.
+  // Not imported from `node:http`, so that browser code without the types of Node can import the type of an actor.
   readonly listening: boolean;
   address(): string | { readonly address: string; readonly port: number } | null;
 }

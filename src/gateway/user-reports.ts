@@ -11,8 +11,8 @@
  */
 
 import { sleep } from "../base/async/abort.ts";
-import { Backoff, isRetryable } from "../base/async/retry.ts";
-import { textBytes } from "../base/codec/bytes.ts";
+import { isRetryable, RetryBackoff } from "../base/async/retry.ts";
+import { utf8Length } from "../base/codec/bytes.ts";
 import { hasCode, messageOf } from "../base/errors.ts";
 import { warn } from "../base/warning.ts";
 import { MAX_CHECKED_USERS } from "../features/actors/machine/arguments.ts";
@@ -44,7 +44,7 @@ const FULL_BYTES = 2 * 1024;
 const PAUSE_MS = 50;
 
 /** Returns the approximate size of a subscription in a report. */
-export const reportBytesOf = (name: string, user: string): number => textBytes(name) + textBytes(user) + 4;
+export const reportBytesOf = (name: string, user: string): number => utf8Length(name) + utf8Length(user) + 4;
 
 export class UserReports {
   readonly #context: GatewayContext;
@@ -104,9 +104,9 @@ export class UserReports {
 
   async #sendChanged(): Promise<void> {
     const { environment, closed: signal } = this.#context;
-    const backoff = new Backoff(environment);
+    const backoff = new RetryBackoff(environment);
     this.#isSending = true;
-    await Promise.resolve(); // The pages that come or go in this turn share a round.
+    await Promise.resolve(); // The browsers that come or go in this turn share a round.
     while (this.#changed.size > 0 || this.#joining.size > 0) {
       const isAnyOverLimit = this.#joining.size > 0 && (await this.#admitJoining());
       const batches = [...this.#changed];
@@ -137,7 +137,7 @@ export class UserReports {
   }
 
   /** Never rejects. */
-  async #send(batch: Batch, backoff: Backoff): Promise<void> {
+  async #send(batch: Batch, backoff: RetryBackoff): Promise<void> {
     const { announce, closed: signal } = this.#context;
     const { leave, entries, type } = batch;
     const listeners = batch.listeners.splice(0);

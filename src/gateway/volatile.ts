@@ -1,6 +1,7 @@
 /**
- * The volatile messages that pages send to the other pages of an actor. They pass through the leader like broadcasts,
- * and so follow the announcements of revocations. But each step drops them before they could delay anything else.
+ * The volatile messages that browsers send to the other browsers of an actor. They pass through the leader like
+ * broadcasts, and so follow the announcements of revocations. But each step drops them before they could delay anything
+ * else.
  */
 
 import { sha256 } from "../base/codec/sha256.ts";
@@ -12,11 +13,11 @@ import { TOKEN_LIMITS, TokenLimit } from "../security/token-limits.ts";
 import { HANDLED_BYTES_PER_MS, SharedRate, TokenRate } from "../security/token-rates.ts";
 import { findDenial, type User } from "../security/tokens.ts";
 import { SOCKET_BYTES_PER_MS } from "./browser-output.ts";
-import { countUsers, type Follower } from "./feeds.ts";
-import { compact, type FromPage, MAX_VOLATILE_BYTES, TAB_ID_LENGTH, type Volatile } from "./protocol.ts";
+import { countUsers, type FeedFollower } from "./feeds.ts";
+import { compact, type FromBrowser, MAX_VOLATILE_BYTES, TAB_ID_LENGTH, type Volatile } from "./protocol.ts";
 import { isActorName, type Services } from "./requests.ts";
 
-export type VolatileRequest = Extract<FromPage, { type: "volatile" }>;
+export type VolatileRequest = Extract<FromBrowser, { type: "volatile" }>;
 
 const MESSAGES_PER_SECOND = 60;
 const SECOND_MS = 1_000;
@@ -24,14 +25,14 @@ const SECOND_MS = 1_000;
 const BURST_MS = 984;
 /** The size of a request to the leader, besides its value. */
 const REQUEST_BYTES = 128;
-/** Estimates of the time for passing a message to one page, and for a message that can't be decoded. */
+/** Estimates of the time for passing a message to one browser, and for a message that can't be decoded. */
 const COST_MS = { delivery: 0.01, invalid: 16 };
 /** 80 bits, so that a user can't find an id that gives the tab of another user. */
 const HASH_LENGTH = 20;
 const MAX_ID_LENGTH = 64;
 const MAX_REASON_LENGTH = 100;
 
-/** Returns the name by which other pages know a tab. @param id the page's own choice */
+/** Returns the name by which other browsers know a tab. @param id the browser's own choice */
 export const tabOf = (subject: string, id: string): string =>
   sha256(encodeValue([subject, id])).slice(0, HASH_LENGTH) + id.slice(0, TAB_ID_LENGTH).replace(/[^\w-]/g, "");
 
@@ -82,14 +83,14 @@ export class VolatileMessages {
     }
   }
 
-  /** Passes a message from the leader to the pages of this gateway. */
-  receive(followers: ReadonlySet<Follower>, user: string, bytes: Uint8Array): void {
+  /** Passes a message from the leader to the browsers of this gateway. */
+  receive(followers: ReadonlySet<FeedFollower>, user: string, bytes: Uint8Array): void {
     const message = this.#canWork(user) ? readVolatile(bytes) : null;
     if (message === null) return;
     const [secretIds, tab, content] = message;
     // The sender's gateway might have sent the message before it has learned of the revocation.
     if (this.#services.cluster.isRevoked(secretIds)) return;
-    // Counting pages would let a user with many subscriptions silence the sender. That user's own rate covers them.
+    // Counting browsers would let a user with many subscriptions silence the sender. That user's own rate covers them.
     this.#work.add(user, countUsers(followers) * (COST_MS.delivery + bytes.length / SOCKET_BYTES_PER_MS));
     const value = compact(encodeValue([user, tab, content] satisfies Volatile));
     for (const follower of followers) follower.onVolatile(value, tab);

@@ -1,6 +1,6 @@
 /** Bootstraps a cluster whose nodes run within programs. */
 
-import { nameCaller } from "../base/api/async-stacks.ts";
+import { withAsyncStack } from "../base/api/async-stacks.ts";
 import { checkOptions, type OptionTypes } from "../base/api/options.ts";
 import type { Environment } from "../base/environment.ts";
 import { invalidArgument } from "../base/errors.ts";
@@ -11,7 +11,7 @@ import { loadSecurityFiles } from "../security/create-security.ts";
 import { startClusterOfReplicas } from "../server/discovery/bootstrap.ts";
 import { parseDiscover } from "../server/discovery/search.ts";
 import { bootstrapNode } from "../server/index.ts";
-import { harmless } from "../transport/actor-system/index.ts";
+import { ignoreErrors } from "../transport/actor-system/index.ts";
 import { resolveDataDir } from "./data-dir.ts";
 import { securityOf } from "./environment.ts";
 import { configOf, FIXED_HOSTS_OPTIONS, type FixedHostsOptions } from "./options.ts";
@@ -64,7 +64,7 @@ const BOOTSTRAP_REPLICAS_OPTIONS: OptionTypes<BootstrapReplicasOptions> = {
  * `machine`; with `discover` also `UNREACHABLE` and `UNKNOWN_OUTCOME`
  */
 export async function bootstrap(options: BootstrapOptions | BootstrapReplicasOptions): Promise<void> {
-  if (isReplica<BootstrapReplicasOptions>(options)) return void (await nameCaller(bootstrapReplicas(options)));
+  if (isReplica<BootstrapReplicasOptions>(options)) return void (await withAsyncStack(bootstrapReplicas(options)));
   checkOptions<FixedHostsOptions>("bootstrap", options, FIXED_HOSTS_OPTIONS);
   if ("joinUrls" in options && options.joinUrls !== undefined) {
     const message = 'bootstrap starts a new cluster, and "joinUrls" names an existing one. To join it, call only join.';
@@ -84,9 +84,9 @@ export async function bootstrap(options: BootstrapOptions | BootstrapReplicasOpt
     machine: machineOf(options),
     restore: resolveBackup(options.restore),
     clockOffsetMs: options.clockOffsetMs,
-    onEvent: harmless(options.onEvent ?? (() => {})),
+    onEvent: ignoreErrors(options.onEvent ?? (() => {})),
   });
-  await nameCaller(bootstrapping);
+  await withAsyncStack(bootstrapping);
 }
 
 /** Returns the id of the replica that leads the new cluster. */

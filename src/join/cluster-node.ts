@@ -45,8 +45,8 @@ export interface ClusterNode {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-// The types of `node:http` that the public API needs. They are not imported, so that a page without the types of Node
-// can import the type of an actor from a file of the server.
+// The types of `node:http` that the public API needs. They are not imported, so that browser code without the types of
+// Node can import the type of an actor from a file of the server.
 
 /** A request of `node:http` or `node:http2`. */
 interface HttpRequest {

@@ -1,6 +1,6 @@
 /** Unlike the `connect` of "conclave/client", the `connect` of "conclave" also accepts `dataDir` and `storage`. */
 
-import { nameCaller } from "../base/api/async-stacks.ts";
+import { withAsyncStack } from "../base/api/async-stacks.ts";
 import { checkOptions } from "../base/api/options.ts";
 import { bindCallbacks, withoutContext } from "../base/async/async-context.ts";
 import { invalidArgument } from "../base/errors.ts";
@@ -63,5 +63,5 @@ export async function connect(options: ConnectOptions | ScriptOptions): Promise<
   if (storage !== undefined) checkStorage("connect", storage);
   if (isNextBuild()) return joinNothing().client;
   const bound = bindCallbacks(rest);
-  return nameCaller(withoutContext(() => storage?.connect(bound) ?? connectToOneHost(dataDir as string, bound)));
+  return withAsyncStack(withoutContext(() => storage?.connect(bound) ?? connectToOneHost(dataDir as string, bound)));
 }

@@ -1,6 +1,6 @@
 /**
- * The gateway on the HTTP server of a program. It serves pages with the client of this process. It relays programs to
- * the node of this process, or to the process that runs a shared node.
+ * The gateway on the HTTP server of a program. It serves browsers with the client of this process. It relays programs
+ * to the node of this process, or to the process that runs a shared node.
  */
 
 import type { Server } from "node:http";
@@ -10,18 +10,18 @@ import { deriveLimits } from "../base/limits.ts";
 import { ownField, ownFields } from "../base/own-fields.ts";
 import type { Client } from "../client.ts";
 import type { Config } from "../config/index.ts";
-import { PageGateway } from "../gateway/gateway.ts";
+import { BrowserGateway } from "../gateway/gateway.ts";
 import { gatewayPathOf } from "../gateway/server-options.ts";
 import { acceptOn, type SharedNetwork } from "../os/network/shared-server.ts";
 import type { Security } from "../security/security.ts";
-import { ActorSystem, harmless } from "../transport/actor-system/index.ts";
+import { ActorSystem, ignoreErrors } from "../transport/actor-system/index.ts";
 import type { RelayRoute } from "../transport/link/index.ts";
 import { securityOf } from "./environment.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import { watchNodePort } from "./node-port.ts";
 import type { FixedHostsOptions } from "./options.ts";
 
-export interface Gateway extends Pick<SharedNetwork, "handleRequest"> {
+export interface NodeGateway extends Pick<SharedNetwork, "handleRequest"> {
   close(): Promise<void>;
 }
 
@@ -71,12 +71,12 @@ const NEEDS_SECRET =
   'in all processes to the output of "npx --no-install conclave secret", and not to "none" or the secret of a client.';
 
 /** @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
-export async function startGateway(options: GatewayOptions): Promise<Gateway> {
+export async function startGateway(options: GatewayOptions): Promise<NodeGateway> {
   const { server, config, environment, security, client, port, findRoute, authenticate } = ownFields(options);
-  const onEvent = harmless(ownField(options, "onEvent") ?? (() => {}));
+  const onEvent = ignoreErrors(ownField(options, "onEvent") ?? (() => {}));
   const { maxConnections, maxMessageBytes, maxSendBufferBytes } = deriveLimits(config.limits);
-  const pages = new PageGateway(client, { security, authenticate, maxConnections, onEvent });
-  const network = acceptOn(server as Server, gatewayPathOf(options), pages.receiver);
+  const browsers = new BrowserGateway(client, { security, authenticate, maxConnections, onEvent });
+  const network = acceptOn(server as Server, gatewayPathOf(options), browsers.receiver);
   const system = new ActorSystem({
     // Without the name of the process, because unauthenticated clients get the hello too.
     environment: { clock: environment.clock, random: environment.random, network, security },
@@ -90,7 +90,7 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
   });
   const findObstacle = (): string | null => {
     if (client.leader === null) return "this process knows no leader";
-    return pages.cluster.isLost ? "this process can't read from the cluster" : null;
+    return browsers.cluster.isLost ? "this process can't read from the cluster" : null;
   };
   const whyNotReady = async (): Promise<string | null> =>
     (await ownField(options, "node")?.whyNotReady()) ?? findObstacle();
@@ -98,20 +98,20 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
   try {
     await system.listen({ host: "", port: 0, allowedOrigins, maxConnections, whyNotReady, getMetrics: null });
   } catch (error) {
-    pages.close();
+    browsers.close();
     throw error;
   }
   const stopWatching = port === undefined ? null : watchNodePort(server as Server, port);
   const close = (): Promise<void> => {
     stopWatching?.();
-    pages.close();
+    browsers.close();
     return system.close();
   };
   return { handleRequest: network.handleRequest, close };
 }
 
 interface Entry extends Pick<GatewayOptions, "server" | "path"> {
-  readonly started: Promise<Gateway>;
+  readonly started: Promise<NodeGateway>;
   userCount: number;
 }
 
@@ -124,7 +124,7 @@ export class Gateways {
    *
    * @throws as `startGateway`
    */
-  async open(options: GatewayOptions): Promise<Gateway> {
+  async open(options: GatewayOptions): Promise<NodeGateway> {
     const { server } = options;
     const path = gatewayPathOf(options);
     const existing = [...this.#entries].find((one) => one.server === server && one.path === path);

@@ -2,7 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { nameCaller, nameCallers } from "../base/api/async-stacks.ts";
+import { addAsyncStacks, withAsyncStack } from "../base/api/async-stacks.ts";
 import { rejectCloseOptions } from "../base/api/options.ts";
 import { bindCallbacks, withoutContext } from "../base/async/async-context.ts";
 import { withResolvers } from "../base/async/resolvers.ts";
@@ -16,7 +16,7 @@ import { loadSecurityFiles } from "../security/create-security.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { startEmbeddedNode, startOnThisThread } from "./embedded-node.ts";
 import { environmentOf } from "./environment.ts";
-import { type Gateway, gatewaySecurityOf, startGateway, withoutGateway } from "./gateway.ts";
+import { gatewaySecurityOf, type NodeGateway, startGateway, withoutGateway } from "./gateway.ts";
 import { isNextBuild, joinNothing } from "./next-build.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import { checkNodePort } from "./node-port.ts";
@@ -53,7 +53,7 @@ export type JoinOptions = OneHostOptions | ReplicaOptions | StorageOptions | Fix
  *
  * With `storage`, all processes with the same database share one node, as on one host, and need no disks.
  *
- * In each of these deployments, the option `server` lets pages connect to the HTTP server of any process.
+ * In each of these deployments, the option `server` lets browsers connect to the HTTP server of any process.
  *
  * @example
  * ```ts
@@ -85,7 +85,7 @@ export function join(options: JoinOptions = {}): Promise<ClusterNode> {
     if (hasStorage(bound)) return joinStorage(bound);
     return isOneHost(bound) ? joinOneHost(bound) : joinWithHooks(bound, {});
   });
-  return nameCaller(joining);
+  return withAsyncStack(joining);
 }
 
 /** @internal */
@@ -131,7 +131,7 @@ async function joinCluster(given: FixedHostsOptions, config: Config, hooks: Join
     },
   );
   let client: Client | undefined;
-  let gateway: Gateway | undefined;
+  let gateway: NodeGateway | undefined;
   let closing: Promise<void> | null = null;
   const close = async (): Promise<void> => {
     try {
@@ -182,7 +182,7 @@ async function joinCluster(given: FixedHostsOptions, config: Config, hooks: Join
   void stopped.then(
     (error) => error && throwIfUnhandled(environment.clock, error, () => isWatched || closing !== null),
   );
-  return nameCallers({
+  return addAsyncStacks({
     id,
     client,
     get isLeader() {

@@ -13,7 +13,7 @@ import type { FixedHostsOptions, JoinHooks } from "./options.ts";
  * Describes how one kind of deployment (one host, PostgreSQL, a cluster) starts its node. `Own` has the options that
  * only this kind reads.
  */
-export interface Shape<Own = unknown> {
+export interface Deployment<Own = unknown> {
   /** The entry file of the worker thread, which passes `start` to `serveNode`. */
   readonly threadFile: ThreadFile;
   /** Set if this kind of deployment can't run its node in a worker thread. The text gives the reason. */

@@ -2,7 +2,7 @@
 
 import { endAtRepeatedSignal, onProcessStop } from "../os/process/signals.ts";
 import { realEnvironment } from "../os/real-environment.ts";
-import { harmless } from "../transport/actor-system/index.ts";
+import { ignoreErrors } from "../transport/actor-system/index.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import type { FixedHostsOptions, JoinHooks } from "./options.ts";
 import { warnOfFailures } from "./warnings.ts";
@@ -45,7 +45,7 @@ export function leaveAtStop(
       return ending;
     },
     onExit: () => {
-      if (node?.leaveAtExit() === false) harmless(onEvent)({ type: "vote-kept" });
+      if (node?.leaveAtExit() === false) ignoreErrors(onEvent)({ type: "vote-kept" });
     },
   });
   return { isEnding: () => ending !== null, remove };

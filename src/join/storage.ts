@@ -9,13 +9,13 @@ import type { Client } from "../client.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { checkFixedHostsOptions, type FixedHostsOptions, type FollowOptions, rejectStateMachine } from "./options.ts";
 import { REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";
-import type { CommandOptions } from "./takeover/node.ts";
+import type { CliJoinOptions } from "./takeover/node.ts";
 
 /** A database for the log and the snapshots: the result of `postgres` in `conclave/postgres`. */
 export interface NodeStorage {
   readonly type: "postgres";
   /** @internal */
-  join(options: StorageOptions & CommandOptions): Promise<ClusterNode>;
+  join(options: StorageOptions & CliJoinOptions): Promise<ClusterNode>;
   /** @internal */
   connect(options: FollowOptions): Promise<Client>;
 }

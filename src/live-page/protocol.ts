@@ -8,16 +8,16 @@ export type CommandWords = readonly string[];
 
 /** The response of `GET /ui/listing?command=JSON`. Its strings are for display, and can contain any character. */
 export interface Listing {
-  readonly tables: readonly Table[];
+  readonly tables: readonly ViewTable[];
   /** A search field on the page. The text that the user enters replaces the null in `command`. */
   readonly search?: { readonly label: string; readonly text: string; readonly command: readonly (string | null)[] };
 }
 
-export interface Table {
+export interface ViewTable {
   readonly title: string;
   /** The headings of the columns. Empty if each row is a name and its value. */
   readonly columns: readonly string[];
-  readonly rows: readonly Row[];
+  readonly rows: readonly ViewRow[];
   /** The columns that the REPL leaves out in a narrow terminal, the least important first, unless they have a bad cell. */
   readonly minorColumns?: readonly string[];
   /** Buttons that act on the object that the whole table describes. */
@@ -28,7 +28,7 @@ export interface Table {
   readonly next?: CommandWords | undefined;
 }
 
-export interface Row {
+export interface ViewRow {
   readonly cells: readonly Cell[];
   readonly buttons?: readonly Button[];
 }
@@ -58,7 +58,7 @@ export interface Overview {
   /** The problem for the headline; null if the jobs run well. */
   readonly trouble: Trouble | null;
   /** The queues that need attention come first. */
-  readonly queues: readonly QueueRow[];
+  readonly queues: readonly OverviewRow[];
   /** The number of all queues, and of the failed jobs that they keep. */
   readonly queueCount: number;
   readonly failedCount: number;
@@ -78,7 +78,7 @@ export interface Trouble {
 /** The ends of jobs in each step of the period, the oldest step first. `retried` counts failed attempts. */
 export type Chart = readonly (readonly [completed: number, failed: number, retried: number])[];
 
-export interface QueueRow {
+export interface OverviewRow {
   readonly name: Cell;
   /** Says what the queue does now, such as "paused". */
   readonly status: Cell;
@@ -97,7 +97,7 @@ export interface QueueRow {
 }
 
 /** The response of `GET /ui/access`. */
-export interface Access {
+export interface AccessResponse {
   /** Whether the secret of the page allows recordings and changes. Otherwise the page shows only data. */
   readonly isAdmin: boolean;
   /**

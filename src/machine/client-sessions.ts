@@ -5,7 +5,7 @@ import type { Principal } from "../security/rights.ts";
 import { type CommandBatch, processOf } from "../transport/protocol/entry.ts";
 import type { Outcome } from "../transport/protocol/outcome.ts";
 import {
-  bytesOf,
+  bytesOfOutcome,
   dropBefore,
   firstStoredNumber,
   newSession,
@@ -87,8 +87,8 @@ export class ClientSessions {
       if (number === session.next && resultBytes < shareBytes) {
         session.next++;
         outcome = apply(position);
-        resultBytes += bytesOf(outcome);
-        storeOutcome(session, bytesOf(outcome) > shareBytes ? { type: "forgotten" } : outcome);
+        resultBytes += bytesOfOutcome(outcome);
+        storeOutcome(session, bytesOfOutcome(outcome) > shareBytes ? { type: "forgotten" } : outcome);
       }
       outcomes.push(outcome);
     }

@@ -20,7 +20,7 @@ import { type ClusterVersion, checkClusterVersion, FIRST_VERSION } from "./clust
 import { type ApplyTracer, CommandRunner } from "./command-runner.ts";
 import { Deadlines } from "./deadlines.ts";
 import { FailureReports, type OnMachineFailure } from "./failure-reports.ts";
-import { Leases } from "./leases.ts";
+import { LeaseTable } from "./leases.ts";
 import type { ChangeListener, RawMachine, SoftStates, Topic } from "./machine.ts";
 import { customMachineMissing } from "./machines.ts";
 import { type Quota, StateQuota } from "./quota.ts";
@@ -57,7 +57,7 @@ export class ReplicatedState {
   });
   #appliedIndex = 0;
   #deadlines = new Deadlines();
-  #leases = new Leases(this.#deadlines);
+  #leases = new LeaseTable(this.#deadlines);
   #revocations = new RevocationList(this.#deadlines);
   #isRestoring = false;
   #onChange: ChangeListener = () => {};
@@ -91,7 +91,7 @@ export class ReplicatedState {
     return this.#deadlines;
   }
 
-  get leases(): Pick<Leases, "size" | "ttlMsOf"> {
+  get leases(): Pick<LeaseTable, "size" | "ttlMsOf"> {
     return this.#leases;
   }
 
@@ -347,7 +347,7 @@ export class ReplicatedState {
    * after this state are lost, so all numbers skip ahead to `index`. All sessions end, because it is unknown whether
    * their last commands have taken effect.
    *
-   * @param hasGracePeriod see `Leases.revokeAll`
+   * @param hasGracePeriod see `LeaseTable.revokeAll`
    */
   skipTo(index: number, hasGracePeriod = true): void {
     this.#checkUsable();

@@ -72,7 +72,7 @@ export const sizeOfPrincipal = ({ caller, secretIds }: Principal): number =>
 /** Stores the outcome of the next command, in case the client retries it. */
 export function storeOutcome(session: Session, outcome: Outcome): void {
   session.outcomes.push(outcome);
-  session.outcomeBytes += bytesOf(outcome);
+  session.outcomeBytes += bytesOfOutcome(outcome);
 }
 
 /**
@@ -83,7 +83,7 @@ export function dropBefore(session: Session, floor: number): void {
   const first = firstStoredNumber(session);
   if (floor > first) {
     // Uses one `splice`, because a client can have 100,000 outcomes, and removing them one by one would take seconds.
-    for (const dropped of session.outcomes.splice(0, floor - first)) session.outcomeBytes -= bytesOf(dropped);
+    for (const dropped of session.outcomes.splice(0, floor - first)) session.outcomeBytes -= bytesOfOutcome(dropped);
   }
   if (floor > session.next) session.next = floor;
 }
@@ -91,7 +91,7 @@ export function dropBefore(session: Session, floor: number): void {
 /**
  * Returns the memory of a stored outcome. Its payloads count in full, because that also bounds the size of responses.
  */
-export function bytesOf(outcome: Outcome): number {
+export function bytesOfOutcome(outcome: Outcome): number {
   if (outcome.type === "applied")
     return OUTCOME_BYTES + BINARY_BYTES + outcome.result.byteLength + bytesInHoles(outcome.holes);
   return OUTCOME_BYTES + (outcome.type === "over-quota" ? sizeOfText(outcome.name) : 0);

@@ -26,7 +26,7 @@ import { readPrincipal, writePrincipal } from "../transport/protocol/entry.ts";
 import { type Outcome, readOutcome, writeOutcome } from "../transport/protocol/outcome.ts";
 import { type ClusterVersion, checkClusterVersion, FIRST_VERSION } from "./cluster-version.ts";
 import { Deadlines } from "./deadlines.ts";
-import { Leases } from "./leases.ts";
+import { LeaseTable } from "./leases.ts";
 import { HISTORY_PIECE, packPieces } from "./pieces.ts";
 import { DEFAULT_DISK_QUOTA, type DiskQuota } from "./quota.ts";
 import { RevocationList } from "./revocation-list.ts";
@@ -168,7 +168,7 @@ function writeStoredOutcome(writer: ByteWriter, number: number, outcome: Outcome
 /** The parts of a snapshot before the pieces of the machine. */
 interface SnapshotHead extends Omit<SnapshotContent, "deadlines" | "leases" | "revocations" | "machine"> {
   readonly deadlines: Deadlines;
-  readonly leases: Leases;
+  readonly leases: LeaseTable;
   readonly revocations: RevocationList;
 }
 
@@ -184,7 +184,7 @@ export async function readHead(
   let quotaBytes = Number.POSITIVE_INFINITY;
   let diskQuota = DEFAULT_DISK_QUOTA;
   let lastBackupMs = 0;
-  const leases = new Leases(deadlines);
+  const leases = new LeaseTable(deadlines);
   const revocations = new RevocationList(deadlines);
   for (let count = 0; ; count++) {
     const reader = await nextPiece(pieces);

@@ -1,5 +1,5 @@
 /**
- * Decides for each incoming connection whether it is admitted, and how it must authenticate. Links and HTTP pages
+ * Decides for each incoming connection whether it is admitted, and how it must authenticate. Links and HTTP requests
  * get their `Verifier` from `admit`. Only this file grants rights to a connection that has no secret.
  */
 

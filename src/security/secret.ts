@@ -38,7 +38,7 @@ export const MAX_GRANTS = 8;
  * The key pair of a cluster. Holders of derived secrets have only the public half, so they can verify nodes but not
  * pose as one.
  *
- * @internal The published types must not need those of Node, because pages import them too.
+ * @internal The published types must not need those of Node, because browser code imports them too.
  */
 interface Authority {
   /** Identifies the secret of the cluster. It is not confidential. */

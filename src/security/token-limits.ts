@@ -7,7 +7,7 @@
  * that user until it ends. Once half of a shared limit is used, only users who hold less than `SMALL_FRACTION` of it are
  * admitted. So the second half takes dozens of accounts, and many users together can still use the whole limit.
  *
- * A gateway applies the limits of its pages, in `gateway`. The calls of all gateways meet in the process that runs
+ * A gateway applies the limits of its browsers, in `gateway`. The calls of all gateways meet in the process that runs
  * an actor, so that process has limits too, in `features/actors/executor/remote-calls.ts`. Only `causedBytes` is counted
  * by the cluster, in `features/actors/machine/caused-memory.ts`.
  */
@@ -31,15 +31,15 @@ export const TOKEN_LIMITS = {
     all: maxConnections * ALL_FRACTION,
   }),
   /**
-   * The calls and streams at one gateway, until their pages have confirmed the outcomes. An idle page confirms its last
-   * call only with a heartbeat, so each connection adds one call.
+   * The calls and streams at one gateway, until their browsers have confirmed the outcomes. An idle browser confirms
+   * its last call only with a heartbeat, so each connection adds one call.
    */
   requests: (maxConnections: number) => ({ subject: 1_000, all: 16_000 + maxConnections * ALL_FRACTION }),
   /** The size of the arguments of open calls, without those of small calls. */
   requestBytes: { subject: 2 * MiB, all: 32 * MiB },
   /** The reads that a gateway has sent to the cluster. They are few, because each response can have megabytes. */
   reads: { subject: 4, all: 512 },
-  /** The subscriptions and watches of the pages of one gateway. */
+  /** The subscriptions and watches of the browsers of one gateway. */
   subscriptions: { subject: 1_000, all: 200_000 },
   /** The different topics and actors of these subscriptions. The program keeps a quarter of the 10,000 of its client. */
   subscriptionFeeds: { subject: 1_000, all: 7_500 },

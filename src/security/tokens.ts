@@ -1,4 +1,4 @@
-/** Checks the access tokens of pages, and what they allow. */
+/** Checks the access tokens of browsers, and what they allow. */
 
 import { ConclaveError, messageOf, shorten } from "../base/errors.ts";
 import { warn } from "../base/warning.ts";
@@ -41,7 +41,7 @@ export class TokenVerifier {
   /**
    * Checks neither the expiry nor revocations.
    *
-   * @throws ConclaveError `WRONG_SECRET`; `UNREACHABLE` if `authenticate` has failed. A page can get these messages
+   * @throws ConclaveError `WRONG_SECRET`; `UNREACHABLE` if `authenticate` has failed. A browser can get these messages
    */
   async verify(token: string): Promise<User> {
     const isOwn = hasSecretPrefix(token);

@@ -3,7 +3,7 @@
  * leads), and registers this node with the directories.
  */
 
-import { Backoff, isNodeFault } from "../base/async/retry.ts";
+import { isNodeFault, RetryBackoff } from "../base/async/retry.ts";
 import type { Timer } from "../base/environment.ts";
 import { ConclaveError } from "../base/errors.ts";
 import { getConfigurationEntry } from "../raft/index.ts";
@@ -26,7 +26,7 @@ interface DirectoryConnection {
   /** The reason of the directory's most recent rejection, by message type. Removed when that type is accepted. */
   readonly rejections: Map<DirectoryMessage["type"], string>;
   retry: Timer | null;
-  readonly backoff: Backoff;
+  readonly backoff: RetryBackoff;
 }
 
 export class Announcer {
@@ -70,7 +70,7 @@ export class Announcer {
       isRegistered: false,
       rejections: new Map(),
       retry: null,
-      backoff: new Backoff(this.#context),
+      backoff: new RetryBackoff(this.#context),
     });
     this.#sendAll(url);
   }

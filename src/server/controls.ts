@@ -3,7 +3,7 @@
 import { sleep } from "../base/async/abort.ts";
 import { ConclaveError, messageOf } from "../base/errors.ts";
 import { getConfiguration, getVoters, hasQuorum } from "../raft/index.ts";
-import { normalUrl } from "../transport/actor-system/index.ts";
+import { normalizeUrl } from "../transport/actor-system/index.ts";
 import type { Hello, LinkRejection } from "../transport/link/index.ts";
 import { getLeaderView, type NodeContext } from "./context.ts";
 import { keepsVote, leaveCluster } from "./discovery/departure.ts";
@@ -148,7 +148,7 @@ export class NodeControls {
   findMemberUrl(target: string | undefined): string | null {
     if (target === undefined || target === this.#context.url) return null;
     const { leader } = getLeaderView(this.#context);
-    const member = [leader, ...this.#parts.membership.views].find((one) => one && normalUrl(one.url) === target);
+    const member = [leader, ...this.#parts.membership.views].find((one) => one && normalizeUrl(one.url) === target);
     return (member && this.#context.peers.get(member.id)?.url) ?? null;
   }
 

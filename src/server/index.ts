@@ -1,6 +1,6 @@
 /** The node: one copy of the log and of the replicated state. */
 
-export type { Member } from "../transport/protocol/node.ts";
+export type { MemberAddress } from "../transport/protocol/node.ts";
 export type { NodeEvent } from "./events.ts";
 export { bootstrapNode, forceStoppedNode } from "./membership/bootstrap.ts";
 export { resolveAddress } from "./membership/resolve-address.ts";

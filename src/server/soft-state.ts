@@ -12,7 +12,7 @@ import type { ConclaveError } from "../base/errors.ts";
 import type { Limits } from "../base/limits.ts";
 import type { ReplicatedState } from "../machine/index.ts";
 import type { Revocation } from "../security/rights.ts";
-import type { ActorContext, Behaviour, Peer, Protocol } from "../transport/actor-system/index.ts";
+import type { Behaviour, MailboxContext, Peer, Protocol } from "../transport/actor-system/index.ts";
 import type { PendingRequests } from "./requests/pending-requests.ts";
 
 /** The methods that the node calls. The machines can call further methods, see `ApplyContext.softStates`. */
@@ -73,7 +73,7 @@ export interface SoftStateHost {
   spawn<M, A, I = never>(
     name: string,
     protocol: Protocol<M, A>,
-    create: (actor: ActorContext<I>) => SoftState & { readonly behaviour: Behaviour<M, A, I> },
+    create: (actor: MailboxContext<I>) => SoftState & { readonly behaviour: Behaviour<M, A, I> },
   ): void;
 }
 

@@ -6,7 +6,7 @@ import { sleep } from "../base/async/abort.ts";
 import type { Disk, FolderLock } from "../base/environment.ts";
 import type { ConclaveError } from "../base/errors.ts";
 import { fenceDisk, IdentityFile, retryReads, toDiskError, waitForDescriptors } from "../storage/index.ts";
-import { harmless, normalUrl } from "../transport/actor-system/index.ts";
+import { ignoreErrors, normalizeUrl } from "../transport/actor-system/index.ts";
 import { createClusterId } from "../transport/protocol/cluster-id.ts";
 import { checkForceNewCluster, forceNewCluster } from "./membership/force-new-cluster.ts";
 import { removedError } from "./membership/membership.ts";
@@ -36,10 +36,10 @@ export interface StartedNode extends RunningNode {
  * `DIVERGED`, `CONFIG_INVALID`, `INVALID_ARGUMENT` if a new cluster cannot be forced, or a backup not be restored
  */
 export async function startNode(given: NodeOptions): Promise<StartedNode> {
-  const onEvent = harmless(given.onEvent);
+  const onEvent = ignoreErrors(given.onEvent);
   let isRunning = false;
   const givenDisk = given.shared?.disk ?? given.environment.disk;
-  const lock = await lockFolder(givenDisk, given.dataDir);
+  const lock = await createAndLockFolder(givenDisk, given.dataDir);
   const fenced = fenceDisk(givenDisk, lock, given.dataDir);
   const disk = waitForDescriptors(retryReads(fenced, given.environment.clock), {
     clock: given.environment.clock,
@@ -71,7 +71,7 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
     if (identity.failure !== null) throw identity.failure;
     options = await prepareRestore(options, identity);
     const priority = options.members.find((member) => member.id === id)?.priority ?? 0;
-    const own = { id, url: normalUrl(urlOf(options)), priority };
+    const own = { id, url: normalizeUrl(urlOf(options)), priority };
     const restore = async (file: string): Promise<void> =>
       onEvent(await restoreBackup(options, identity, own, file, given.shared && given.environment.disk));
     const foundAlone = (): Promise<void> =>
@@ -173,7 +173,7 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
   }
 }
 
-export async function lockFolder(disk: Disk, folder: string): Promise<FolderLock> {
+export async function createAndLockFolder(disk: Disk, folder: string): Promise<FolderLock> {
   try {
     await disk.makeFolder(folder);
     return await disk.lock(folder);

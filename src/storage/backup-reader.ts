@@ -22,7 +22,7 @@ import {
   addChunk,
   type Chunk,
   INITIAL_PROGRESS,
-  MAX_CHUNK_BYTES,
+  MAX_SNAPSHOT_CHUNK_BYTES,
   readChunk,
   type SnapshotInfo,
   totalBytesOf,
@@ -85,7 +85,13 @@ export class BackupReader {
     const { copies, relocate } = await planLiveRecords(live);
     const files = copies.map((copy) => copy.info);
     const encode = (): EncodedSnapshot =>
-      encodeSnapshot(store.salt, info, relocated(live.read(), relocate), MAX_CHUNK_BYTES, store.createLister(files));
+      encodeSnapshot(
+        store.salt,
+        info,
+        relocated(live.read(), relocate),
+        MAX_SNAPSHOT_CHUNK_BYTES,
+        store.createLister(files),
+      );
     return new BackupReader(source, await consumeEncoded(encode(), () => {}), copies, encode);
   }
 

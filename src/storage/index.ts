@@ -63,4 +63,4 @@ export { type SnapshotHeader, type SnapshotInfo, totalBytesOf } from "./snapshot
 export type { IncomingSnapshot, SnapshotReceiver } from "./snapshot-receiver.ts";
 export { divergedError, replacedError, SnapshotStore } from "./snapshot-store.ts";
 export { RESERVE_BYTES, Wal, type WalOptions } from "./wal.ts";
-export type { Batch, EntryId, LogHandler, StoredState, WalEntry } from "./wal-format.ts";
+export type { EntryId, LogHandler, StoredState, WalBatch, WalEntry } from "./wal-format.ts";

@@ -126,14 +126,14 @@ export async function* scanRecords(file: DiskFile, range: RecordRange): AsyncGen
 }
 
 /** Where a snapshot has a payload. */
-export interface Place {
+export interface PayloadPlace {
   readonly payload: PayloadHandle;
   /** The number of the file in the snapshot's list; 0 if the payload is missing. */
   readonly file: number;
   readonly offset: number;
 }
 
-export function encodePlaces(places: readonly Place[]): Uint8Array {
+export function encodePlaces(places: readonly PayloadPlace[]): Uint8Array {
   const writer = new ByteWriter(places.length * MAX_PLACE_BYTES);
   for (const { payload, file, offset } of places) {
     writer.count(payload.id).count(payload.byteLength).u32(checksumOf(payload)).count(file).count(offset);

@@ -14,7 +14,7 @@ import {
   encodeRecordHeader,
   type PayloadFileInfo,
   type PayloadList,
-  type Place,
+  type PayloadPlace,
   payloadFileName,
   recordBytesOf,
 } from "./payload-format.ts";
@@ -83,7 +83,7 @@ export class PayloadWriter {
   }
 
   /** Writes the payloads that need a new place, and returns the places of all. */
-  async add(payloads: readonly PayloadHandle[]): Promise<Place[]> {
+  async add(payloads: readonly PayloadHandle[]): Promise<PayloadPlace[]> {
     // Decides before any `await`, because a repair can change a handle at any time.
     const homes = payloads.map(({ home }) => (typeof home === "string" && this.#parts.kept.has(home) ? home : null));
     const due = payloads.filter((_, i) => homes[i] === null);
@@ -168,7 +168,7 @@ export class PayloadWriter {
   }
 
   /** @param home the kept file that has the payload; null if the payload was copied */
-  #placeOf(payload: PayloadHandle, home: string | null): Place {
+  #placeOf(payload: PayloadHandle, home: string | null): PayloadPlace {
     const place = home === null ? this.#moved.get(payload) : { file: this.#listKept(home), offset: payload.offset };
     if (place === undefined) return { payload, file: 0, offset: 0 };
     place.file.liveBytes += recordBytesOf(payload);

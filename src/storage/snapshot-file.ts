@@ -25,7 +25,7 @@ import {
   encodeHeader,
   INITIAL_PROGRESS,
   isConsistent,
-  MAX_CHUNK_BYTES,
+  MAX_SNAPSHOT_CHUNK_BYTES,
   readChunk,
   type SnapshotHeader,
   type SnapshotInfo,
@@ -98,10 +98,10 @@ export async function* encodeSnapshot(
   salt: number,
   header: SnapshotHeader,
   pieces: Pieces,
-  maxChunkBytes = MAX_CHUNK_BYTES,
+  maxChunkBytes = MAX_SNAPSHOT_CHUNK_BYTES,
   payloads?: Pick<PayloadWriter, "add" | "finish">,
 ): EncodedSnapshot {
-  const partBytes = Math.min(maxChunkBytes, MAX_CHUNK_BYTES);
+  const partBytes = Math.min(maxChunkBytes, MAX_SNAPSHOT_CHUNK_BYTES);
   let progress = INITIAL_PROGRESS;
   let buffer = new ByteWriter(BUFFER_BYTES);
   let bytes = 0;
@@ -152,7 +152,7 @@ export async function* encodeSnapshot(
 export function readSnapshotInfo(disk: Disk, path: string, salt: number): Promise<SnapshotInfo> {
   return withFile(disk, path, async (file) => {
     const bytes = await file.size();
-    const first = readChunk(salt, await file.read(0, CHUNK_HEADER_BYTES + MAX_CHUNK_BYTES), 0);
+    const first = readChunk(salt, await file.read(0, CHUNK_HEADER_BYTES + MAX_SNAPSHOT_CHUNK_BYTES), 0);
     const header = first.type === "chunk" ? addChecked(path, 0, INITIAL_PROGRESS, first.chunk).header : null;
     if (header === null) throw dataError(path, 0, "the header is invalid");
     const endOffset = Math.max(bytes - END_CHUNK_BYTES, 0);

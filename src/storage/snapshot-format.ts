@@ -32,7 +32,7 @@ const FORMAT_VERSION = 1;
 const MAGIC = new TextEncoder().encode("CONCSNAP");
 export const CHUNK_HEADER_BYTES = 13;
 /** The largest content of a chunk. */
-export const MAX_CHUNK_BYTES = 256 * 1024;
+export const MAX_SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 const END_BYTES = 24;
 export const END_CHUNK_BYTES = CHUNK_HEADER_BYTES + END_BYTES;
 
@@ -130,7 +130,7 @@ export function readChunk(salt: number, bytes: Uint8Array, offset: number): Chun
   const length = reader.u32();
   const number = reader.u32();
   const kind = kindOf(reader.u8());
-  if (kind === null || length > MAX_CHUNK_BYTES) return { type: "damaged" };
+  if (kind === null || length > MAX_SNAPSHOT_CHUNK_BYTES) return { type: "damaged" };
   const end = start + length;
   if (end > bytes.byteLength) return { type: "incomplete", end };
   const content = bytes.subarray(start, end);
@@ -143,7 +143,7 @@ const kindOf = (kind: number): ChunkKind | null => Object.values(ChunkKind).find
 /** @throws ConclaveError `INVALID_ARGUMENT` if the configuration does not fit into a chunk */
 export function encodeHeader({ index, term, configuration }: SnapshotHeader): Uint8Array {
   const content = new ByteWriter(64).raw(MAGIC).u32(FORMAT_VERSION).u53(index).u53(term).raw(configuration).finish();
-  if (content.byteLength <= MAX_CHUNK_BYTES) return content;
+  if (content.byteLength <= MAX_SNAPSHOT_CHUNK_BYTES) return content;
   throw invalidArgument(
     `The configuration has ${configuration.byteLength} bytes, too many for a snapshot. Remove members from the cluster.`,
   );

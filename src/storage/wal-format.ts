@@ -23,7 +23,7 @@
  */
 
 import { crc32 } from "node:zlib";
-import { ByteReader, ByteWriter, textBytes } from "../base/codec/bytes.ts";
+import { ByteReader, ByteWriter, utf8Length } from "../base/codec/bytes.ts";
 import type { ConclaveError } from "../base/errors.ts";
 import { checkVersion, DAMAGE_ADVICE, dataError } from "./files.ts";
 
@@ -54,7 +54,7 @@ export interface StoredState {
 }
 
 /** Records that are written atomically, in the order of the fields. */
-export interface Batch {
+export interface WalBatch {
   /** Discards the log. The next entry follows this position, which is the last entry of an installed snapshot. */
   readonly reset: EntryId | null;
   readonly entries: readonly WalEntry[];
@@ -152,14 +152,14 @@ export function decodeSegmentHeader(salt: number, bytes: Uint8Array): { header: 
 }
 
 /** Returns the size of a batch in the body of a frame. */
-export function batchBytes({ reset, entries, state }: Batch): number {
+export function batchBytes({ reset, entries, state }: WalBatch): number {
   const resetBytes = reset === null ? 0 : RESET_BYTES;
-  const stateBytes = state === null ? 0 : STATE_BYTES + textBytes(state.votedFor ?? "");
+  const stateBytes = state === null ? 0 : STATE_BYTES + utf8Length(state.votedFor ?? "");
   return entries.reduce((sum, { data }) => sum + ENTRY_BYTES + data.byteLength, resetBytes + stateBytes);
 }
 
 /** Encodes batches as one frame. This is the only copy of an entry's data on its way from the network to the disk. */
-export function encodeFrame(salt: number, frame: number, batches: readonly Batch[]): Uint8Array {
+export function encodeFrame(salt: number, frame: number, batches: readonly WalBatch[]): Uint8Array {
   const length = batches.reduce((sum, batch) => sum + batchBytes(batch), 0);
   const writer = new ByteWriter(FRAME_HEADER_BYTES + length).raw(new Uint8Array(FRAME_HEADER_BYTES));
   for (const { reset, entries, state } of batches) {
@@ -249,7 +249,7 @@ export function decodeRecords(body: Uint8Array, handler: RecordHandler): void {
 }
 
 /** Passes the records of a batch to a handler, as `decodeRecords` does after the batch was written. */
-export function visitRecords({ reset, entries, state }: Batch, handler: RecordHandler): void {
+export function visitRecords({ reset, entries, state }: WalBatch, handler: RecordHandler): void {
   if (reset !== null) handler.reset(reset.index, reset.term);
   for (const entry of entries) handler.entry(entry);
   if (state !== null) handler.state(state);

@@ -6,7 +6,7 @@ import type { EntryId, RecordHandler, SegmentHeader, SegmentStart, StoredState, 
 const POSITION_INTERVAL_BYTES = 64 * 1024;
 
 /** The frame at this offset contains this entry. */
-export interface EntryPosition {
+export interface FramePosition {
   readonly index: number;
   readonly segment: number;
   readonly offset: number;
@@ -33,7 +33,7 @@ interface Segment {
  */
 export class WalIndex implements RecordHandler {
   /** Ascending by index and by offset. */
-  #positions: EntryPosition[] = [];
+  #positions: FramePosition[] = [];
   /** The segments in use, oldest first. */
   readonly #segments: Segment[] = [];
   /** Segments that are no longer needed, and not deleted yet. */
@@ -80,7 +80,7 @@ export class WalIndex implements RecordHandler {
   }
 
   /** Returns the nearest indexed position at or before an entry; null if the entry is older than the log. */
-  find(index: number): EntryPosition | null {
+  find(index: number): FramePosition | null {
     return this.#positions.findLast((position) => position.index <= index) ?? null;
   }
 

@@ -12,7 +12,7 @@ import {
   segmentPath,
   type WalEntry,
 } from "./wal-format.ts";
-import type { EntryPosition, Extent, WalIndex } from "./wal-index.ts";
+import type { Extent, FramePosition, WalIndex } from "./wal-index.ts";
 
 const READ_BYTES = 256 * 1024;
 
@@ -51,7 +51,7 @@ const compacted = (index: number): ConclaveError =>
 async function readFrom(
   data: DataFolder,
   index: WalIndex,
-  start: EntryPosition,
+  start: FramePosition,
   collector: EntryCollector,
 ): Promise<void> {
   for (let { segment } = start; segment <= index.newestSegment && !collector.isDone; segment++) {

@@ -22,7 +22,6 @@ import {
   toDiskError,
 } from "./files.ts";
 import {
-  type Batch,
   batchBytes,
   encodeFrame,
   encodeSegmentHeader,
@@ -31,6 +30,7 @@ import {
   segmentName,
   segmentPath,
   visitRecords,
+  type WalBatch,
   type WalEntry,
 } from "./wal-format.ts";
 import type { WalIndex } from "./wal-index.ts";
@@ -65,7 +65,7 @@ const MAX_SMALL_FRAME_BYTES = 16 * 1024;
 const DISK_FULL_RETRY_MS = 500;
 
 interface PendingAppend {
-  readonly batch: Batch;
+  readonly batch: WalBatch;
   resolve(): void;
   reject(error: ConclaveError): void;
 }
@@ -161,7 +161,7 @@ export class Wal {
    * uncertain. `DATA_CORRUPT` if another program has deleted the log. `DISK_FULL` if the log is closed before there is
    * space. `DATA_LOCKED` if the lock is lost. `CLOSED`. RangeError if an entry would leave a gap
    */
-  append(batch: Batch): Promise<void> {
+  append(batch: WalBatch): Promise<void> {
     if (this.#failure !== null) return Promise.reject(this.#failure);
     try {
       this.#lastAppended = lastIndexAfter(batch, this.#lastAppended);
@@ -254,7 +254,7 @@ export class Wal {
   }
 
   /** Writes a frame. On a full disk, tries again until there is space or the log is closed. */
-  async #writeWithRetry(batches: readonly Batch[]): Promise<void> {
+  async #writeWithRetry(batches: readonly WalBatch[]): Promise<void> {
     for (;;) {
       try {
         await this.#write(batches);
@@ -304,7 +304,7 @@ export class Wal {
   }
 
   /** Writes a frame and makes it durable. @throws ConclaveError `DISK_FULL`, and then nothing has changed */
-  async #write(batches: readonly Batch[]): Promise<void> {
+  async #write(batches: readonly WalBatch[]): Promise<void> {
     const index = this.#index;
     const { clock, maxSegmentBytes, record } = this.#options;
     if (index.end >= maxSegmentBytes) await this.#startSegment(index.newestSegment + 1);
@@ -409,7 +409,7 @@ function throwDiskFull(error: unknown): never {
 }
 
 /** Returns the index of the last entry after a batch. @throws RangeError if an entry leaves a gap */
-function lastIndexAfter({ reset, entries }: Batch, lastBefore: number): number {
+function lastIndexAfter({ reset, entries }: WalBatch, lastBefore: number): number {
   let last = reset?.index ?? lastBefore;
   for (const { index } of entries) {
     if (index < 1 || index > last + 1) throw new RangeError(`entry ${index} would leave a gap after entry ${last}`);

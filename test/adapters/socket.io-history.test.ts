@@ -1,7 +1,7 @@
 /** Connection state recovery of Socket.IO: the events that a client gets when it connects again. */
 
 import * as assert from "uvu/assert";
-import { History, type StoredEvent } from "../../src/adapters/socket.io/history.ts";
+import { EventHistory, type StoredEvent } from "../../src/adapters/socket.io/history.ts";
 import { Prng } from "../simulator/engine/prng.ts";
 import { ManualClock } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
@@ -14,7 +14,7 @@ const SESSION_MS = 1_000;
 
 /** A server that has sent some events, but receives them later, in the order of `published`. */
 class Server {
-  readonly history: History;
+  readonly history: EventHistory;
   readonly #name: string;
   readonly #published: StoredEvent[];
   readonly #sent: StoredEvent[] = [];
@@ -24,7 +24,7 @@ class Server {
   constructor(name: string, clock: ManualClock, published: StoredEvent[]) {
     this.#name = name;
     this.#published = published;
-    this.history = new History({ clock, server: name, sessionMs: SESSION_MS, eventMs: 2 * SESSION_MS });
+    this.history = new EventHistory({ clock, server: name, sessionMs: SESSION_MS, eventMs: 2 * SESSION_MS });
   }
 
   send(text: string): void {
@@ -170,7 +170,7 @@ test("a client does not recover its session if events may be missing, after its 
 });
 
 test("a session is not recovered if its server could not publish an event", () => {
-  const history = new History({
+  const history = new EventHistory({
     clock: new ManualClock(),
     server: "b",
     sessionMs: SESSION_MS,

@@ -6,7 +6,7 @@ import { types } from "node:util";
 import * as assert from "uvu/assert";
 import { RateLimitStore } from "../../src/adapters/express-rate-limit.ts";
 import { keyvStore } from "../../src/adapters/keyv.ts";
-import { nameCaller, nameCallerIfAwaited } from "../../src/base/api/async-stacks.ts";
+import { withAsyncStack, withAsyncStackIfAwaited } from "../../src/base/api/async-stacks.ts";
 import * as conclave from "../../src/index.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
@@ -74,9 +74,9 @@ test("calls that share an error each get a copy that names only their own caller
   const shared = Object.freeze(new ConclaveError("BUSY", "Full.", { cause: "load", details: { retryAfterMs: 5 } }));
   const { stack } = shared;
   const failing = Promise.reject(shared);
-  const first = await errorOf(checkOut(nameCaller(failing)));
+  const first = await errorOf(checkOut(withAsyncStack(failing)));
   // The second call fails with the error of the first call.
-  const second = await errorOf(logIn(nameCaller(Promise.reject(first))));
+  const second = await errorOf(logIn(withAsyncStack(Promise.reject(first))));
   assert.match(first.stack ?? "", /^\w*Error: Full\.\n.*async-stacks\.test\.ts.*checkOut/s);
   assert.match(second.stack ?? "", "logIn");
   assert.not.match(second.stack ?? "", "checkOut");
@@ -88,14 +88,14 @@ test("calls that share an error each get a copy that names only their own caller
 
 test("a rejection with a value that is not an error of Conclave is passed on as it is", async () => {
   for (const thrown of [new TypeError("own"), "text", null, undefined]) {
-    assert.is(await errorOf(checkOut(nameCaller(Promise.reject(thrown)))), thrown);
+    assert.is(await errorOf(checkOut(withAsyncStack(Promise.reject(thrown)))), thrown);
   }
 });
 
 test("a call that need not be awaited names its caller, and causes no unhandled rejection", async () => {
   const failing = Promise.reject(new Rejection("EMPTY"));
-  void nameCallerIfAwaited(failing);
-  assert.equal(await findUnnamed({ awaited: () => nameCallerIfAwaited(failing) }), []);
+  void withAsyncStackIfAwaited(failing);
+  assert.equal(await findUnnamed({ awaited: () => withAsyncStackIfAwaited(failing) }), []);
 });
 
 test.virtual("the errors of the program's functions and the reason of its signal keep their identity", async () => {

@@ -8,7 +8,7 @@ import fc from "fast-check";
 import pg from "pg";
 import * as assert from "uvu/assert";
 import { connect as connectToEtcd } from "../../src/backends/etcd/index.ts";
-import { Connection } from "../../src/backends/postgres/connection.ts";
+import { DatabaseConnection } from "../../src/backends/postgres/connection.ts";
 import { openDriver } from "../../src/backends/postgres/driver.ts";
 import { postgres } from "../../src/backends/postgres/index.ts";
 import { redact } from "../../src/base/redact.ts";
@@ -53,7 +53,7 @@ async function useDatabase(url: string, isOwnPool: boolean): Promise<void> {
     const { host, port, user, database } = new pg.Client({ connectionString: url });
     throw new Error(`no such database: ${[host, port, user, database]}`);
   };
-  await new Connection(opened, "conclave", realEnvironment).run(null, async () => {});
+  await new DatabaseConnection(opened, "conclave", realEnvironment).run(null, async () => {});
 }
 
 test("no error about a database has a part of its password", async () => {

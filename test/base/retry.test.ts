@@ -1,7 +1,7 @@
 /** The outcomes of errors, and the back-off between attempts. */
 
 import * as assert from "uvu/assert";
-import { Backoff, outcomeOf, retryUntilAvailable } from "../../src/base/async/retry.ts";
+import { outcomeOf, RetryBackoff, retryUntilAvailable } from "../../src/base/async/retry.ts";
 import { busy, ConclaveError, type ErrorCode } from "../../src/base/errors.ts";
 import { codeOf, ManualClock, turns } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
@@ -31,7 +31,7 @@ test("a rejected secret is final, unless it may be accepted later; so is an erro
 
 test("delays double up to a second, and start again after an attempt that took long", () => {
   const environment = createEnvironment(1);
-  const backoff = new Backoff(environment);
+  const backoff = new RetryBackoff(environment);
   const nextDelay = (): number => {
     backoff.fail(null);
     backoff.fail(null); // Counts as the same failure.
@@ -46,7 +46,7 @@ test("delays double up to a second, and start again after an attempt that took l
 
 test("a back-off with its own limits doubles between them, and starts again after a reset", () => {
   const environment = createEnvironment(1);
-  const backoff = new Backoff(environment, 4_000, 15_000);
+  const backoff = new RetryBackoff(environment, 4_000, 15_000);
   const nextDelay = (): number => {
     backoff.fail();
     const { remainingMs } = backoff;
@@ -60,7 +60,7 @@ test("a back-off with its own limits doubles between them, and starts again afte
 
 test("a delay that a server asks for has jitter, is limited, and outlasts a reset", () => {
   const delayOf = (requestedMs: number, share: number): number => {
-    const backoff = new Backoff(createEnvironment(share));
+    const backoff = new RetryBackoff(createEnvironment(share));
     backoff.fail(null);
     backoff.fail(busy("full", requestedMs));
     backoff.reset();

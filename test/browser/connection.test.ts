@@ -23,46 +23,46 @@ const room = defineActor({
 
 test("a hidden tab keeps its connection, renews its token, and reads a stream to its end", async () => {
   await using site = await startSite([room]);
-  const { tab, page } = await site.open(() => site.tokenOf({ expiresInMs: 60_000 }));
+  const { tab, browser } = await site.open(() => site.tokenOf({ expiresInMs: 60_000 }));
   let gaps = 0;
-  await page.subscribe("news", () => {}, { onGap: () => gaps++ });
+  await browser.subscribe("news", () => {}, { onGap: () => gaps++ });
   tab.isHidden = true;
   await sleep(130_000);
   let count = 0;
-  for await (const _ of page.actor<typeof room>("room", "1").tick(15)) count++;
+  for await (const _ of browser.actor<typeof room>("room", "1").tick(15)) count++;
   assert.equal([count, gaps, tab.dials], [15, 0, 1]);
 });
 
 test("a logged-out page slows down, says why its requests fail, and returns after a login", async () => {
   await using site = await startSite();
   let token: string | null = site.tokenOf({ expiresInMs: 3_000 });
-  const { tab, page } = await site.open(() => token);
+  const { tab, browser } = await site.open(() => token);
   let gaps = 0;
-  await page.subscribe("news", () => {}, { onGap: () => gaps++ });
+  await browser.subscribe("news", () => {}, { onGap: () => gaps++ });
   for (const [text, code] of [
     ["Unauthorized", "WRONG_SECRET"],
     [null, "SECRET_REQUIRED"],
   ] as const) {
     token = text;
     await sleep(60_000);
-    assert.equal([page.state, await codeOf(page.get("news/1"))], ["unauthorized", code]);
+    assert.equal([browser.state, await codeOf(browser.get("news/1"))], ["unauthorized", code]);
   }
   assert.ok(tab.tokenRequests < 25, `${tab.tokenRequests} requests for a token`);
   const [requests, endMs] = [tab.tokenRequests, Date.now() + 30_000];
-  while (Date.now() < endMs) await codeOf(page.get("news/1"));
+  while (Date.now() < endMs) await codeOf(browser.get("news/1"));
   assert.ok(tab.tokenRequests - requests <= 11, "a loop of requests does not undo the back-off");
   token = site.tokenOf();
-  assert.equal([await page.get("news/1"), page.state, gaps], [null, "connected", 1]);
+  assert.equal([await browser.get("news/1"), browser.state, gaps], [null, "connected", 1]);
 });
 
 test("a page whose token has expired without a renewal backs off, and does not wait for the next heartbeat", async () => {
   await using site = await startSite();
   let token: string | null = site.tokenOf({ expiresInMs: 3_000 });
-  const { tab, page } = await site.open(() => token);
-  await stateOf(page, "connected");
+  const { tab, browser } = await site.open(() => token);
+  await stateOf(browser, "connected");
   token = null;
   await sleep(8_000);
-  const [state, requests] = [page.state, tab.tokenRequests];
+  const [state, requests] = [browser.state, tab.tokenRequests];
   await sleep(15_000);
   assert.is(state, "unauthorized");
   assert.ok(tab.tokenRequests - requests <= 8, `${tab.tokenRequests - requests} requests for a token`);
@@ -70,45 +70,45 @@ test("a page whose token has expired without a renewal backs off, and does not w
 
 test("a page keeps its token through a lost connection, and reports the network in its errors", async () => {
   await using site = await startSite();
-  const { tab, page } = await site.open();
-  await stateOf(page, "connected");
+  const { tab, browser } = await site.open();
+  await stateOf(browser, "connected");
   tab.server = null;
   tab.drop();
-  const error = await page.get("news/1").catch((thrown) => thrown);
-  assert.equal([page.state, error.code], ["offline", "TIMEOUT"]);
+  const error = await browser.get("news/1").catch((thrown) => thrown);
+  assert.equal([browser.state, error.code], ["offline", "TIMEOUT"]);
   assert.match(error.message, "The server at wss://example.org/conclave can't be reached.");
   tab.server = 1;
-  await stateOf(page, "connected");
+  await stateOf(browser, "connected");
   assert.is(tab.tokenRequests, 1);
 });
 
 test("a page that waits for a response leaves a silent connection before its call times out", async () => {
   await using site = await startSite([room]);
-  const { tab, page } = await site.open();
-  await stateOf(page, "connected");
+  const { tab, browser } = await site.open();
+  await stateOf(browser, "connected");
   tab.isDeaf = true;
-  assert.equal([await page.actor<typeof room>("room", "1").echo("hello"), tab.dials], ["hello", 2]);
+  assert.equal([await browser.actor<typeof room>("room", "1").echo("hello"), tab.dials], ["hello", 2]);
 });
 
 test("a response that needs longer than the default timeout on a slow link arrives", async () => {
   await using site = await startSite();
   await site.client.put("news/1", "x".repeat(200_000));
-  const { tab, page } = await site.open();
+  const { tab, browser } = await site.open();
   tab.bytesPerMs = 5;
-  assert.equal([(await page.get<string>("news/1"))?.value.length, tab.dials], [200_000, 1]);
+  assert.equal([(await browser.get<string>("news/1"))?.value.length, tab.dials], [200_000, 1]);
 });
 
 test("a request that the token does not allow gets one new token, and calls keep their order", async () => {
   await using site = await startSite([room]);
   const actors = ["room/1"];
-  const { tab, page } = await site.open(() => site.tokenOf({ allow: { actors } }));
-  await stateOf(page, "connected");
+  const { tab, browser } = await site.open(() => site.tokenOf({ allow: { actors } }));
+  await stateOf(browser, "connected");
   actors.push("room/2");
   const order: unknown[] = [];
-  await Promise.all([1, 2, 3].map(async (n) => order.push(await page.actor<typeof room>("room", "2").echo(n))));
+  await Promise.all([1, 2, 3].map(async (n) => order.push(await browser.actor<typeof room>("room", "2").echo(n))));
   assert.equal([order, tab.tokenRequests], [[1, 2, 3], 2]);
   assert.equal(
-    [await codeOf(page.actor<typeof room>("room", "3").echo(0)), tab.tokenRequests, tab.dials],
+    [await codeOf(browser.actor<typeof room>("room", "3").echo(0)), tab.tokenRequests, tab.dials],
     ["FORBIDDEN", 3, 1],
   );
 });
@@ -116,10 +116,10 @@ test("a request that the token does not allow gets one new token, and calls keep
 test("a new token ends the subscriptions and watches that it does not allow", async () => {
   await using site = await startSite();
   let allow = { topics: ["news"], keys: ["news/"] };
-  const { page } = await site.open(() => site.tokenOf({ allow, expiresInMs: 10_000 }));
+  const { browser } = await site.open(() => site.tokenOf({ allow, expiresInMs: 10_000 }));
   const events: unknown[] = [];
-  await page.subscribe("news", (message) => events.push(message), { onError: ({ code }) => events.push(code) });
-  const change = codeOf(page.watchPrefix("news/").next());
+  await browser.subscribe("news", (message) => events.push(message), { onError: ({ code }) => events.push(code) });
+  const change = codeOf(browser.watchPrefix("news/").next());
   allow = { topics: [], keys: [] };
   assert.is(await change, "FORBIDDEN");
   assert.equal([await site.client.publish("news", "secret"), events], [0, ["FORBIDDEN"]]);
@@ -130,8 +130,8 @@ test("a watch yields the current values and no history, also after a gap", async
   const { client } = site;
   for (const key of ["deleted", "kept", "later deleted"]) await client.put(`news/${key}`, "old");
   await client.delete("news/deleted");
-  const { tab, page } = await site.open();
-  const watch = page.watchPrefix("news/");
+  const { tab, browser } = await site.open();
+  const watch = browser.watchPrefix("news/");
   const next = async () => {
     const { value: change } = await watch.next();
     return `${change.key} ${change.value ?? change.type}`;
@@ -145,13 +145,13 @@ test("a watch yields the current values and no history, also after a gap", async
   assert.equal([await next(), await next()], ["news/new current", "news/later deleted delete"]);
   await client.put("news/kept", "live");
   assert.is(await next(), "news/kept live");
-  assert.is(await codeOf(page.watchPrefix("news/", { fromRevision: 1 } as never).next()), "INVALID_ARGUMENT");
+  assert.is(await codeOf(browser.watchPrefix("news/", { fromRevision: 1 } as never).next()), "INVALID_ARGUMENT");
 });
 
 test("a watch gets only its own keys, and the end of their transaction, from the watch that it shares with others", async () => {
   await using site = await startSite();
-  const { page } = await site.open();
-  const changes = ["news/a", "news/b"].map((prefix) => page.watchPrefix(prefix).next());
+  const { browser } = await site.open();
+  const changes = ["news/a", "news/b"].map((prefix) => browser.watchPrefix(prefix).next());
   await sleep(100);
   const keys = ["news/c", "news/b1", "news/a1", "news/b2", "other"];
   await site.client.transaction({ then: keys.map((put) => ({ put, value: "" })) });
@@ -166,9 +166,9 @@ for (const key of ["orders/7", "theme"]) {
     await using site = await startSite();
     const { client } = site;
     await client.put(`${key}0`, "secret");
-    const { tab, page } = await site.open(() => site.tokenOf({ allow: { keys: [key] } }));
-    const watch = page.watch(key);
-    await page.get(key);
+    const { tab, browser } = await site.open(() => site.tokenOf({ allow: { keys: [key] } }));
+    const watch = browser.watch(key);
+    await browser.get(key);
     await client.put(`${key}1`, "secret");
     await client.transaction({ then: [key, `${key}2`].map((put) => ({ put, value: { put } })) });
     assert.equal((await watch.next()).value, { type: "put", key, value: { put: key }, revision: 3 });
@@ -176,8 +176,8 @@ for (const key of ["orders/7", "theme"]) {
     await client.delete(key);
     const { value: change } = await watch.next();
     assert.equal([change.type, change.key, change.more], ["delete", key, undefined]);
-    assert.is(await codeOf(page.watchPrefix(key).next()), "FORBIDDEN");
-    assert.is(await codeOf(page.watch(`${key}/`).next()), "INVALID_ARGUMENT");
+    assert.is(await codeOf(browser.watchPrefix(key).next()), "FORBIDDEN");
+    assert.is(await codeOf(browser.watch(`${key}/`).next()), "INVALID_ARGUMENT");
   });
 }
 
@@ -185,7 +185,7 @@ test("the pages of one gateway share a subscription, and each gets a burst compl
   await using site = await startSite();
   const counts = [0, 0, 0];
   for (const i of counts.keys())
-    await (await site.open()).page.subscribe("news", () => (counts[i] = (counts[i] ?? 0) + 1));
+    await (await site.open()).browser.subscribe("news", () => (counts[i] = (counts[i] ?? 0) + 1));
   const clients = await Promise.all(Array.from({ length: 500 }, (_, i) => site.client.publish("news", i)));
   await sleep(100);
   assert.equal([new Set(clients), counts], [new Set([1]), [500, 500, 500]]);
@@ -193,15 +193,15 @@ test("the pages of one gateway share a subscription, and each gets a burst compl
 
 test("a gateway that has lost the cluster is not ready, and after 5 s sends its pages away until it is back", async () => {
   await using site = await startSite();
-  const { page } = await site.open();
-  await stateOf(page, "connected");
+  const { browser } = await site.open();
+  await stateOf(browser, "connected");
   site.cluster.partition(["client"], ["n1"]);
   await new Promise<void>((resolve) => site.client.on("leader", (leader) => leader ?? resolve()));
   await sleep(5_100);
-  assert.is(page.state, "offline");
-  assert.equal([site.gateways[0]?.isReady, page.error?.message], [false, "The server can't reach its data now."]);
+  assert.is(browser.state, "offline");
+  assert.equal([site.gateways[0]?.isReady, browser.error?.message], [false, "The server can't reach its data now."]);
   site.cluster.heal();
-  await stateOf(page, "connected");
+  await stateOf(browser, "connected");
   assert.is(site.gateways[0]?.isReady, true);
 });
 

@@ -34,14 +34,14 @@ const list = defineActor({
   },
 });
 
-type Page = Awaited<ReturnType<Awaited<ReturnType<typeof startSite>>["open"]>>["page"];
+type Browser = Awaited<ReturnType<Awaited<ReturnType<typeof startSite>>["open"]>>["browser"];
 
 /** Follows the list, and records each number that is not the next one. */
-function follow(page: Page, load: "read" | "peek" = "read", options = {}) {
+function follow(browser: Browser, load: "read" | "peek" = "read", options = {}) {
   const copy = { count: 0, loads: 0, wrong: [] as number[] };
   const onLoad = ({ length }: number[]) => Object.assign(copy, { count: length, loads: copy.loads + 1 });
   const onMessage = (number: number) => number === ++copy.count || copy.wrong.push(number);
-  return { copy, opened: page.actor<typeof list>("list", "1").subscribe(onMessage, { ...options, load, onLoad }) };
+  return { copy, opened: browser.actor<typeof list>("list", "1").subscribe(onMessage, { ...options, load, onLoad }) };
 }
 
 for (const method of ["read", "peek"] as const) {
@@ -50,8 +50,8 @@ for (const method of ["read", "peek"] as const) {
     const writer = site.client.actor(list, "1");
     const followers = [];
     for (let i = 0; i < 20; i++) {
-      const { tab, page } = await site.open();
-      followers.push(follow(page, method).copy);
+      const { tab, browser } = await site.open();
+      followers.push(follow(browser, method).copy);
       for (let j = 0; j < 10; j++) void sleep(j).then(() => writer.add(j % 2));
       await sleep(i % 2 === 0 ? 7 : 200);
       if (i % 2 === 1) tab.drop();
@@ -66,9 +66,9 @@ for (const method of ["read", "peek"] as const) {
 
 test("a page that subscribes while offline, or loses the result of a load, gets the data when it is back", async () => {
   await using site = await startSite([list]);
-  const { tab, page } = await site.open();
+  const { tab, browser } = await site.open();
   tab.server = null;
-  const { copy, opened } = follow(page);
+  const { copy, opened } = follow(browser);
   await site.client.actor(list, "1").add();
   await sleep(120_000);
   tab.server = 0;
@@ -85,17 +85,17 @@ test("a page that subscribes while offline, or loses the result of a load, gets 
 test("a page loads again when a new token has changed its user", async () => {
   await using site = await startSite([list]);
   const subjects = ["ann"];
-  const { page } = await site.open(() => site.tokenOf({ subject: subjects.pop() ?? "bob", expiresInMs: 20_000 }));
-  const { copy } = follow(page);
+  const { browser } = await site.open(() => site.tokenOf({ subject: subjects.pop() ?? "bob", expiresInMs: 20_000 }));
+  const { copy } = follow(browser);
   await sleep(60_000);
   assert.is(copy.loads, 2);
 });
 
 test("a load that fails for good ends the subscription", async () => {
   await using site = await startSite([list]);
-  const { tab, page } = await site.open();
+  const { tab, browser } = await site.open();
   const errors: string[] = [];
-  const { copy, opened } = follow(page, "read", { onError: ({ code }: Rejection) => errors.push(code) });
+  const { copy, opened } = follow(browser, "read", { onError: ({ code }: Rejection) => errors.push(code) });
   await opened;
   await site.client.actor(list, "1").lock();
   tab.drop();
@@ -103,8 +103,8 @@ test("a load that fails for good ends the subscription", async () => {
   await site.client.actor(list, "1").add();
   await sleep(1_000);
   assert.equal([errors, copy.count], [["LOCKED"], 0]);
-  assert.is(await follow(page).opened.catch(({ code }) => code), "LOCKED");
-  const untyped = page.actor("list", "1");
+  assert.is(await follow(browser).opened.catch(({ code }) => code), "LOCKED");
+  const untyped = browser.actor("list", "1");
   for (const load of ["stream", "missing", undefined]) {
     assert.is(await codeOf(untyped.subscribe(() => {}, { load, onLoad: () => {} } as never)), "INVALID_ARGUMENT");
   }
@@ -115,10 +115,10 @@ test("a load that throws ends a new subscription, and is tried again after its f
   const read = (): number[] => (isDown ? assert.unreachable("the database is down") : [1]) as number[];
   collectWarningsStartingWith("list/1.read has failed");
   await using site = await startSite([defineActor({ name: "list", state: () => ({}), methods: { read } })]);
-  const { tab, page } = await site.open();
-  assert.is(await codeOf(follow(page).opened), "ACTOR_FAILED");
+  const { tab, browser } = await site.open();
+  assert.is(await codeOf(follow(browser).opened), "ACTOR_FAILED");
   isDown = false;
-  const { copy, opened } = follow(page, "read", { onError: assert.unreachable });
+  const { copy, opened } = follow(browser, "read", { onError: assert.unreachable });
   await opened;
   isDown = true;
   tab.drop();
@@ -130,14 +130,14 @@ test("a load that throws ends a new subscription, and is tried again after its f
 
 test("a subscription that is aborted during its load calls no listener", async () => {
   await using site = await startSite([list]);
-  const { page } = await site.open();
+  const { browser } = await site.open();
   void site.client.actor(list, "1").add(500);
   const stopping = new AbortController();
-  const { copy, opened } = follow(page, "read", { signal: stopping.signal });
+  const { copy, opened } = follow(browser, "read", { signal: stopping.signal });
   await sleep(100);
   stopping.abort();
   assert.is(await codeOf(opened), "ABORTED");
-  await page.actor<typeof list>("list", "1").add();
+  await browser.actor<typeof list>("list", "1").add();
   assert.equal(copy, { count: 0, loads: 0, wrong: [] });
 });
 

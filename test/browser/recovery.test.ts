@@ -54,8 +54,8 @@ for (const [everyMs, roundTripMs, limit] of [
     `a page that calls every ${everyMs} ms with ${limit} recovers from an outage, with round trips of ${roundTripMs} ms`,
     async () => {
       await using site = await startSite([game]);
-      const { tab, page } = await site.open();
-      const getRoom = () => page.actor<typeof game>("game", "1", LIMITS[limit](number));
+      const { tab, browser } = await site.open();
+      const getRoom = () => browser.actor<typeof game>("game", "1", LIMITS[limit](number));
       let [number, failures] = [0, 0];
       await getRoom().read();
       Object.assign(tab, { delayMs: roundTripMs / 2 }).drop();
@@ -68,8 +68,8 @@ for (const [everyMs, roundTripMs, limit] of [
       Object.assign(tab, { server: null }).drop();
       await sleep(7_000);
       tab.server = 1;
-      await stateOf(page, "connected");
-      const longCall = page.actor<typeof game>("game", "1", { timeoutMs: 60_000 }).read();
+      await stateOf(browser, "connected");
+      const longCall = browser.actor<typeof game>("game", "1", { timeoutMs: 60_000 }).read();
       await sleep(3 * roundTripMs + 1_000);
       const before = failures;
       await sleep(6_000);
@@ -100,17 +100,17 @@ async function openBoard(loadBytes: number, options: { timeoutMs?: number } = {}
     },
   });
   const site = await startSite([board]);
-  const { tab, page } = await site.open();
+  const { tab, browser } = await site.open();
   const seen = { atMs: 0, loads: 0, messages: 0, maxAgeMs: 0 };
   const show = (counter: "loads" | "messages") => (frame: { atMs: number }) => {
     if (seen.loads > 0) seen.maxAgeMs = Math.max(seen.maxAgeMs, standardClock.nowMs() - seen.atMs);
     seen.atMs = frame.atMs;
     seen[counter]++;
   };
-  const own = page.actor<typeof board>("board", "1");
+  const own = browser.actor<typeof board>("board", "1");
   await own.subscribe(show("messages"), { ...options, load: "read", onLoad: show("loads") });
   Object.assign(tab, { bytesPerMs: 50, delayMs: 50 });
-  return { ...site, tab, page, board, own, seen, draw: site.client.actor(board, "1").draw };
+  return { ...site, tab, browser, board, own, seen, draw: site.client.actor(board, "1").draw };
 }
 
 for (const bytesPerMs of [20, 50, 90]) {
@@ -163,11 +163,11 @@ test.virtual.slow("a burst reaches a distant page with a fast link without a gap
 
 test.virtual.slow("loads that exceed the buffer of the gateway together do not repeat", async () => {
   await using site = await openBoard(900_000);
-  const { tab, page, client, board } = site;
+  const { tab, browser, client, board } = site;
   Object.assign(tab, { bytesPerMs: 500, bufferBytes: 100_000 });
   let loads = 0;
   const ids = [..."abcdefgh"];
-  for (const id of ids) void page.actor("board", id).subscribe(() => {}, { load: "read", onLoad: () => loads++ });
+  for (const id of ids) void browser.actor("board", id).subscribe(() => {}, { load: "read", onLoad: () => loads++ });
   using _ = every(1_000, () => ids.map((id) => client.actor(board, id).draw(50)));
   await sleep(40_500);
   assert.is(loads, ids.length);
@@ -175,8 +175,8 @@ test.virtual.slow("loads that exceed the buffer of the gateway together do not r
 
 test("a page that reads its data in onGap does not get a gap from that", async () => {
   await using site = await openBoard(900_000);
-  const { page, client, board } = site;
-  const other = page.actor<typeof board>("board", "2");
+  const { browser, client, board } = site;
+  const other = browser.actor<typeof board>("board", "2");
   let gaps = 0;
   await other.subscribe(() => {}, { onGap: () => gaps++ });
   using _ = every(200, () => client.actor(board, "2").draw(2_000));
@@ -189,9 +189,9 @@ test.virtual.slow(
   "a busy room causes no gap in a quiet room, and a large quiet room does not keep a busy room behind",
   async () => {
     await using site = await openBoard(900_000);
-    const { page, client, board, seen, draw } = site;
+    const { browser, client, board, seen, draw } = site;
     let gaps = 0;
-    await page.actor("board", "busy").subscribe(() => {}, { onGap: () => gaps++ });
+    await browser.actor("board", "busy").subscribe(() => {}, { onGap: () => gaps++ });
     using _ = every(50, () => [client.actor(board, "busy").draw(5_000), draw(10)]);
     await sleep(20_025);
     assert.ok(gaps > 1 && seen.loads === 1 && seen.maxAgeMs < 10_000, JSON.stringify({ gaps, seen }));
@@ -225,8 +225,8 @@ test("a load above maxValueBytes causes a warning at the server, and a higher li
   const outcomes = [];
   for (const options of [{}, { maxValueBytes: 3_100_000 }]) {
     await using site = await startSite([large], options);
-    const { page } = await site.open();
-    outcomes.push(await outcomeOf(page.actor("large", "1").subscribe(() => {}, { load: "read", onLoad() {} })));
+    const { browser } = await site.open();
+    outcomes.push(await outcomeOf(browser.actor("large", "1").subscribe(() => {}, { load: "read", onLoad() {} })));
   }
   assert.equal(outcomes, ["TOO_LARGE", "done"]);
   assert.match(warnings.join(), /^[^,]*maxValueBytes[^,]*$/);
@@ -240,7 +240,7 @@ test("a broadcast above maxValueBytes causes a warning and a gap", async () => {
     methods: { shout: ({ broadcast }) => broadcast(new Uint8Array(200_000)) },
   });
   await using site = await startSite([loud], { maxValueBytes: 100_000 });
-  const own = (await site.open()).page.actor<typeof loud>("loud", "1");
+  const own = (await site.open()).browser.actor<typeof loud>("loud", "1");
   await own.shout();
   await new Promise<void>((onGap) => own.subscribe(assert.unreachable, { onGap }).then(() => own.shout()));
   assert.match(warnings.join(), "maxValueBytes");

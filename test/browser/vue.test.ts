@@ -31,18 +31,18 @@ test("the client, and each object that it returns, works inside a ref", async ()
   await using site = await startSite([room]);
   await site.client.put("news/1", "first");
   const opened = await site.open();
-  await stateOf(opened.page, "connected");
-  const page = ref(opened.page).value;
-  assert.equal([page.state, page.error, (await page.get("news/1"))?.value], ["connected", null, "first"]);
+  await stateOf(opened.browser, "connected");
+  const browser = ref(opened.browser).value;
+  assert.equal([browser.state, browser.error, (await browser.get("news/1"))?.value], ["connected", null, "first"]);
 
-  const actor = ref(page.actor<typeof room>("room", "1")).value;
+  const actor = ref(browser.actor<typeof room>("room", "1")).value;
   const seen: unknown[] = [];
   const add = (value: unknown): void => void seen.push(value);
   const subscription = ref(await actor.subscribe(add, { load: "read", onLoad: add })).value;
   await actor.say("hello");
   for await (const item of ref(actor.count()).value) add(item);
   for await (const item of ref(await actor.count()).value) add(item);
-  for await (const { key } of ref(page.watchPrefix("news/")).value) {
+  for await (const { key } of ref(browser.watchPrefix("news/")).value) {
     add(key);
     break;
   }
@@ -50,15 +50,15 @@ test("the client, and each object that it returns, works inside a ref", async ()
   assert.equal(seen, ["data", "hello", 1, 2, 1, 2, "news/1"]);
 
   assert.instance(ref(await actor.refuse().catch((error) => error)).value, Rejection);
-  await page.close();
-  assert.ok(hasCode(ref(page.error).value, "CLOSED"));
+  await browser.close();
+  assert.ok(hasCode(ref(browser.error).value, "CLOSED"));
 });
 
 test("arguments and options can be reactive, and the error for a ref as an argument names it", async () => {
   await using site = await startSite([room]);
-  const { page } = await site.open();
+  const { browser } = await site.open();
   const options = reactive({ timeoutMs: 5_000, signal: new AbortController().signal });
-  const actor = page.actor<typeof room>("room", "1", options);
+  const actor = browser.actor<typeof room>("room", "1", options);
   const value = {
     list: [{ at: new Date(1) }],
     map: new Map([["a", { bytes: new Uint8Array([1]) }]]),
@@ -69,8 +69,8 @@ test("arguments and options can be reactive, and the error for a ref as an argum
   const error = await actor.echo([ref("a")]).catch((thrown) => thrown);
   assert.ok(hasCode(error, "INVALID_ARGUMENT"));
   assert.match((error as Error).message, "[0][0]: a class instance (RefImpl)");
-  assert.is(await page.get("news/1", options), null);
-  await page.subscribe("news", () => {}, options);
+  assert.is(await browser.get("news/1", options), null);
+  await browser.subscribe("news", () => {}, options);
 });
 
 test.run();

@@ -6,10 +6,10 @@ import type { DirectoryEvent } from "../../src/directory/directory.ts";
 import { type DirectoryInput, type DirectoryParts, directoryActor } from "../../src/directory/directory.ts";
 import { realEnvironment } from "../../src/os/real-environment.ts";
 import {
-  type ActorContext,
   type ActorRef,
   ActorSystem,
   type Delivery,
+  type MailboxContext,
   type Peer,
 } from "../../src/transport/actor-system/index.ts";
 import { CLIENT_ACTOR, clientProtocol } from "../../src/transport/protocol/client.ts";
@@ -420,7 +420,7 @@ test("a node can lead without a directory", () =>
 test("a leader change is pushed to 100 subscribers in each turn, and a newer change replaces it", () => {
   const posted: DirectoryInput[] = [];
   const context = { watch: () => {}, post: (event: DirectoryInput) => posted.push(event) };
-  const take = directoryActor(context as unknown as ActorContext<DirectoryInput>, {
+  const take = directoryActor(context as unknown as MailboxContext<DirectoryInput>, {
     ownerOf: () => N1,
     onEvent: () => {},
   });
@@ -444,7 +444,7 @@ test("a leader change is pushed to 100 subscribers in each turn, and a newer cha
 });
 
 test("a message for which the directory fails does not affect other messages of its batch", () => {
-  const context = { watch: () => {}, post: () => {} } as unknown as ActorContext<DirectoryInput>;
+  const context = { watch: () => {}, post: () => {} } as unknown as MailboxContext<DirectoryInput>;
   const onEvent = (): never => {
     throw new Error("a bug");
   };

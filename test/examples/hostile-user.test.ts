@@ -67,10 +67,10 @@ const startCluster = (actors: readonly AnyActor[]): Promise<TestCluster> =>
   testCluster({ nodes: 1, actors, secret: createSecret(), config: { quotaBytes: 64 * KiB * KiB } });
 
 async function connectWith(cluster: TestCluster, accessToken: string): Promise<Call> {
-  const page = await cluster.connectPage({ accessToken });
+  const browser = await cluster.connectBrowser({ accessToken });
   return (actor, method, ...args) => {
     const [type = "", id = ""] = actor.split("/");
-    return outcomeOf(Promise.resolve(page.actor(type, id)[method]?.(...args)));
+    return outcomeOf(Promise.resolve(browser.actor(type, id)[method]?.(...args)));
   };
 }
 
@@ -290,11 +290,11 @@ test("a user whom the guide's function kicks loses that room, and keeps the othe
   );
   await using cluster = await startCluster([ROOMS.get(ROOM_GUIDE) as AnyActor]);
   const account = { name: "eve", rooms: new Set(["a", "b"]), kicks: 0 };
-  const page = await cluster.connectPage({ accessToken: () => createToken(cluster.client, account) });
+  const browser = await cluster.connectBrowser({ accessToken: () => createToken(cluster.client, account) });
   const ended = Promise.withResolvers<string>();
-  await page.actor("room", "a").subscribe(() => {}, { onError: ({ code }) => ended.resolve(code) });
+  await browser.actor("room", "a").subscribe(() => {}, { onError: ({ code }) => ended.resolve(code) });
   await kick(cluster.client, account, "a");
-  assert.equal([await ended.promise, await outcomeOf(page.actor("room", "b")["say"]("hi"))], ["FORBIDDEN", "done"]);
+  assert.equal([await ended.promise, await outcomeOf(browser.actor("room", "b")["say"]("hi"))], ["FORBIDDEN", "done"]);
 });
 
 test.run();

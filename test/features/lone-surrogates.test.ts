@@ -37,15 +37,15 @@ const room = defineActor({
 
 const ALLOW = { keys: [""], topics: [""], actors: [""] };
 
-const connectPage = (cluster: TestCluster) =>
-  cluster.connectPage({
+const connectBrowser = (cluster: TestCluster) =>
+  cluster.connectBrowser({
     accessToken: cluster.client.accessToken({ subject: "ann", allow: ALLOW, expiresInMs: 60_000 }),
   });
 
 /** Returns calls that pass `CUT` in place of a name. The source code of a call serves as its description. */
 async function createCalls(cluster: TestCluster): Promise<readonly (() => unknown)[]> {
   const { client } = cluster;
-  const page = await connectPage(cluster);
+  const browser = await connectBrowser(cluster);
   const [queue, cutQueue, actor] = [client.queue("a"), client.queue(CUT), client.actor(room, "a")];
   const id = await queue.push(1);
   const every = { everyMs: 1_000 };
@@ -133,14 +133,14 @@ async function createCalls(cluster: TestCluster): Promise<readonly (() => unknow
     () => actor.whisper(),
     () => actor.schedule(),
 
-    () => page.get(CUT),
-    () => page.list(CUT),
-    () => page.list("", { after: CUT }),
-    () => page.watchPrefix(CUT).next(),
-    () => page.subscribe(CUT, run),
-    () => page.actor(CUT, "a"),
-    () => page.actor("room", CUT),
-    () => page.actor("room", "a")[CUT](),
+    () => browser.get(CUT),
+    () => browser.list(CUT),
+    () => browser.list("", { after: CUT }),
+    () => browser.watchPrefix(CUT).next(),
+    () => browser.subscribe(CUT, run),
+    () => browser.actor(CUT, "a"),
+    () => browser.actor("room", CUT),
+    () => browser.actor("room", "a")[CUT](),
 
     () => keyvStore(client).set(CUT, "1"),
   ];
@@ -158,11 +158,11 @@ test.virtual("each name, id, subject and key with a lone surrogate is rejected w
 
 test.virtual("a page's string with a lone surrogate stays in an actor's state, also after a restart", async () => {
   await using cluster = await testCluster({ nodes: 1, secret: createSecret(), actors: [room] });
-  await (await connectPage(cluster)).actor<typeof room>("room", "a").say(CUT);
+  await (await connectBrowser(cluster)).actor<typeof room>("room", "a").say(CUT);
   await cluster.restart("n1");
   const loaded: string[] = [];
   const onLoad = (lines: string[]): void => void loaded.push(...lines);
-  await (await connectPage(cluster)).actor<typeof room>("room", "a").subscribe(run, { load: "read", onLoad });
+  await (await connectBrowser(cluster)).actor<typeof room>("room", "a").subscribe(run, { load: "read", onLoad });
   assert.equal(loaded, [CUT]);
 });
 

@@ -96,8 +96,8 @@ test.slow("a page loads as much as the limit allows", async () => {
     [MAX_VALUE_BYTES, /^accepted$/],
   ] as const) {
     await using site = await startSite([board], { maxValueBytes });
-    const { page } = await site.open();
-    const opened = page.actor<typeof board>("board", "a").subscribe(() => {}, { load: "read", onLoad() {} });
+    const { browser } = await site.open();
+    const opened = browser.actor<typeof board>("board", "a").subscribe(() => {}, { load: "read", onLoad() {} });
     assert.match(await outcomeOf(opened), expected);
   }
 });

@@ -14,7 +14,7 @@ test("a client and a page list up to 10,000 keys or 2 MiB, and need pages beyond
   await using cluster = await testCluster({ nodes: 1, secret: createSecret() });
   const { client } = cluster;
   const accessToken = client.accessToken({ expiresInMs: 600_000, allow: { keys: ["small/", "large/"] } });
-  const readers = [client, await cluster.connectPage({ accessToken })];
+  const readers = [client, await cluster.connectBrowser({ accessToken })];
   await Promise.all(range(10_000).map((i) => client.put(`small/${i}`, "")));
   for (const reader of readers) assert.is((await reader.list("small/")).entries.length, 10_000);
   await client.put("small/x", "");

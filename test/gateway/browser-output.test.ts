@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { Socket } from "../../src/base/environment.ts";
-import { type ItemSource, PageOutput } from "../../src/gateway/browser-output.ts";
+import { BrowserOutput, type ItemSource } from "../../src/gateway/browser-output.ts";
 import { ManualClock } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
 
@@ -13,7 +13,7 @@ const SOURCES = 1_000;
 function createOutput() {
   const clock = new ManualClock();
   const socket = { bufferedBytes: 0, send: () => {} } as unknown as Socket;
-  const output = new PageOutput(socket, clock, { add: () => {}, isExceeded: () => false });
+  const output = new BrowserOutput(socket, clock, { add: () => {}, isExceeded: () => false });
   const skipped = new Set<ItemSource>();
   const createSource = (): ItemSource => {
     const source: ItemSource = {

@@ -2,7 +2,7 @@
 // @slow @full-tier @node-only
 
 import * as assert from "uvu/assert";
-import { PageGateway } from "../../src/gateway/gateway.ts";
+import { BrowserGateway } from "../../src/gateway/gateway.ts";
 import { createSecret, defineActor } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { connectTo } from "../support/browsers.ts";
@@ -27,18 +27,18 @@ test.virtual.slow(
     await using cluster = await testCluster({ secret: createSecret() });
     const old = await cluster.connect({ actors: [room] });
     const client = await cluster.connect();
-    const gateways = [new PageGateway(client), new PageGateway(await cluster.connect())];
+    const gateways = [new BrowserGateway(client), new BrowserGateway(await cluster.connect())];
     const lobby = client.actor(room, "lobby");
     const lastIndex = async () => (await (await cluster.leader()).status()).commitIndex;
     const start = await lastIndex();
     const enter = async (i: number) => {
       await sleep(i);
       const grant = { subject: `${i}`.padStart(36, "0"), allow: { actors: ["room/"] }, expiresInMs: 3_600_000 };
-      const page = await connectTo(gateways[i % 2] as PageGateway, { accessToken: client.accessToken(grant) });
-      await page.actor("room", "lobby").subscribe(() => {});
-      return page;
+      const browser = await connectTo(gateways[i % 2] as BrowserGateway, { accessToken: client.accessToken(grant) });
+      await browser.actor("room", "lobby").subscribe(() => {});
+      return browser;
     };
-    const pages = await Promise.all(Array.from({ length: USERS }, (_, i) => enter(i)));
+    const browsers = await Promise.all(Array.from({ length: USERS }, (_, i) => enter(i)));
     await sleep(1_000);
     assert.is(await lobby.count(), USERS);
     cluster.kill((await cluster.leader()).id);
@@ -47,7 +47,7 @@ test.virtual.slow(
     await old.close();
     await sleep(20_000);
     assert.equal([await lobby.count(), runs], [USERS, { joins: USERS, leaves: 0 }]);
-    for (const page of pages) await page.close();
+    for (const browser of browsers) await browser.close();
     await sleep(11_000);
     assert.equal([await lobby.count(), runs], [0, { joins: USERS, leaves: USERS }]);
     const entries = (await lastIndex()) - start;

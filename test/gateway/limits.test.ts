@@ -7,13 +7,13 @@ import * as assert from "uvu/assert";
 import { decodeValue, encodeValue } from "../../src/base/codec/value-codec.ts";
 import { Feeds } from "../../src/gateway/feeds.ts";
 import {
-  FROM_PAGE_CODEC,
-  Inbox,
+  ChunkReader,
+  ChunkWriter,
+  FROM_BROWSER_CODEC,
   MAX_CHUNK_BYTES,
   MAX_REQUEST_BYTES,
-  Outbox,
   REQUEST_WINDOW,
-  TO_PAGE_CODEC,
+  TO_BROWSER_CODEC,
 } from "../../src/gateway/protocol.ts";
 import { defineActor } from "../../src/index.ts";
 import { TOKEN_LIMITS } from "../../src/security/token-limits.ts";
@@ -21,7 +21,7 @@ import { eventually } from "../support/network.ts";
 import { outcomeOf, tokenFor } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { ALL, callOf, RawPage, type RawRequest, withGateway } from "./raw-browser.ts";
+import { ALL, callOf, RawBrowser, type RawRequest, withGateway } from "./raw-browser.ts";
 
 const test = virtualSuite("gateway: limits");
 
@@ -71,8 +71,8 @@ test(
   "a user who connects again and again has to wait, and other users do not",
   withGateway(async ({ gateway, greet }) => {
     const connectOnce = (): Promise<string> => {
-      const page = new RawPage(gateway);
-      return page.greet(EVE).finally(() => page.close());
+      const browser = new RawBrowser(gateway);
+      return browser.greet(EVE).finally(() => browser.close());
     };
     const [first] = await exhaust(connectOnce);
     assert.is(await greet(ANN), "accepted");
@@ -88,18 +88,18 @@ test(
     const follow = (i: number): RawRequest =>
       i % 50 === 0 ? { type: "watch", prefix: "a/", isExact: false } : { type: "subscribe", name: "a", isActor: false };
     const count = TOKEN_LIMITS.subscriptions.subject / 4;
-    const pages = await Promise.all(numbers(4).map(() => open(EVE)));
-    for (const page of pages) {
-      const ids = numbers(count).map((i) => page.start(follow(i)));
-      await eventually("the responses", () => page.received.length > ids.length);
-      assert.ok(ids.every((id) => page.outcomeOf(id) === "done"));
+    const browsers = await Promise.all(numbers(4).map(() => open(EVE)));
+    for (const browser of browsers) {
+      const ids = numbers(count).map((i) => browser.start(follow(i)));
+      await eventually("the responses", () => browser.received.length > ids.length);
+      assert.ok(ids.every((id) => browser.outcomeOf(id) === "done"));
     }
     const [eve, ann] = [await open(EVE), await open(ANN)];
     for (const i of [0, 1]) assert.equal([await eve.ask(follow(i)), await ann.ask(follow(i))], ["BUSY", "done"]);
     assert.is(await eve.ask(GET), "done");
-    pages[0]?.send({ type: "end", id: 1 });
+    browsers[0]?.send({ type: "end", id: 1 });
     assert.equal(await exhaust((i) => eve.ask(follow(i))), [1, "BUSY"]);
-    pages[1]?.close();
+    browsers[1]?.close();
     assert.equal([await eve.ask(follow(0)), await eve.ask(follow(1))], ["done", "done"]);
   }),
 );
@@ -109,10 +109,10 @@ test.virtual.slow(
   withGateway(async ({ server, open }) => {
     const outcomes: (string | null)[] = [];
     for (const user of numbers(65)) {
-      const page = await open(tokenFor(`${user}`, ALL));
-      const ids = numbers(64).map((i) => page.start({ type: "watch", prefix: `${user}/${i}/`, isExact: false }));
-      await eventually("the responses", () => page.received.length > ids.length);
-      outcomes.push(...ids.map((id) => page.outcomeOf(id)));
+      const browser = await open(tokenFor(`${user}`, ALL));
+      const ids = numbers(64).map((i) => browser.start({ type: "watch", prefix: `${user}/${i}/`, isExact: false }));
+      await eventually("the responses", () => browser.received.length > ids.length);
+      outcomes.push(...ids.map((id) => browser.outcomeOf(id)));
     }
     assert.equal([outcomes.lastIndexOf("done"), outcomes.at(-1)], [4_095, "BUSY"]);
     assert.is(await (await open(ANN)).ask(GET), "done");
@@ -124,7 +124,7 @@ test.virtual.slow(
 test(
   "a user has a limited number of open reads over all connections, also if it cancels them",
   withGateway(async ({ server, open }) => {
-    const pages = [await open(EVE), await open(EVE)];
+    const browsers = [await open(EVE), await open(EVE)];
     const ann = await open(ANN);
     const held: (() => void)[] = [];
     const get = server.store.get.bind(server.store);
@@ -132,16 +132,18 @@ test(
       get: (key: string) => (key === "slow" ? new Promise((resolve) => held.push(() => resolve(null))) : get(key)),
     });
     const startAll = () =>
-      pages.flatMap((page) => numbers(20).map(() => ({ page, id: page.start({ type: "get", key: "slow" }) })));
+      browsers.flatMap((browser) =>
+        numbers(20).map(() => ({ browser, id: browser.start({ type: "get", key: "slow" }) })),
+      );
     const first = startAll();
     await sleep(100);
-    for (const { page, id } of first) page.send({ type: "end", id });
+    for (const { browser, id } of first) browser.send({ type: "end", id });
     const second = startAll();
     await sleep(100);
     assert.equal([held.length, await ann.ask(GET)], [TOKEN_LIMITS.reads.subject, "done"]);
     await eventually("the waiting reads", () => {
       for (const release of held.splice(0)) release();
-      return second.every(({ page, id }) => page.outcomeOf(id) === "done");
+      return second.every(({ browser, id }) => browser.outcomeOf(id) === "done");
     });
   }),
 );
@@ -163,9 +165,9 @@ test(
 
 test(
   "an idle page confirms the outcomes of the calls that it has cancelled, so that they do not delay its user",
-  withGateway(async ({ gateway, connectPage }) => {
+  withGateway(async ({ gateway, connectBrowser }) => {
     gateway.limits.requests.add("ann", TOKEN_LIMITS.requests(0).subject - 10);
-    const [idle, other] = [await connectPage(ANN), await connectPage(ANN)];
+    const [idle, other] = [await connectBrowser(ANN), await connectBrowser(ANN)];
     const cancelling = new AbortController();
     const hang = () => outcomeOf(idle.actor<typeof sink>("sink", "1", { signal: cancelling.signal }).hang());
     const calls = Promise.all(numbers(10).map(hang));
@@ -178,8 +180,8 @@ test(
 
 test(
   "a user who sends as much as it can is slowed down, and the calls of others are not",
-  withGateway(async ({ connectPage }) => {
-    const [eve, ann] = [await connectPage(EVE), await connectPage(ANN)];
+  withGateway(async ({ connectBrowser }) => {
+    const [eve, ann] = [await connectBrowser(EVE), await connectBrowser(ANN)];
     const bytes = new Uint8Array(MiB / 2);
     await ann.actor<typeof sink>("sink", "1").take(bytes);
     let sent = 0;
@@ -195,12 +197,12 @@ test(
 
 test.virtual.slow(
   "the pages of one user that together exceed its rate all get their turn",
-  withGateway(async ({ connectPage }) => {
-    const pages = await Promise.all(numbers(20).map(() => connectPage(EVE)));
+  withGateway(async ({ connectBrowser }) => {
+    const browsers = await Promise.all(numbers(20).map(() => connectBrowser(EVE)));
     const bytes = new Uint8Array(MiB / 2);
     await Promise.all(
-      pages.map(async (page) => {
-        for (let i = 0; i < 3; i++) await page.actor<typeof sink>("sink", "1").take(bytes);
+      browsers.map(async (browser) => {
+        for (let i = 0; i < 3; i++) await browser.actor<typeof sink>("sink", "1").take(bytes);
       }),
     );
   }, WITH_SINK),
@@ -221,7 +223,7 @@ test(
 test(
   "a user who floods a gateway with heartbeats loses the connection, and gets one again later",
   withGateway(async ({ open, greet }) => {
-    const outbox = new Outbox(FROM_PAGE_CODEC);
+    const outbox = new ChunkWriter(FROM_BROWSER_CODEC);
     for (let i = 0; i < 1_000; i++) outbox.add({ type: "heartbeat", needsResponse: true });
     const chunk = outbox.takeChunk();
     const eve = await open(EVE);
@@ -239,19 +241,20 @@ test(
 test(
   "a page that sends empty or needless messages, ignores the window of requests, or announces too much loses the connection",
   withGateway(async ({ open }) => {
-    const attacks: ((page: RawPage) => unknown)[] = [
-      (page) => numbers(30_000).map(() => page.sendChunk(new Uint8Array())),
+    const attacks: ((browser: RawBrowser) => unknown)[] = [
+      (browser) => numbers(30_000).map(() => browser.sendChunk(new Uint8Array())),
       ...(["consumed", "end"] as const).map(
-        (type) => (page: RawPage) => page.send(...numbers(15_000).map((consumed) => ({ type, id: 1, consumed }))),
+        (type) => (browser: RawBrowser) =>
+          browser.send(...numbers(15_000).map((consumed) => ({ type, id: 1, consumed }))),
       ),
-      (page) => numbers(3 * REQUEST_WINDOW).map(() => page.start(GET)),
-      (page) => page.start(callOf("sink/1", "take", [new Uint8Array(MAX_REQUEST_BYTES)])),
-      (page) => page.sendChunk(new Uint8Array(MAX_CHUNK_BYTES + 1)),
+      (browser) => numbers(3 * REQUEST_WINDOW).map(() => browser.start(GET)),
+      (browser) => browser.start(callOf("sink/1", "take", [new Uint8Array(MAX_REQUEST_BYTES)])),
+      (browser) => browser.sendChunk(new Uint8Array(MAX_CHUNK_BYTES + 1)),
     ];
     for (const [i, attack] of attacks.entries()) {
-      const page = await open(tokenFor(`${i}`, ALL));
-      attack(page);
-      assert.is.not(page.ending, null, `${attack}`);
+      const browser = await open(tokenFor(`${i}`, ALL));
+      attack(browser);
+      assert.is.not(browser.ending, null, `${attack}`);
     }
   }),
 );
@@ -259,13 +262,13 @@ test(
 test.virtual.slow(
   "the incomplete messages of all users together are limited",
   withGateway(async ({ open }) => {
-    const pages = await Promise.all(numbers(80).map((i) => open(tokenFor(`${i}`, {}))));
+    const browsers = await Promise.all(numbers(80).map((i) => open(tokenFor(`${i}`, {}))));
     const chunk = new Uint8Array(MAX_CHUNK_BYTES);
-    for (const page of pages) {
-      page.sendChunk(new Uint8Array(Uint32Array.of(MAX_REQUEST_BYTES).buffer));
-      for (let i = 1; i < MAX_REQUEST_BYTES / MAX_CHUNK_BYTES; i++) page.sendChunk(chunk);
+    for (const browser of browsers) {
+      browser.sendChunk(new Uint8Array(Uint32Array.of(MAX_REQUEST_BYTES).buffer));
+      for (let i = 1; i < MAX_REQUEST_BYTES / MAX_CHUNK_BYTES; i++) browser.sendChunk(chunk);
     }
-    const openCount = pages.filter(({ ending }) => ending === null).length;
+    const openCount = browsers.filter(({ ending }) => ending === null).length;
     assert.ok(openCount > 40 && openCount <= 64, `${openCount} connections are open`);
   }),
 );
@@ -274,12 +277,12 @@ test.virtual.slow(
   "a page that does not read has to wait, and the largest buffers are dropped if all users buffer too much",
   withGateway(async ({ server, open }) => {
     await server.put("a", new Uint8Array(MiB / 2));
-    const stall = async (user: number, count: number): Promise<RawPage> => {
-      const page = await open(tokenFor(`${user}`, ALL));
-      page.isReading = false;
-      for (let i = 0; i < count; i++) page.start(GET);
+    const stall = async (user: number, count: number): Promise<RawBrowser> => {
+      const browser = await open(tokenFor(`${user}`, ALL));
+      browser.isReading = false;
+      for (let i = 0; i < count; i++) browser.start(GET);
       await sleep(100);
-      return page;
+      return browser;
     };
     const [small, large] = [await stall(0, 1), await stall(1, 16)];
     await sleep(3_000);
@@ -316,8 +319,8 @@ test(
   "denied requests with long names, and connections without a token, add little to the log",
   withGateway(async ({ open, greet, events }) => {
     for (const i of numbers(40)) {
-      const page = await open(tokenFor(`${i}`, {}));
-      for (let j = 0; j < 2; j++) assert.is(await page.ask({ type: "get", key: "x".repeat(10_000) }), "FORBIDDEN");
+      const browser = await open(tokenFor(`${i}`, {}));
+      for (let j = 0; j < 2; j++) assert.is(await browser.ask({ type: "get", key: "x".repeat(10_000) }), "FORBIDDEN");
       assert.is(await greet("x".repeat(10_000)), "WRONG_SECRET");
     }
     assert.is(events.length, 100);
@@ -329,14 +332,14 @@ test(
   "connections without a token are limited in size and time, and do not keep a user out",
   withGateway(async ({ gateway, open }) => {
     const ann = await open(ANN);
-    const silent = new RawPage(gateway);
-    const hasty = new RawPage(gateway);
+    const silent = new RawBrowser(gateway);
+    const hasty = new RawBrowser(gateway);
     hasty.send(
       { type: "hello", version: 1, token: EVE },
       ...numbers(2_000).map(() => ({ type: "end", id: 1 }) as const),
     );
     assert.is(hasty.ending, "broken");
-    const large = new RawPage(gateway);
+    const large = new RawBrowser(gateway);
     large.send({ type: "hello", version: 1, token: "x".repeat(3 * MAX_CHUNK_BYTES) });
     assert.equal([large.ending, await (await open(EVE)).ask(GET)], ["broken", "done"]);
     await sleep(30_000);
@@ -348,16 +351,16 @@ test(
 test.virtual.slow(
   "a user who fills the buffers with many connections loses those, and not the larger buffer of another user",
   withGateway(async ({ open }) => {
-    const upload = async (token: string, chunks: number): Promise<RawPage> => {
-      const page = await open(token);
-      page.sendChunk(new Uint8Array(Uint32Array.of(MAX_REQUEST_BYTES).buffer));
-      for (let i = 0; i < chunks; i++) page.sendChunk(new Uint8Array(MAX_CHUNK_BYTES));
+    const upload = async (token: string, chunks: number): Promise<RawBrowser> => {
+      const browser = await open(token);
+      browser.sendChunk(new Uint8Array(Uint32Array.of(MAX_REQUEST_BYTES).buffer));
+      for (let i = 0; i < chunks; i++) browser.sendChunk(new Uint8Array(MAX_CHUNK_BYTES));
       await sleep(100);
-      return page;
+      return browser;
     };
-    const pages = [await upload(ANN, 60)];
-    for (const _ of numbers(90)) pages.push(await upload(EVE, 50));
-    assert.equal([pages[0]?.ending, pages.some(({ ending }) => ending === "broken")], [null, true]);
+    const browsers = [await upload(ANN, 60)];
+    for (const _ of numbers(90)) browsers.push(await upload(EVE, 50));
+    assert.equal([browsers[0]?.ending, browsers.some(({ ending }) => ending === "broken")], [null, true]);
   }),
 );
 
@@ -384,10 +387,10 @@ test(
 
 test("the buffers of a page keep only the memory that they count", () => {
   const slab = new Uint8Array(16 * 1024);
-  const outbox = new Outbox(TO_PAGE_CODEC);
+  const outbox = new ChunkWriter(TO_BROWSER_CODEC);
   outbox.add({ type: "item", id: 1, value: slab.subarray(0, 100) });
   slab.fill(1);
-  const [item] = new Inbox(TO_PAGE_CODEC, MiB).add(outbox.takeChunk());
+  const [item] = new ChunkReader(TO_BROWSER_CODEC, MiB).add(outbox.takeChunk());
   assert.ok(item?.type === "item");
   assert.equal([item.value[0], item.value.buffer.byteLength], [0, 102]);
 });
@@ -397,8 +400,8 @@ test(
   withGateway(async ({ server, gateway, open }) => {
     const [eve, ann] = [await open(EVE), await open(ANN)];
     const subscribe: RawRequest = { type: "subscribe", name: "news", isActor: false };
-    for (const page of [ann, ...numbers(7).map(() => eve)]) await page.ask(subscribe);
-    const countItems = (page: RawPage): number => page.received.filter(({ type }) => type === "item").length;
+    for (const browser of [ann, ...numbers(7).map(() => eve)]) await browser.ask(subscribe);
+    const countItems = (browser: RawBrowser): number => browser.received.filter(({ type }) => type === "item").length;
     await server.subscribe("news", () => gateway.sending.add("eve", 250)); // Uses up the burst.
     void server.publish("news", new Uint8Array(MiB / 2));
     await eventually("the first message", () => countItems(ann) === 1);
@@ -412,11 +415,11 @@ test(
   withGateway(async ({ server, gateway, open }) => {
     const subscribe: RawRequest = { type: "subscribe", name: "news", isActor: false };
     const [stalled, other] = [await open(EVE), await open(EVE)];
-    for (const page of [stalled, other, other, other]) await page.ask(subscribe);
+    for (const browser of [stalled, other, other, other]) await browser.ask(subscribe);
     stalled.isReading = false;
     let bufferedBytes = 0;
-    gateway.updateBuffers = (page) => {
-      bufferedBytes = page.bufferedBytes;
+    gateway.updateBuffers = (browser) => {
+      bufferedBytes = browser.bufferedBytes;
     };
     await server.publish("news", new Uint8Array(100_000));
     await eventually("the messages", () => other.received.filter(({ type }) => type === "item").length === 3);

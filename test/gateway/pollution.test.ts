@@ -4,11 +4,11 @@
 
 import * as assert from "uvu/assert";
 import { connect } from "../../src/browser.ts";
-import { PageGateway } from "../../src/gateway/gateway.ts";
+import { BrowserGateway } from "../../src/gateway/gateway.ts";
 import { codeOf, ManualClock, ManualNetwork, turns } from "../support/network.ts";
 import { secretFor, tokenFor } from "../support/secrets.ts";
 import { afterTest, virtualSuite } from "../support/suite.ts";
-import { ALL, RawPage, withGateway } from "./raw-browser.ts";
+import { ALL, RawBrowser, withGateway } from "./raw-browser.ts";
 
 const test = virtualSuite("gateway: inherited fields");
 
@@ -40,9 +40,9 @@ test(
   "a gateway inherits no options",
   withGateway(async ({ server }) => {
     pollute({ authenticate: async () => ({ allow: ALL }), security: {}, maxConnections: 0 });
-    const gateway = new PageGateway(server, {});
-    assert.is(await new RawPage(gateway).greet("invented"), "WRONG_SECRET");
-    assert.is(await new RawPage(gateway).greet(tokenFor("ann", {})), "accepted");
+    const gateway = new BrowserGateway(server, {});
+    assert.is(await new RawBrowser(gateway).greet("invented"), "WRONG_SECRET");
+    assert.is(await new RawBrowser(gateway).greet(tokenFor("ann", {})), "accepted");
   }),
 );
 

@@ -2,19 +2,19 @@
 
 import { decodeValue, encodeValue } from "../../src/base/codec/value-codec.ts";
 import type { SocketHandlers } from "../../src/base/environment.ts";
-import type { PageClient, PageOptions } from "../../src/browser.ts";
-import { PageGateway, type PageGatewayOptions } from "../../src/gateway/gateway.ts";
+import type { BrowserClient, BrowserOptions } from "../../src/browser.ts";
+import { BrowserGateway, type BrowserGatewayOptions } from "../../src/gateway/gateway.ts";
 import {
+  ChunkReader,
+  ChunkWriter,
   CLOSE_CODES,
   type Failure,
-  FROM_PAGE_CODEC,
-  type FromPage,
-  Inbox,
+  FROM_BROWSER_CODEC,
+  type FromBrowser,
   MAX_CHUNK_BYTES,
-  Outbox,
   PROTOCOL_VERSION,
-  TO_PAGE_CODEC,
-  type ToPage,
+  TO_BROWSER_CODEC,
+  type ToBrowser,
 } from "../../src/gateway/protocol.ts";
 import type { Allow, Client, FixedHostsOptions } from "../../src/index.ts";
 import { IN_PROCESS } from "../../src/security/admission.ts";
@@ -26,10 +26,10 @@ import { SECRET } from "../support/secrets.ts";
 
 export const ALL: Allow = { keys: [""], topics: [""], actors: [""] };
 
-/** A request, without the id that `RawPage.start` gives it. */
-export type RawRequest<Message = FromPage> = Message extends { readonly id: number } ? Omit<Message, "id"> : never;
+/** A request, without the id that `RawBrowser.start` gives it. */
+export type RawRequest<Message = FromBrowser> = Message extends { readonly id: number } ? Omit<Message, "id"> : never;
 
-export type RawCall = Extract<FromPage, { type: "call" }>;
+export type RawCall = Extract<FromBrowser, { type: "call" }>;
 
 /** The first attempt of a call without arguments. */
 export const CALL: RawCall = {
@@ -44,9 +44,9 @@ export const callOf = (name: string, method: string, args: unknown[] = [], conve
 });
 
 /** The page's end of a connection to a gateway, without a network between them. */
-export class RawPage {
+export class RawBrowser {
   /** The messages of the gateway, and `null` for the end of the connection. */
-  readonly #events = new Events<ToPage | null>();
+  readonly #events = new Events<ToBrowser | null>();
   #handlers: Omit<SocketHandlers, "onOpen"> | undefined;
   #lastId = 0;
   /** Null while the connection is open. Then a key of `CLOSE_CODES`, or "broken" after `terminate`. */
@@ -55,8 +55,8 @@ export class RawPage {
   /** While this is false, the socket of the gateway is full. */
   isReading = true;
 
-  constructor(gateway: PageGateway) {
-    const inbox = new Inbox(TO_PAGE_CODEC, Number.POSITIVE_INFINITY);
+  constructor(gateway: BrowserGateway) {
+    const inbox = new ChunkReader(TO_BROWSER_CODEC, Number.POSITIVE_INFINITY);
     const getBufferedBytes = (): number => (this.isReading ? 0 : MAX_CHUNK_BYTES);
     const end = (ending: string, reason = this.reason): void => {
       Object.assign(this, { ending, reason });
@@ -85,13 +85,13 @@ export class RawPage {
   }
 
   /** Returns a page whose token the gateway has accepted. */
-  static async open(gateway: PageGateway, token: string): Promise<RawPage> {
-    const page = new RawPage(gateway);
-    if ((await page.greet(token)) === "accepted") return page;
-    throw new Error(`The gateway has rejected a token: ${page.reason}`);
+  static async open(gateway: BrowserGateway, token: string): Promise<RawBrowser> {
+    const browser = new RawBrowser(gateway);
+    if ((await browser.greet(token)) === "accepted") return browser;
+    throw new Error(`The gateway has rejected a token: ${browser.reason}`);
   }
 
-  get received(): ToPage[] {
+  get received(): ToBrowser[] {
     return this.#events.all.filter((event) => event !== null);
   }
 
@@ -109,8 +109,8 @@ export class RawPage {
     if (this.ending !== "broken") this.#handlers?.onMessage(chunk);
   }
 
-  send(...messages: FromPage[]): void {
-    const outbox = new Outbox(FROM_PAGE_CODEC);
+  send(...messages: FromBrowser[]): void {
+    const outbox = new ChunkWriter(FROM_BROWSER_CODEC);
     for (const message of messages) outbox.add(message);
     while (outbox.byteLength > 0) this.sendChunk(outbox.takeChunk());
   }
@@ -134,7 +134,7 @@ export class RawPage {
   }
 
   /** Returns the first response to a request, if it has one yet. */
-  findResponse(id: number): ToPage | undefined {
+  findResponse(id: number): ToBrowser | undefined {
     return this.#events.all.find((one) => one !== null && "id" in one && one.id === id) ?? undefined;
   }
 
@@ -161,28 +161,28 @@ export interface Scene {
   readonly cluster: Nodes;
   /** The client of the node, which the gateway uses too. */
   readonly server: Client;
-  readonly gateway: PageGateway;
+  readonly gateway: BrowserGateway;
   readonly events: readonly ActorEvent[];
   /** Returns a page whose token the gateway has accepted. */
-  open(token: string): Promise<RawPage>;
+  open(token: string): Promise<RawBrowser>;
   /** Returns "accepted", or the code with which the gateway rejects a token. */
   greet(token: string): Promise<string>;
   /** Creates the real client of a page. */
-  connectPage(accessToken: PageOptions["accessToken"]): Promise<PageClient>;
+  connectBrowser(accessToken: BrowserOptions["accessToken"]): Promise<BrowserClient>;
 }
 
 /** Returns a test with one node and a gateway. */
 export const withGateway =
-  (body: (scene: Scene) => Promise<void>, options: PageGatewayOptions & Pick<FixedHostsOptions, "actors"> = {}) =>
+  (body: (scene: Scene) => Promise<void>, options: BrowserGatewayOptions & Pick<FixedHostsOptions, "actors"> = {}) =>
   (): Promise<void> =>
     withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
       const { actors = [], ...rest } = options;
       const { client: server } = await cluster.start("n1", { actors });
       const events: ActorEvent[] = [];
-      const gateway = new PageGateway(server, { onEvent: (event) => void events.push(event), ...rest });
+      const gateway = new BrowserGateway(server, { onEvent: (event) => void events.push(event), ...rest });
       await eventually("the gateway", () => gateway.isReady);
-      const open = (token: string): Promise<RawPage> => RawPage.open(gateway, token);
-      const greet = (token: string): Promise<string> => new RawPage(gateway).greet(token);
-      const connectPage: Scene["connectPage"] = (accessToken) => connectTo(gateway, { accessToken });
-      await body({ cluster, server, gateway, events, open, greet, connectPage });
+      const open = (token: string): Promise<RawBrowser> => RawBrowser.open(gateway, token);
+      const greet = (token: string): Promise<string> => new RawBrowser(gateway).greet(token);
+      const connectBrowser: Scene["connectBrowser"] = (accessToken) => connectTo(gateway, { accessToken });
+      await body({ cluster, server, gateway, events, open, greet, connectBrowser });
     });

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { decodeValue } from "../../src/base/codec/value-codec.ts";
 import { REVOCATIONS } from "../../src/features/topics/protocol.ts";
-import type { FromPage } from "../../src/gateway/protocol.ts";
+import type { FromBrowser } from "../../src/gateway/protocol.ts";
 import { type Allow, defineActor } from "../../src/index.ts";
 import { NOT_FOR_TOKENS } from "../../src/security/rights.ts";
 import { eventually } from "../support/network.ts";
@@ -27,7 +27,7 @@ type Part = keyof typeof ALLOWS;
 type Rule = readonly [needed: "its name" | "its prefix", Part, toRequest: (name: string) => RawRequest];
 
 /** The promise of SECURITY.md. A new type of message does not compile without a row. */
-const RULES: Record<FromPage["type"], readonly Rule[]> = {
+const RULES: Record<FromBrowser["type"], readonly Rule[]> = {
   get: [["its name", "keys", (key) => ({ type: "get", key })]],
   list: [["its prefix", "keys", (prefix) => ({ type: "list", prefix, after: "", limit: 10 })]],
   watch: [
@@ -61,9 +61,9 @@ test(
     for (const part of Object.keys(ALLOWS) as Part[]) {
       for (const [i, listed] of ["", ...NAMES, "a", "a/10"].entries()) {
         const right = i === 0 ? "read" : "write";
-        const page = await open(tokenFor(`${part} ${i}`, ALLOWS[part](listed), { right }));
+        const browser = await open(tokenFor(`${part} ${i}`, ALLOWS[part](listed), { right }));
         const rules = Object.values(RULES).flat();
-        const sent = rules.flatMap((rule) => NAMES.map((name) => ({ rule, name, id: page.start(rule[2](name)) })));
+        const sent = rules.flatMap((rule) => NAMES.map((name) => ({ rule, name, id: browser.start(rule[2](name)) })));
         await sleep(200); // A call waits for the report of a subscription to its actor.
         for (const { rule, name, id } of sent) {
           const [needed, neededPart, toRequest] = rule;
@@ -73,10 +73,10 @@ test(
           const hasPart = part === neededPart || (part === "actors.read" && neededPart === "actors.write");
           const isPromised = hasPart && isCovered && (right === "write" || part !== "actors.write");
           const what = `${toRequest(name).type} of "${name}", with "${right}" and "${listed}" in ${part}`;
-          assert.is(page.outcomeOf(id) !== "FORBIDDEN", isPromised, what);
+          assert.is(browser.outcomeOf(id) !== "FORBIDDEN", isPromised, what);
         }
-        assert.is(page.ending, null);
-        page.close();
+        assert.is(browser.ending, null);
+        browser.close();
       }
     }
     assert.is(getLastIndex(), before);
@@ -99,11 +99,11 @@ test(
 
 test(
   "a token for all names shows only plain keys, even if it is derived from the secret of an administrator",
-  withGateway(async ({ server, cluster, connectPage }) => {
+  withGateway(async ({ server, cluster, connectBrowser }) => {
     await Promise.all([server.put("a", "1"), server.lock("b")]);
     await Promise.all([server.runOnce("d", () => {}, { rememberMs: 86_400_000 }), server.queue("e").push(1)]);
     const admin = await cluster.connect({ secret: secretFor({ right: "admin" }) });
-    const eve = await connectPage(admin.accessToken({ allow: ALL, expiresInMs: 60_000 }));
+    const eve = await connectBrowser(admin.accessToken({ allow: ALL, expiresInMs: 60_000 }));
     assert.equal(
       (await eve.list("")).entries.map(({ key }) => key),
       ["a"],
@@ -158,7 +158,7 @@ test(
     await Promise.all([server.put("a/10", "1"), server.publish("a/1", 1)]);
     await sleep(100);
     assert.equal(
-      [ann, eve].map((page) => page.itemsOf(1).length + page.itemsOf(2).length),
+      [ann, eve].map((browser) => browser.itemsOf(1).length + browser.itemsOf(2).length),
       [2, 0],
     );
   }),

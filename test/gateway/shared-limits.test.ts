@@ -12,7 +12,7 @@ import { CallSequencer } from "../../src/features/actors/executor/call-sequencer
 import { RemoteCalls } from "../../src/features/actors/executor/remote-calls.ts";
 import { type ActorCall, type ActorResponse, FROM_THIS_PROCESS } from "../../src/features/actors/messages.ts";
 import { Feeds } from "../../src/gateway/feeds.ts";
-import { PageGateway } from "../../src/gateway/gateway.ts";
+import { BrowserGateway } from "../../src/gateway/gateway.ts";
 import { HEARTBEAT_MS, MAX_CHUNK_BYTES, MAX_REQUEST_BYTES, REQUEST_WINDOW } from "../../src/gateway/protocol.ts";
 import { VolatileMessages } from "../../src/gateway/volatile.ts";
 import { defineActor } from "../../src/index.ts";
@@ -23,7 +23,7 @@ import { eventually } from "../support/network.ts";
 import { outcomeOf, tokenFor } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { ALL, callOf, RawPage, type RawRequest } from "./raw-browser.ts";
+import { ALL, callOf, RawBrowser, type RawRequest } from "./raw-browser.ts";
 
 const test = virtualSuite("gateway: limits that users share");
 
@@ -61,10 +61,10 @@ const room = defineActor({
 });
 
 interface Scene extends ObservedExecutor {
-  readonly gateway: PageGateway;
-  open(user: string): Promise<RawPage>;
+  readonly gateway: BrowserGateway;
+  open(user: string): Promise<RawBrowser>;
   /** Sends requests from a new page of the user, as fast as the protocol allows, until the gateway waits or is `BUSY`. */
-  flood(user: string, count: number, create: (i: number) => RawRequest): Promise<RawPage>;
+  flood(user: string, count: number, create: (i: number) => RawRequest): Promise<RawBrowser>;
   /** Returns the outcome of a request from a new page of the honest user. */
   ask(request: RawRequest): Promise<string>;
   /** Returns "done", or the executor's reason for not running the call of the honest user. */
@@ -115,18 +115,18 @@ const saveUntilFull = ({ call, run, warnings }: Scene, method: string, bytes: nu
 const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => Attack> = {
   connections: ({ gateway, ask }) => ({
     async take(account) {
-      while ((await new RawPage(gateway).greet(tokenFor(account, ALL))) === "accepted");
+      while ((await new RawBrowser(gateway).greet(tokenFor(account, ALL))) === "accepted");
     },
     serve: () => ask({ type: "get", key: "a" }),
   }),
   requests: ({ flood, ask }) => ({
     async take(account) {
-      const page = await flood(
+      const browser = await flood(
         account,
         2_000,
         (i) => ({ ...callOf(`room/${i}`, "read"), isCancelled: true }) as RawRequest,
       );
-      assert.ok(page.responseCount <= 1_000, "calls that are not confirmed count toward their user");
+      assert.ok(browser.responseCount <= 1_000, "calls that are not confirmed count toward their user");
     },
     serve: () => ask(callOf("room/1", "read")),
   }),
@@ -181,9 +181,9 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
   buffers: ({ gateway, ask }) => ({
     async take(account) {
       for (const _ of numbers(10)) {
-        const page = await RawPage.open(gateway, tokenFor(account, ALL));
-        page.sendChunk(new Uint8Array(Uint32Array.of(MAX_REQUEST_BYTES).buffer));
-        for (const _ of numbers(60)) page.sendChunk(new Uint8Array(MAX_CHUNK_BYTES));
+        const browser = await RawBrowser.open(gateway, tokenFor(account, ALL));
+        browser.sendChunk(new Uint8Array(Uint32Array.of(MAX_REQUEST_BYTES).buffer));
+        for (const _ of numbers(60)) browser.sendChunk(new Uint8Array(MAX_CHUNK_BYTES));
       }
     },
     serve: () => ask(callOf("room/1", "read", [LARGE])),
@@ -191,8 +191,8 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
   gatewayRate: ({ program, open, ask }) => ({
     async take(account) {
       await program.put("large", new Uint8Array(MiB / 4));
-      const page = await open(account);
-      for (const _ of numbers(REQUEST_WINDOW)) page.start({ type: "get", key: "large" });
+      const browser = await open(account);
+      for (const _ of numbers(REQUEST_WINDOW)) browser.start({ type: "get", key: "large" });
     },
     serve: () => ask({ type: "get", key: "a" }),
   }),
@@ -284,7 +284,7 @@ const withScene = (body: (scene: Scene) => Promise<void>): Promise<void> =>
   withObservedExecutor(
     room,
     async (executor) => {
-      const gateway = new PageGateway(executor.program, { maxConnections: MAX_CONNECTIONS });
+      const gateway = new BrowserGateway(executor.program, { maxConnections: MAX_CONNECTIONS });
       const loops: Promise<void>[] = [];
       let hasEnded = false;
       const repeat: Scene["repeat"] = (intervalMs, action) => {
@@ -294,9 +294,9 @@ const withScene = (body: (scene: Scene) => Promise<void>): Promise<void> =>
         loops.push(loop());
       };
       const open: Scene["open"] = async (user) => {
-        const page = await RawPage.open(gateway, tokenFor(user, ALL));
-        repeat(HEARTBEAT_MS, () => page.send({ type: "heartbeat", needsResponse: false }));
-        return page;
+        const browser = await RawBrowser.open(gateway, tokenFor(user, ALL));
+        repeat(HEARTBEAT_MS, () => browser.send({ type: "heartbeat", needsResponse: false }));
+        return browser;
       };
       await eventually("the gateway", () => gateway.isReady);
       try {
@@ -305,13 +305,13 @@ const withScene = (body: (scene: Scene) => Promise<void>): Promise<void> =>
           gateway,
           open,
           async flood(user, count, create) {
-            const page = await open(user);
-            for (let sent = 0, responses = -1; page.responseCount > responses; await sleep(200)) {
-              if (page.outcomeOf(sent) === "BUSY") break;
-              responses = page.responseCount;
-              while (sent < Math.min(count, responses + REQUEST_WINDOW)) page.start(create(sent++));
+            const browser = await open(user);
+            for (let sent = 0, responses = -1; browser.responseCount > responses; await sleep(200)) {
+              if (browser.outcomeOf(sent) === "BUSY") break;
+              responses = browser.responseCount;
+              while (sent < Math.min(count, responses + REQUEST_WINDOW)) browser.start(create(sent++));
             }
-            return page;
+            return browser;
           },
           ask: async (request) => (await open(HONEST)).ask(request),
           run: async (method, args = []) => describe(await executor.call(HONEST, method, { args: encodeValue(args) })),

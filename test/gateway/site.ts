@@ -2,8 +2,8 @@
 
 import { standardClock, standardRandom } from "../../src/base/async/clock.ts";
 import type { AcceptedSocket, Clock, Network } from "../../src/base/environment.ts";
-import { connect, type PageClient, type PageOptions } from "../../src/browser.ts";
-import { PageGateway } from "../../src/gateway/gateway.ts";
+import { type BrowserClient, type BrowserOptions, connect } from "../../src/browser.ts";
+import { BrowserGateway } from "../../src/gateway/gateway.ts";
 import { MAX_CHUNK_BYTES } from "../../src/gateway/protocol.ts";
 import { type AccessTokenOptions, type AnyActor, createSecret } from "../../src/index.ts";
 import { connectInMemory } from "../../src/os/network/memory-network.ts";
@@ -32,9 +32,9 @@ class Tab {
   tokenRequests = 0;
   /** Ends the connection only for the page, so that its gateway still holds its requests. */
   drop = (): void => {};
-  readonly #gateways: readonly PageGateway[];
+  readonly #gateways: readonly BrowserGateway[];
 
-  constructor(gateways: readonly PageGateway[]) {
+  constructor(gateways: readonly BrowserGateway[]) {
     this.#gateways = gateways;
   }
 
@@ -88,8 +88,8 @@ export async function startSite(
 ) {
   const cluster = await testCluster({ nodes: 1, actors, secret: createSecret(), ...options });
   const clients = [cluster.client, await cluster.connect()];
-  const gateways = clients.map((client) => new PageGateway(client));
-  const pages: PageClient[] = [];
+  const gateways = clients.map((client) => new BrowserGateway(client));
+  const browsers: BrowserClient[] = [];
   const tokenOf = (grant: Partial<AccessTokenOptions> = {}): string =>
     cluster.client.accessToken({
       subject: "ann",
@@ -97,24 +97,24 @@ export async function startSite(
       expiresInMs: 3_600_000,
       ...grant,
     });
-  const open = async (getToken: Exclude<PageOptions["accessToken"], string> = () => tokenOf()) => {
+  const open = async (getToken: Exclude<BrowserOptions["accessToken"], string> = () => tokenOf()) => {
     const tab = new Tab(gateways);
     const accessToken = () => {
       tab.tokenRequests++;
       return getToken();
     };
     const environment = { clock: tab.clock, random: standardRandom, network: tab };
-    const page = await connect({ nodes: ["wss://example.org/conclave"], accessToken, environment });
-    pages.push(page);
-    return { tab, page };
+    const browser = await connect({ nodes: ["wss://example.org/conclave"], accessToken, environment });
+    browsers.push(browser);
+    return { tab, browser };
   };
   const close = async (): Promise<void> => {
-    for (const page of pages) await page.close();
+    for (const browser of browsers) await browser.close();
     await cluster.close();
   };
   return { cluster, client: cluster.client, clients, gateways, tokenOf, open, [Symbol.asyncDispose]: close };
 }
 
 /** Resolves when the page has this state. */
-export const stateOf = (page: PageClient, wanted: PageClient["state"]): Promise<void> =>
-  new Promise((resolve) => void page.on("state", (state) => state === wanted && resolve()));
+export const stateOf = (browser: BrowserClient, wanted: BrowserClient["state"]): Promise<void> =>
+  new Promise((resolve) => void browser.on("state", (state) => state === wanted && resolve()));

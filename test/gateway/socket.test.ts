@@ -58,9 +58,9 @@ test("a server with a derived secret serves the tokens of that secret, and those
   await cluster.client.put("news", "x".repeat(100_000));
   const outcomes: unknown[] = [];
   for (const accessToken of [client.accessToken(GRANT), "session", cluster.client.accessToken(GRANT), "other"]) {
-    await using page = await connect({ nodes: web.nodes, accessToken });
+    await using browser = await connect({ nodes: web.nodes, accessToken });
     outcomes.push(
-      await page.get("news").then(
+      await browser.get("news").then(
         (entry) => (entry?.value as string | undefined)?.length,
         ({ code }) => code,
       ),
@@ -104,8 +104,8 @@ test("on one host, a gateway frees its path when it or its client is closed, and
   await Promise.all([first.close(), visitor.ended]);
   const second = await createGateway(node.client, { server });
   await first.close();
-  await using page = await connect({ nodes: web.nodes, accessToken: node.client.accessToken(GRANT) });
-  assert.equal([await page.get("news"), second.isReady], [null, true]);
+  await using browser = await connect({ nodes: web.nodes, accessToken: node.client.accessToken(GRANT) });
+  assert.equal([await browser.get("news"), second.isReady], [null, true]);
   await node.client.close();
   assert.is(server.listenerCount("upgrade"), 0);
   await second.close();
@@ -209,7 +209,7 @@ for (const method of ["end", "destroy"] as const) {
     const listener = await network.listen(options, () => {});
     web.server.on("upgrade", (_request, socket) => setImmediate(() => socket[method]()));
     const warned = once(process, "warning");
-    await using _page = await connect({
+    await using _browser = await connect({
       nodes: web.nodes.map((url) => url.replace("/conclave", at)),
       accessToken: "token",
     });

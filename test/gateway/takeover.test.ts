@@ -4,7 +4,7 @@
 // @own-process: it hides process warnings.
 
 import * as assert from "uvu/assert";
-import { PageGateway } from "../../src/gateway/gateway.ts";
+import { BrowserGateway } from "../../src/gateway/gateway.ts";
 import { connect, createSecret, defineActor } from "../../src/index.ts";
 import { realEnvironment } from "../../src/os/real-environment.ts";
 import { MemoryDatabase } from "../backends/postgres/simulation/database.ts";
@@ -13,7 +13,7 @@ import { connectTo } from "../support/browsers.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep, type VirtualHost } from "../support/virtual-time.ts";
-import { RawPage } from "./raw-browser.ts";
+import { RawBrowser } from "./raw-browser.ts";
 import { stateOf } from "./site.ts";
 
 const test = virtualSuite("gateway: a slow takeover");
@@ -44,17 +44,17 @@ async function start(host: VirtualHost, kind: (typeof KINDS)[number] = "join") {
             ? { secret, storage: other.storage, environment: other.environment }
             : { secret, nodes: ["ws://127.0.0.1:7000"], environment },
         );
-  const gateway = new PageGateway(client);
+  const gateway = new BrowserGateway(client);
   const tokenOf = (id: string, expiresInMs = 600_000): string =>
     admin.accessToken({ id, subject: id, allow: { actors: ["room/"], keys: ["news/"] }, expiresInMs });
   /** Returns a connected page, and the list of its later states. */
   const open = async (accessToken: () => string) => {
-    const page = await connectTo(gateway, { accessToken });
-    await stateOf(page, "connected");
+    const browser = await connectTo(gateway, { accessToken });
+    await stateOf(browser, "connected");
     const states: string[] = [];
-    page.on("state", (state) => states.push(state));
+    browser.on("state", (state) => states.push(state));
     states.length = 0;
-    return { page, states };
+    return { browser, states };
   };
   /** Resolves when the gateway has noticed the loss of the leader. */
   const cutOff = async (replicas = [holder, other]): Promise<void> => {
@@ -72,9 +72,9 @@ for (const kind of KINDS) {
     const { gateway, tokenOf, open, cutOff, repair } = await start(host, kind);
     const [busy, idle] = [await open(() => tokenOf("ann")), await open(() => tokenOf("bob"))];
     let loads = 0;
-    await idle.page.actor<typeof room>("room", "1").subscribe(() => {}, { load: "read", onLoad: () => loads++ });
+    await idle.browser.actor<typeof room>("room", "1").subscribe(() => {}, { load: "read", onLoad: () => loads++ });
     await cutOff();
-    const calls = [1, 2].map(() => busy.page.actor<typeof room>("room", "1").add());
+    const calls = [1, 2].map(() => busy.browser.actor<typeof room>("room", "1").add());
     await sleep(16_000);
     assert.equal([gateway.isReady, loads], [false, 1]);
     repair();
@@ -86,25 +86,25 @@ for (const kind of KINDS) {
 
 test("without a leader, a gateway rejects new pages after 5 s, and closes the others after 20 s", async (host) => {
   const { gateway, tokenOf, open, cutOff } = await start(host);
-  const { page, states } = await open(() => tokenOf("ann"));
+  const { browser, states } = await open(() => tokenOf("ann"));
   await cutOff();
-  void codeOf(page.actor<typeof room>("room", "1").add());
-  const early = new RawPage(gateway);
+  void codeOf(browser.actor<typeof room>("room", "1").add());
+  const early = new RawBrowser(gateway);
   void early.greet(tokenOf("bob"));
   await sleep(5_100);
   assert.equal([early.ending, gateway.cluster.isLost], ["UNREACHABLE", true]);
-  assert.is(await new RawPage(gateway).greet(tokenOf("bob")), "UNREACHABLE");
+  assert.is(await new RawBrowser(gateway).greet(tokenOf("bob")), "UNREACHABLE");
   await sleep(14_800);
   assert.equal(states, []);
   await sleep(200);
-  assert.equal([states, page.error?.message], [["offline"], "The server can't reach its data now."]);
+  assert.equal([states, browser.error?.message], [["offline"], "The server can't reach its data now."]);
 });
 
 test("without a leader, a token still expires, and a renewal waits", async (host) => {
   const { gateway, tokenOf, open, cutOff, repair } = await start(host);
   let count = 0;
   const renewing = await open(() => tokenOf("ann", count++ === 0 ? 40_000 : 600_000));
-  const expiring = await RawPage.open(gateway, tokenOf("bob", 15_000));
+  const expiring = await RawBrowser.open(gateway, tokenOf("bob", 15_000));
   await cutOff();
   assert.equal([expiring.ending, count], [null, 1]);
   await sleep(16_000);
@@ -116,19 +116,22 @@ test("without a leader, a token still expires, and a renewal waits", async (host
 
 test("a page gets nothing more if its token was revoked while its gateway had no leader", async (host) => {
   const { admin, gateway, other, tokenOf, cutOff, repair } = await start(host);
-  const page = await RawPage.open(gateway, tokenOf("eve"));
-  assert.is(await page.ask({ type: "watch", prefix: "news/", isExact: false }), "done");
+  const browser = await RawBrowser.open(gateway, tokenOf("eve"));
+  assert.is(await browser.ask({ type: "watch", prefix: "news/", isExact: false }), "done");
   host.network.cut("holder", "other");
   await cutOff([other]);
-  const { length } = page.received;
+  const { length } = browser.received;
   await admin.cluster.revokeSecret("eve");
   await admin.put("news/1", "secret");
-  page.start({ type: "get", key: "news/1" });
+  browser.start({ type: "get", key: "news/1" });
   await sleep(11_000);
-  assert.is(page.ending, null);
+  assert.is(browser.ending, null);
   repair();
   await sleep(8_000);
-  assert.equal([page.ending, page.reason, page.received.length], ["SECRET_EXPIRED", "The token was revoked.", length]);
+  assert.equal(
+    [browser.ending, browser.reason, browser.received.length],
+    ["SECRET_EXPIRED", "The token was revoked.", length],
+  );
 });
 
 test.run();

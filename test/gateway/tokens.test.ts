@@ -1,7 +1,7 @@
 /** A gateway accepts only valid tokens, and only until they expire or are revoked. */
 
 import * as assert from "uvu/assert";
-import { PageGateway } from "../../src/gateway/gateway.ts";
+import { BrowserGateway } from "../../src/gateway/gateway.ts";
 import { createSecret, defineActor, type Grant } from "../../src/index.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
 import { deriveBytes, deriveSecret, parseSecret } from "../../src/security/secret.ts";
@@ -11,7 +11,7 @@ import { outcomeOf, SECRET, secretFor, tokenFor } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";
-import { ALL, RawPage, withGateway } from "./raw-browser.ts";
+import { ALL, RawBrowser, withGateway } from "./raw-browser.ts";
 
 const test = virtualSuite("gateway: tokens");
 
@@ -47,17 +47,17 @@ test(
 
 test(
   "a gateway with a derived secret accepts only the tokens of that secret, and a token has no higher right than its secret",
-  withGateway(async ({ cluster, connectPage }) => {
+  withGateway(async ({ cluster, connectBrowser }) => {
     const [shop, other] = [secretFor({ right: "read" }), secretFor({ right: "read" })];
-    const gateway = new PageGateway(await cluster.connect({ secret: shop }));
+    const gateway = new BrowserGateway(await cluster.connect({ secret: shop }));
     const tokens = [shop, other, SECRET].map((secret) => deriveSecret(parseSecret(secret), { allow: ALL }));
-    const outcomes = await Promise.all(tokens.map((token) => new RawPage(gateway).greet(token)));
+    const outcomes = await Promise.all(tokens.map((token) => new RawBrowser(gateway).greet(token)));
     assert.equal(outcomes, ["accepted", "WRONG_SECRET", "WRONG_SECRET"]);
     const shown = defineActor({ ...room, name: "shown", forViewers: ["greet"] });
     await cluster.connect({ secret: SECRET, actors: [room, shown] });
-    const page = await connectPage(tokens[0] ?? "");
-    assert.is(await outcomeOf(page.actor("room", "1")["greet"]()), "FORBIDDEN");
-    assert.is(await outcomeOf(page.actor("shown", "1")["greet"]()), "done");
+    const browser = await connectBrowser(tokens[0] ?? "");
+    assert.is(await outcomeOf(browser.actor("room", "1")["greet"]()), "FORBIDDEN");
+    assert.is(await outcomeOf(browser.actor("shown", "1")["greet"]()), "done");
     const warnings = collectWarningsStartingWith("The request of a page has failed");
     const limited = await connectTo(gateway, { accessToken: tokens[0] ?? "" });
     assert.equal([await outcomeOf(limited.actor("shown", "1")["greet"]()), warnings.length], ["FORBIDDEN", 1]);
@@ -67,9 +67,9 @@ test(
 test(
   "the caller is the subject of the token or of its secret, or else the id of the token",
   withGateway(
-    async ({ connectPage }) => {
+    async ({ connectBrowser }) => {
       const greetWith = async (secret: string, grant: Grant) =>
-        (await connectPage(deriveSecret(parseSecret(secret), { ...grant, allow: ALL })))
+        (await connectBrowser(deriveSecret(parseSecret(secret), { ...grant, allow: ALL })))
           .actor<typeof room>("room", "1")
           .greet();
       assert.is(await greetWith(SECRET, { id: "t", subject: "ann" }), "ann");
@@ -83,9 +83,9 @@ test(
 test(
   "requests that come with a token that is not valid get no response",
   withGateway(async ({ gateway }) => {
-    const [withHello, withoutHello] = [new RawPage(gateway), new RawPage(gateway)];
+    const [withHello, withoutHello] = [new RawBrowser(gateway), new RawBrowser(gateway)];
     const greeted = withHello.greet("invented");
-    for (const page of [withHello, withoutHello]) page.start({ type: "get", key: "a" });
+    for (const browser of [withHello, withoutHello]) browser.start({ type: "get", key: "a" });
     await Promise.all([greeted, sleep(100)]);
     assert.equal([withHello.ending, withHello.received], ["WRONG_SECRET", []]);
     assert.equal([withoutHello.ending, withoutHello.received], ["BAD_MESSAGE", []]);
@@ -111,9 +111,9 @@ test(
   "a page gets nothing after its token was revoked, until the revocation ends, and other pages go on",
   withGateway(async ({ server, open, greet }) => {
     const [eve, ann] = [await open(tokenFor("eve", ALL)), await open(tokenFor("ann", ALL))];
-    for (const page of [eve, ann]) {
-      await page.ask({ type: "subscribe", name: "news", isActor: false });
-      await page.ask({ type: "watch", prefix: "", isExact: false });
+    for (const browser of [eve, ann]) {
+      await browser.ask({ type: "subscribe", name: "news", isActor: false });
+      await browser.ask({ type: "watch", prefix: "", isExact: false });
     }
     await server.cluster.revokeSecret("eve", { expiresInMs: 1_000 });
     await Promise.all([server.publish("news", "late"), server.put("a", "late")]);
@@ -127,10 +127,10 @@ test(
 
 test(
   "revoking a secret ends its tokens, sessions, locks and leased keys at once, and those of no other secret",
-  withGateway(async ({ server, cluster, connectPage, greet }) => {
+  withGateway(async ({ server, cluster, connectBrowser, greet }) => {
     const connectAs = (id: string) => cluster.connect({ secret: secretFor({ right: "write", id }) });
     const [shop, other] = [await connectAs("shop"), await connectAs("other")];
-    const user = await connectPage(shop.accessToken({ allow: ALL, expiresInMs: 600_000 }));
+    const user = await connectBrowser(shop.accessToken({ allow: ALL, expiresInMs: 600_000 }));
     const options = { ttlMs: 86_400_000 };
     const held = await Promise.all([shop.lock("a", options), other.lock("b", options)]);
     await shop.put("leased", "1", { lease: await shop.lease(options) });
@@ -167,17 +167,20 @@ async function authenticate(token: string): Promise<Grant | null> {
 test(
   "`authenticate` decides about the tokens of other issuers, and can't give more rights than a token has",
   withGateway(
-    async ({ server, gateway, greet, connectPage }) => {
+    async ({ server, gateway, greet, connectBrowser }) => {
       const warnings = collectWarningsStartingWith("`authenticate` has failed");
-      const ann = await connectPage("ann");
+      const ann = await connectBrowser("ann");
       assert.is(await ann.actor<typeof room>("room", "4999").greet(), "ann");
       assert.is(await outcomeOf(ann.actor<typeof room>("room", "5000").greet()), "FORBIDDEN");
       assert.is(await greet("invented"), "WRONG_SECRET");
       await server.cluster.revokeSecret("revoked");
       for (const token of ["expired", "revoked"]) assert.is(await greet(token), "SECRET_EXPIRED");
       for (const token of ["failing", "program", "administrator", "misspelled"]) {
-        const page = new RawPage(gateway);
-        assert.equal([await page.greet(token), page.reason], ["UNREACHABLE", "The server can't check the token now."]);
+        const browser = new RawBrowser(gateway);
+        assert.equal(
+          [await browser.greet(token), browser.reason],
+          ["UNREACHABLE", "The server can't check the token now."],
+        );
       }
       assert.match(warnings[0] ?? "", "the password of the database is wrong");
     },
@@ -205,11 +208,11 @@ test(
   withGateway(async ({ server }) => {
     collectWarningsStartingWith("`authenticate` has failed");
     const open: ((grant: null) => void)[] = [];
-    const gateway = new PageGateway(server, { authenticate: () => new Promise((resolve) => open.push(resolve)) });
+    const gateway = new BrowserGateway(server, { authenticate: () => new Promise((resolve) => open.push(resolve)) });
     for (let round = 0; round < 2; round++) {
-      const pages = Array.from({ length: 600 }, () => new RawPage(gateway));
-      const greetings = Promise.all(pages.map((page) => page.greet("invented")));
-      assert.is(await new RawPage(gateway).greet(tokenFor("ann", {})), "accepted");
+      const browsers = Array.from({ length: 600 }, () => new RawBrowser(gateway));
+      const greetings = Promise.all(browsers.map((browser) => browser.greet("invented")));
+      assert.is(await new RawBrowser(gateway).greet(tokenFor("ann", {})), "accepted");
       assert.is(open.length, 500);
       for (const resolve of open.splice(0)) resolve(null);
       await greetings;
@@ -219,14 +222,14 @@ test(
 
 test(
   "a page never sends the secret of a cluster, or an empty text, as its token",
-  withGateway(async ({ connectPage, events }) => {
+  withGateway(async ({ connectBrowser, events }) => {
     for (const [token, code] of [
       [SECRET, "SECRET_INVALID"],
       [`"${SECRET}"`, "SECRET_INVALID"],
       ["", "SECRET_REQUIRED"],
       [undefined as never, "SECRET_REQUIRED"],
     ] as const) {
-      assert.is(await outcomeOf((await connectPage(() => token)).get("a")), code);
+      assert.is(await outcomeOf((await connectBrowser(() => token)).get("a")), code);
     }
     assert.equal(events, []);
   }),
@@ -236,12 +239,12 @@ test(
   "a page connects with its next token after the text of an error, an expired token, and a token of a replaced secret",
   withGateway(async ({ server }) => {
     const secret = createSecret();
-    const gateway = new PageGateway(server, { security: createSecurity({ secret }) });
+    const gateway = new BrowserGateway(server, { security: createSecurity({ secret }) });
     const derive = (expiresAt: number): string => deriveSecret(parseSecret(secret), { allow: ALL, expiresAt });
     const tokens = ["502 Bad Gateway", derive(1), tokenFor("ann", ALL), derive(Date.now() + 600_000)];
-    const page = await connectTo(gateway, { accessToken: () => tokens.shift() ?? null });
-    await eventually("the connection", () => page.state === "connected");
-    assert.equal([await page.get("a"), tokens], [null, []]);
+    const browser = await connectTo(gateway, { accessToken: () => tokens.shift() ?? null });
+    await eventually("the connection", () => browser.state === "connected");
+    assert.equal([await browser.get("a"), tokens], [null, []]);
   }),
 );
 

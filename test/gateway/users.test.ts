@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { actors } from "../../src/features/actors/machine/machine.ts";
 import { decodeSlots, SLOTS } from "../../src/features/actors/machine/state.ts";
 import { Client } from "../../src/features/client.ts";
-import { PageGateway } from "../../src/gateway/gateway.ts";
+import { BrowserGateway } from "../../src/gateway/gateway.ts";
 import { type ActorContext, createSecret, defineActor, hasCode } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { withObservedExecutor } from "../features/actors/observed-executor.ts";
@@ -47,12 +47,12 @@ type Room = ReturnType<typeof createRoom>["room"];
 type Site = Awaited<ReturnType<typeof startSite>>;
 
 async function enter(site: Site, subject: string, server = 0) {
-  const { tab, page } = await site.open(() => site.tokenOf({ subject }));
+  const { tab, browser } = await site.open(() => site.tokenOf({ subject }));
   tab.server = server;
-  const room = page.actor<Room>("room", "1");
+  const room = browser.actor<Room>("room", "1");
   const lists: string[] = [];
   const subscription = await room.subscribe((users: string[]) => lists.push(users.join()));
-  return { tab, page, room, lists, subscription };
+  return { tab, browser, room, lists, subscription };
 }
 
 test("an actor without hooks lists each user once, until the last tab has been gone for a while", async () => {
@@ -60,8 +60,8 @@ test("an actor without hooks lists each user once, until the last tab has been g
   await using site = await startSite([room]);
   const [first, second, bob] = [await enter(site, "ann"), await enter(site, "ann", 1), await enter(site, "bob")];
   await site.client.actor(room, "1").subscribe(() => {});
-  assert.equal([await bob.room.users(), await bob.page.actor<Room>("room", "2").users()], [["ann", "bob"], []]);
-  await first.page.close();
+  assert.equal([await bob.room.users(), await bob.browser.actor<Room>("room", "2").users()], [["ann", "bob"], []]);
+  await first.browser.close();
   await sleep(2 * LEAVE_MS);
   await second.subscription.close();
   await sleep(LEAVE_MS - 100);
@@ -78,7 +78,7 @@ test("hooks that change nothing see one change each, and cost no log entry", asy
   const before = await lastIndex();
   const others = await Promise.all(Array.from({ length: 50 }, (_, i) => enter(site, `${i}`)));
   await sleep(100);
-  for (const { page } of others) await page.close();
+  for (const { browser } of others) await browser.close();
   await sleep(LEAVE_MS + 100);
   const sizes = Array.from({ length: 101 }, (_, i) => 51 - Math.abs(50 - i));
   assert.equal(
@@ -91,10 +91,10 @@ test("hooks that change nothing see one change each, and cost no log entry", asy
 test("a reload, a new connection, a new token and a long silence of the actor do not make a user leave", async () => {
   const { room, runs } = createRoom(false);
   await using site = await startSite([room]);
-  await (await enter(site, "ann")).page.close();
+  await (await enter(site, "ann")).browser.close();
   await sleep(3_000);
-  const { tab, page } = await site.open(() => site.tokenOf({ expiresInMs: 20_000 }));
-  await page.actor("room", "1").subscribe(() => {});
+  const { tab, browser } = await site.open(() => site.tokenOf({ expiresInMs: 20_000 }));
+  await browser.actor("room", "1").subscribe(() => {});
   tab.server = 1;
   tab.drop();
   await sleep(150_000);
@@ -108,7 +108,7 @@ test("a user whose page can't return while the cluster has no leader gets the wh
   await site.cluster.connect({ actors: [room], ttlMs: 30_000 });
   const ann = await enter(site, "ann", 1);
   await ann.room.users();
-  await ann.page.close();
+  await ann.browser.close();
   await sleep(100);
   site.cluster.kill("n1");
   await sleep(6_000);
@@ -126,8 +126,8 @@ test("a page that falls silent, and a token for another user, are a leave", asyn
   tab.server = null;
   tab.drop();
   const subjects = ["ann"];
-  const { page } = await site.open(() => site.tokenOf({ subject: subjects.pop() ?? "bob", expiresInMs: 20_000 }));
-  await page.actor("room", "1").subscribe(() => {});
+  const { browser } = await site.open(() => site.tokenOf({ subject: subjects.pop() ?? "bob", expiresInMs: 20_000 }));
+  await browser.actor("room", "1").subscribe(() => {});
   await sleep(90_000);
   assert.equal(runs, ["+laptop", "+ann", "+bob", "-ann", "-laptop"]);
 });
@@ -137,7 +137,7 @@ test("a user's onJoin runs before that user's calls, even if the page does not w
   await using site = await startSite([room]);
   const events = await Promise.all(
     ["ann", "bob", "cy", "di"].map(async (subject) => {
-      const one = (await site.open(() => site.tokenOf({ subject }))).page.actor<Room>("room", "1");
+      const one = (await site.open(() => site.tokenOf({ subject }))).browser.actor<Room>("room", "1");
       void one.subscribe(() => {});
       return (await one.events()).includes(`+${subject}`);
     }),
@@ -162,7 +162,7 @@ for (const kind of ["a hook", "a call"]) {
     const ann = await enter(site, "ann");
     await (kind === "a hook" ? ann.room.clear() : ann.room.note());
     site.cluster.kill("n1");
-    await ann.page.close();
+    await ann.browser.close();
     await site.cluster.restart("n1");
     await sleep(60_000);
     assert.equal(runs, ["+ann", "-ann"]);
@@ -178,18 +178,18 @@ for (const isSaving of [true, false]) {
     await using cluster = await testCluster({ nodes: 1, secret: createSecret() });
     const startServer = async () => {
       const client = await cluster.connect({ actors: [room] });
-      return { client, gateway: new PageGateway(client) };
+      return { client, gateway: new BrowserGateway(client) };
     };
     const servers = [await startServer(), await startServer()];
     const lists = new Set<string>();
     for (const subject of ["ann", "bob", "cy"]) {
       const accessToken = cluster.client.accessToken({ subject, allow: { actors: ["room/"] }, expiresInMs: 600_000 });
-      const page = await connectTo(
+      const browser = await connectTo(
         { acceptSocket: (socket) => servers[0]?.gateway.acceptSocket(socket) },
         { accessToken },
       );
       const add = (users: string[]) => void lists.add(users.toSorted().join());
-      await page.actor("room", "1").subscribe(add, { load: "users", onLoad: add });
+      await browser.actor("room", "1").subscribe(add, { load: "users", onLoad: add });
     }
     await sleep(100);
     lists.clear();
@@ -246,7 +246,7 @@ test("a hook that throws is repeated, and the list does not wait for it", async 
   const retryMs = 9_000; // A hook that has failed for 5 s waits for up to 8 s.
   failing.delete("+ann");
   await sleep(retryMs);
-  await ann.page.close();
+  await ann.browser.close();
   await sleep(LEAVE_MS + 5_000);
   assert.equal(await read(), [[], ["+ann"]]);
   failing.clear();
@@ -259,7 +259,7 @@ test("a page that has loaded a user whose onJoin never succeeds loads again when
   collectWarningsStartingWith("The hook");
   const { room } = createRoom(false, (event) => assert.is.not(event, "+joe"));
   await using site = await startSite([{ ...room, name: "hall" }]);
-  const open = async (subject: string) => (await site.open(() => site.tokenOf({ subject }))).page.actor("hall", "1");
+  const open = async (subject: string) => (await site.open(() => site.tokenOf({ subject }))).browser.actor("hall", "1");
   const joe = await (await open("joe")).subscribe(() => {});
   let shown: string[] = [];
   const show = (users: string[]) => (shown = users);
@@ -311,7 +311,7 @@ test("a gateway whose secret has a subject serves its pages, but can't name user
   await using cluster = await testCluster({ nodes: 1, actors: [room], secret: SECRET });
   const client = await cluster.connect({ secret: secretFor({ subject: "ann", right: "write" }) });
   const accessToken = client.accessToken({ subject: "ann", allow: { actors: ["room/"] }, expiresInMs: 60_000 });
-  const one = (await connectTo(new PageGateway(client), { accessToken })).actor<Room>("room", "1");
+  const one = (await connectTo(new BrowserGateway(client), { accessToken })).actor<Room>("room", "1");
   await one.subscribe(() => {});
   assert.equal([await one.users(), warnings.length], [[], 1]);
 });
@@ -319,9 +319,9 @@ test("a gateway whose secret has a subject serves its pages, but can't name user
 test("a user can wake only a limited number of actors by subscribing, and delays no other user", async () => {
   const { room, runs } = createRoom(false);
   await using site = await startSite([room]);
-  const { page } = await site.open(() => site.tokenOf({ subject: "eve" }));
+  const { browser } = await site.open(() => site.tokenOf({ subject: "eve" }));
   for (let i = 0; i < 500; i++)
-    page
+    browser
       .actor("room", `${i}`)
       .subscribe(() => {})
       .catch(() => {});
@@ -335,9 +335,9 @@ test("advanceTime lets a user leave", async () => {
   const { room, runs } = createRoom(true);
   await using cluster = await testCluster({ nodes: 1, actors: [room], secret: createSecret() });
   const accessToken = cluster.client.accessToken({ subject: "ann", allow: { actors: ["room/"] }, expiresInMs: 60_000 });
-  const page = await cluster.connectPage({ accessToken });
-  await page.actor("room", "1").subscribe(() => {});
-  await page.close();
+  const browser = await cluster.connectBrowser({ accessToken });
+  await browser.actor("room", "1").subscribe(() => {});
+  await browser.close();
   await cluster.advanceTime(LEAVE_MS);
   assert.equal(runs, ["+ann", "-ann"]);
 });

@@ -6,7 +6,7 @@ import { outcomeOf } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";
-import { callOf, RawPage } from "./raw-browser.ts";
+import { callOf, RawBrowser } from "./raw-browser.ts";
 import { startSite } from "./site.ts";
 
 const test = virtualSuite("gateway: viewers and private broadcasts");
@@ -55,7 +55,7 @@ test("a viewer loads and follows an actor, also through another actor, and adds 
   await using site = await startSite([match]);
   const [own, seen] = [site.client.actor("match", "1"), [] as unknown[]];
   await own["goal"]();
-  const viewer = (await site.open(() => site.tokenOf(VIEWER))).page.actor("match", "1");
+  const viewer = (await site.open(() => site.tokenOf(VIEWER))).browser.actor("match", "1");
   await viewer.subscribe((score) => seen.push(score), { load: "read", onLoad: (score) => seen.push(score) });
   await own["goal"]();
   const getLastIndex = async () =>
@@ -70,7 +70,7 @@ test("a viewer's call changes nothing, even if its method is listed and tries to
   const [one, other] = [site.client.actor("match", "1"), site.client.actor("match", "other")];
   await one["goal"]();
   for (const actor of [one, other]) await actor.subscribe(() => assert.unreachable("a broadcast"));
-  const viewer = (await site.open(() => site.tokenOf(VIEWER))).page.actor("match", "1");
+  const viewer = (await site.open(() => site.tokenOf(VIEWER))).browser.actor("match", "1");
   assert.is(await outcomeOf(viewer["goal"]()), "FORBIDDEN");
   for (const trick of TRICKS) {
     assert.is(await outcomeOf(viewer["try"](trick)), "FORBIDDEN", trick);
@@ -82,7 +82,7 @@ test("a viewer's call changes nothing, even if its method is listed and tries to
 
 test("a viewer's call waits for a process that runs the actor, and that process checks the method", async () => {
   await using site = await startSite();
-  const viewer = (await site.open(() => site.tokenOf(VIEWER))).page.actor("match", "1");
+  const viewer = (await site.open(() => site.tokenOf(VIEWER))).browser.actor("match", "1");
   const outcomes = Promise.all([outcomeOf(viewer["read"]()), outcomeOf(viewer["goal"]())]);
   await sleep(1_000);
   await site.cluster.connect({ actors: [match] });
@@ -91,7 +91,7 @@ test("a viewer's call waits for a process that runs the actor, and that process 
 
 test("a viewer's calls make no other call wait", async () => {
   await using site = await startSite([match]);
-  const slow = outcomeOf((await site.open(() => site.tokenOf(VIEWER))).page.actor("match", "1")["readSlowly"]());
+  const slow = outcomeOf((await site.open(() => site.tokenOf(VIEWER))).browser.actor("match", "1")["readSlowly"]());
   await sleep(1_000);
   await site.client.actor("match", "1", { timeoutMs: 1_000 })["goal"]();
   assert.is(await slow, "done");
@@ -99,7 +99,7 @@ test("a viewer's calls make no other call wait", async () => {
 
 test("a viewer can't continue a stream that the same user has opened as an editor", async () => {
   await using site = await startSite([match]);
-  const open = (grant: object) => RawPage.open(site.gateways[0] as never, site.tokenOf(grant));
+  const open = (grant: object) => RawBrowser.open(site.gateways[0] as never, site.tokenOf(grant));
   const [editor, viewer] = [await open({}), await open(VIEWER)];
   await editor.ask(callOf("match/1", "edit"));
   editor.close();
@@ -110,7 +110,7 @@ test("a viewer can't continue a stream that the same user has opened as an edito
 
 test("a viewer's repeated call saves nothing for the calls that its method makes", async () => {
   await using site = await startSite([match]);
-  const viewer = await RawPage.open(site.gateways[0] as never, site.tokenOf(VIEWER));
+  const viewer = await RawBrowser.open(site.gateways[0] as never, site.tokenOf(VIEWER));
   const getLastIndex = async () => Object((await site.client.cluster.status())[0]).lastIndex;
   await site.client.actor("match", "1")["read"]();
   const before = await getLastIndex();
@@ -122,7 +122,7 @@ test("a viewer's repeated call saves nothing for the calls that its method makes
 test("a viewer who has become an editor gets a new token at the first write", async () => {
   await using site = await startSite([match]);
   const grants = [VIEWER];
-  const viewer = (await site.open(() => site.tokenOf(grants.pop()))).page.actor("match", "1");
+  const viewer = (await site.open(() => site.tokenOf(grants.pop()))).browser.actor("match", "1");
   assert.is(await viewer["read"](), 0);
   assert.equal(await Promise.all([viewer["goal"](), viewer["goal"]()]), [undefined, undefined]);
   assert.is(await viewer["read"](), 2);
@@ -133,18 +133,18 @@ test("a broadcast with `to` reaches the pages of its users, and other subscriber
   const own = site.client.actor("match", "1");
   await own["read"]();
   const follow = async (subject: string, server: number) => {
-    const { tab, page } = await site.open(() => site.tokenOf({ subject }));
+    const { tab, browser } = await site.open(() => site.tokenOf({ subject }));
     Object.assign(tab, { server }).drop();
     const seen: unknown[] = [];
-    await page
+    await browser
       .actor("match", "1")
       .subscribe((one) => seen.push(one), { load: "read", onLoad: () => seen.push("load") });
     return { tab, seen };
   };
-  const pages = [await follow("ann", 0), await follow("ann", 1), await follow("bob", 0), await follow("eve", 0)];
+  const browsers = [await follow("ann", 0), await follow("ann", 1), await follow("bob", 0), await follow("eve", 0)];
   const program: unknown[] = [];
   await own.subscribe((one) => program.push(one), { onGap: () => program.push("gap") });
-  const before = pages[3]?.tab.receivedBytes;
+  const before = browsers[3]?.tab.receivedBytes;
   await own["tell"]("a", { to: "ann" });
   await own["tell"]("b", { to: ["ann", "bob", "bob"] });
   await own["tell"]("c", { to: [] });
@@ -152,11 +152,11 @@ test("a broadcast with `to` reaches the pages of its users, and other subscriber
     assert.is(await outcomeOf(own["tell"]("secret", options)), "INVALID_ARGUMENT");
   }
   await sleep(100);
-  assert.is(pages[3]?.tab.receivedBytes, before);
+  assert.is(browsers[3]?.tab.receivedBytes, before);
   await own["tell"]("all");
   await sleep(100);
   assert.equal(
-    [...pages.map(({ seen }) => seen.join()), program.join()],
+    [...browsers.map(({ seen }) => seen.join()), program.join()],
     ["load,a,b,all", "load,a,b,all", "load,b,all", "load,all", "all"],
   );
 });

@@ -7,7 +7,7 @@ import { type AccessTokenOptions, defineActor } from "../../src/index.ts";
 import { outcomeOf } from "../support/secrets.ts";
 import { afterTest, virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { RawPage } from "./raw-browser.ts";
+import { RawBrowser } from "./raw-browser.ts";
 import { startSite, stateOf } from "./site.ts";
 
 const test = virtualSuite("gateway: volatile messages");
@@ -24,16 +24,16 @@ type Site = Awaited<ReturnType<typeof startSite>>;
 
 /** Opens a page in a room. `link` has fields of its tab. */
 async function enter(site: Site, grant: Partial<AccessTokenOptions>, link: object = {}, type = "room") {
-  const { tab, page } = await site.open(() => site.tokenOf(grant));
+  const { tab, browser } = await site.open(() => site.tokenOf(grant));
   Object.assign(tab, link).drop();
   const seen = { volatile: [] as (Sender & { message: unknown })[], broadcasts: [] as unknown[], loads: 0 };
-  const own = page.actor<typeof room>(type as "room", "1");
+  const own = browser.actor<typeof room>(type as "room", "1");
   await own.subscribe((text) => seen.broadcasts.push(text), {
     load: "read",
     onLoad: () => seen.loads++,
     onVolatile: (message, sender) => seen.volatile.push({ message, ...sender }),
   });
-  return { tab, page, own, seen, getMessages: () => seen.volatile.map(({ message }) => message) };
+  return { tab, browser, own, seen, getMessages: () => seen.volatile.map(({ message }) => message) };
 }
 
 function collectErrors(): string[] {
@@ -53,7 +53,7 @@ test("a volatile message reaches all other pages with its user and tab, and is n
   await sleep(100);
   Object.assign(ann.tab, { server: 1 }).drop();
   ann.own.sendVolatile("offline");
-  await stateOf(ann.page, "connected");
+  await stateOf(ann.browser, "connected");
   ann.own.sendVolatile(3);
   await sleep(100);
   assert.equal([ann.getMessages(), second.getMessages(), viewer.getMessages()], [[2], [{ x: 1 }, 3], [{ x: 1 }, 2, 3]]);
@@ -73,7 +73,7 @@ test("a page learns once why its volatile messages are not allowed", async () =>
   const eve = await enter(site, { subject: "eve" }, {}, "quiet");
   for (const { own } of [viewer, viewer, eve, eve]) await sleep(10).then(() => own.sendVolatile(1));
   await sleep(10);
-  eve.page.actor("room", "1").sendVolatile(JSON.parse('{ "__proto__": { "isAdmin": true } }'));
+  eve.browser.actor("room", "1").sendVolatile(JSON.parse('{ "__proto__": { "isAdmin": true } }'));
   await sleep(100);
   assert.match(errors.join("\n"), /^.*does not allow calling.*\n.*`volatile: true`.*\n.*__proto__.*$/);
   assert.equal(
@@ -87,9 +87,9 @@ test("a page learns once why its volatile messages are not allowed", async () =>
 test("the gateway limits size and rate for all pages of a user, and no user can have the tab of another", async () => {
   await using site = await startSite([room]);
   const { seen, getMessages } = await enter(site, { subject: "ann" });
-  const open = (subject: string) => RawPage.open(site.gateways[0] as never, site.tokenOf({ subject }));
-  const send = (page: RawPage, message: unknown) =>
-    page.send({ type: "volatile", name: "room/1", tabId: "same", value: encodeValue(message) });
+  const open = (subject: string) => RawBrowser.open(site.gateways[0] as never, site.tokenOf({ subject }));
+  const send = (browser: RawBrowser, message: unknown) =>
+    browser.send({ type: "volatile", name: "room/1", tabId: "same", value: encodeValue(message) });
   const [bob, ...eves] = [await open("bob"), await open("eve"), await open("eve")] as const;
   send(bob, "x".repeat(4_096));
   for (let i = 0; i < 500; i++) for (const eve of eves) send(eve, "eve");
@@ -105,7 +105,7 @@ test("a viewer with a thousand subscriptions does not silence a sender, whose me
   await using site = await startSite([room]);
   const [ann, bob] = [await enter(site, { subject: "ann" }), await enter(site, { subject: "bob" })];
   const allow = { actors: { read: ["room/1"] } };
-  const eve = (await site.open(() => site.tokenOf({ subject: "eve", allow }))).page.actor("room", "1");
+  const eve = (await site.open(() => site.tokenOf({ subject: "eve", allow }))).browser.actor("room", "1");
   await Promise.all(Array.from({ length: 1_000 }, () => eve.subscribe(() => {})));
   for (let i = 0; i < 60; i++) await sleep(20).then(() => ann.own.sendVolatile(i));
   await sleep(100);
@@ -128,7 +128,7 @@ test("a flood delays no call of a page whose link becomes slow", async () => {
     if (i === 150) ann.tab.bytesPerMs = 20;
     await sleep(20).then(() => eve.own.sendVolatile(new Uint8Array(4_000)));
   }
-  await ann.page.actor("room", "1", { timeoutMs: 1_000 })["read"]();
+  await ann.browser.actor("room", "1", { timeoutMs: 1_000 })["read"]();
 });
 
 test("a revoked user neither sends nor gets volatile messages", async () => {
@@ -154,7 +154,7 @@ for (const [link, title] of [
       if (i % 10 === 0) void bob.own.say("x".repeat(3_000));
       await sleep(25);
     }
-    await ann.page.actor("room", "1", { timeoutMs: 3_000 })["read"]();
+    await ann.browser.actor("room", "1", { timeoutMs: 3_000 })["read"]();
     await sleep(3_000);
     assert.equal([ann.seen.loads, ann.seen.broadcasts.length], [1, 60]);
     const { length } = (title === "to" ? ann : bob).seen.volatile;

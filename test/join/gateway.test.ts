@@ -13,7 +13,7 @@ import * as assert from "uvu/assert";
 import { WebSocket } from "#ws";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { postgres } from "../../src/backends/postgres/index.ts";
-import { connect as connectPage, type PageClient } from "../../src/browser.ts";
+import { type BrowserClient, connect as connectBrowser } from "../../src/browser.ts";
 import { type ClusterNode, connect, defineActor, join, type NodeEvent } from "../../src/index.ts";
 import { CERTIFICATE } from "../support/certificate.ts";
 import { codeOf, Events, eventually, statusOf, upgradeFrom } from "../support/network.ts";
@@ -38,21 +38,21 @@ const GRANT = { subject: "ann", id: "ann", allow: { actors: ["counter/ann"], key
 /** The URLs that pages have dialed. */
 const dialed: string[] = [];
 /** The headers that a proxy adds to the requests of pages. */
-const pageHeaders: Record<string, string> = {};
+const browserHeaders: Record<string, string> = {};
 /** Sends the origin of a page from the host that it connects to, as browsers do. */
-class PageWebSocket extends WebSocket {
+class BrowserWebSocket extends WebSocket {
   constructor(url: string) {
-    super(url, { origin: new URL(url.replace("ws", "http")).origin, headers: pageHeaders, ca: CERTIFICATE.cert });
+    super(url, { origin: new URL(url.replace("ws", "http")).origin, headers: browserHeaders, ca: CERTIFICATE.cert });
     this.on("error", () => {}); // Browsers do not throw it.
     dialed.push(url);
   }
 }
-Object.assign(globalThis, { WebSocket: PageWebSocket });
+Object.assign(globalThis, { WebSocket: BrowserWebSocket });
 
-async function openPage(url: string, accessToken: string): Promise<PageClient> {
-  const page = await connectPage({ nodes: [url], accessToken, timeoutMs: 60_000 });
-  afterTest(() => void page.close());
-  return page;
+async function openBrowser(url: string, accessToken: string): Promise<BrowserClient> {
+  const browser = await connectBrowser({ nodes: [url], accessToken, timeoutMs: 60_000 });
+  afterTest(() => void browser.close());
+  return browser;
 }
 
 interface WebServer {
@@ -103,7 +103,7 @@ for (const [where, createOptions] of Object.entries(DEPLOYMENTS)) {
         assert.ok(leader !== undefined && own !== undefined);
         const token = leader.node.client.accessToken(GRANT);
         for (const [i, { url }] of servers.entries()) {
-          const visitor = await openPage(url, token);
+          const visitor = await openBrowser(url, token);
           assert.is(await visitor.actor<typeof counter>("counter", "ann").add(), i + 1);
           await visitor.close();
         }
@@ -113,13 +113,13 @@ for (const [where, createOptions] of Object.entries(DEPLOYMENTS)) {
           assert.is((await program.get("private"))?.value, "1");
         }
         dialed.length = 0;
-        const page = await openPage(own.url, token);
-        assert.is(await codeOf(page.get("private")), "FORBIDDEN");
-        assert.is(await codeOf((await openPage(own.url, "forged")).get("private")), "WRONG_SECRET");
+        const browser = await openBrowser(own.url, token);
+        assert.is(await codeOf(browser.get("private")), "FORBIDDEN");
+        assert.is(await codeOf((await openBrowser(own.url, "forged")).get("private")), "WRONG_SECRET");
         await leader.node.close();
-        assert.is(await page.actor<typeof counter>("counter", "ann").add(), 4);
+        assert.is(await browser.actor<typeof counter>("counter", "ann").add(), 4);
         await own.node.client.cluster.revokeSecret("ann", { timeoutMs: 60_000 });
-        assert.is(await codeOf((await openPage(own.url, token)).get("public")), "SECRET_EXPIRED");
+        assert.is(await codeOf((await openBrowser(own.url, token)).get("public")), "SECRET_EXPIRED");
         assert.equal([...new Set(dialed)], [own.url]);
         await Promise.all(servers.map(({ node }) => node.close()));
       },
@@ -137,7 +137,7 @@ test("on one host, tokens outlast all processes if CONCLAVE_SECRET is set, which
   await Promise.all([script.close(), worker.close()]);
   const { node, url } = await startServer(options);
   for (const [i, token] of tokens.entries())
-    assert.is(await (await openPage(url, token)).actor<typeof counter>("counter", "ann").add(), i + 1);
+    assert.is(await (await openBrowser(url, token)).actor<typeof counter>("counter", "ann").add(), i + 1);
   await node.close();
 });
 
@@ -145,8 +145,8 @@ test("`authenticate` checks the tokens of pages at the chosen path", async () =>
   const authenticate = async (token: string) => (token === "session" ? { subject: "ann", allow: GRANT.allow } : null);
   const { node, url } = await startServer({ oneHost: true, dataDir: createFolder(), authenticate, path: "/app/live" });
   const own = url.replace("/conclave", "/app/live");
-  assert.is(await (await openPage(own, "session")).actor<typeof counter>("counter", "ann").add(), 1);
-  assert.is(await codeOf((await openPage(own, "forged")).get("a")), "WRONG_SECRET");
+  assert.is(await (await openBrowser(own, "session")).actor<typeof counter>("counter", "ann").add(), 1);
+  assert.is(await codeOf((await openBrowser(own, "forged")).get("a")), "WRONG_SECRET");
   await node.close();
 });
 
@@ -184,8 +184,8 @@ test("a page connects to an HTTP/2 server that allows HTTP/1.1", async () => {
   Reflect.deleteProperty(globalThis, Symbol.for("conclave.oneHost"));
   await using node = await join({ oneHost: true, dataDir: createFolder(), server, actors: [counter] });
   const url = `wss://localhost:${(server.address() as AddressInfo).port}/conclave`;
-  await using page = await openPage(url, node.client.accessToken(GRANT));
-  assert.is(await page.actor<typeof counter>("counter", "ann").add(), 1);
+  await using browser = await openBrowser(url, node.client.accessToken(GRANT));
+  assert.is(await browser.actor<typeof counter>("counter", "ann").add(), 1);
 });
 
 test.slow("`insecure` beside a gateway lets the links between nodes neither accept nor use plain text", async () => {
@@ -217,12 +217,12 @@ test("behind a trusted proxy, the log of the gateway names the address of the vi
     proxies: ["127.0.0.0/8"],
     onEvent,
   });
-  pageHeaders["x-forwarded-for"] = "198.51.100.1, 192.0.2.7, 127.0.0.9";
-  afterTest(() => delete pageHeaders["x-forwarded-for"]);
-  assert.is(await codeOf((await openPage(url, node.client.accessToken(GRANT))).get("private")), "FORBIDDEN");
+  browserHeaders["x-forwarded-for"] = "198.51.100.1, 192.0.2.7, 127.0.0.9";
+  afterTest(() => delete browserHeaders["x-forwarded-for"]);
+  assert.is(await codeOf((await openBrowser(url, node.client.accessToken(GRANT))).get("private")), "FORBIDDEN");
   const denied = await events.when("the denial", ({ type }) => type === "access-denied");
   assert.is(denied.type === "access-denied" && denied.remoteAddress, "192.0.2.7");
-  assert.is(await codeOf((await openPage(url, "forged")).get("private")), "WRONG_SECRET");
+  assert.is(await codeOf((await openBrowser(url, "forged")).get("private")), "WRONG_SECRET");
   const rejected = await events.when("the rejection", ({ type }) => type === "link-rejected");
   assert.match(rejected.type === "link-rejected" ? rejected.peer : "", / at 192\.0\.2\.7$/);
   await node.close();
@@ -234,7 +234,7 @@ test("calls of join with the same server share a gateway, which ends with the la
   const [second, withoutServer] = [await join({ ...options, server }), await join(options)];
   await node.close();
   assert.is(
-    await (await openPage(url, second.client.accessToken(GRANT))).actor<typeof counter>("counter", "ann").add(),
+    await (await openBrowser(url, second.client.accessToken(GRANT))).actor<typeof counter>("counter", "ann").add(),
     1,
   );
   await second.close();
@@ -266,8 +266,8 @@ test.slow("a page reaches the cluster through a process whose own node has faile
   renameSync(Reflect.get(all[0] ?? {}, "dataDir"), path.join(root, "moved"));
   await other.node.client.put("a", "1", { timeoutMs: 60_000 });
   await stopped;
-  const page = await openPage(own.url, other.node.client.accessToken({ ...GRANT, allow: { keys: ["a"] } }));
-  assert.is((await page.get("a"))?.value, "1");
+  const browser = await openBrowser(own.url, other.node.client.accessToken({ ...GRANT, allow: { keys: ["a"] } }));
+  assert.is((await browser.get("a"))?.value, "1");
   await Promise.all(servers.map(({ node }) => node.close()));
 });
 

@@ -12,7 +12,7 @@ import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import type { Network } from "../../src/base/environment.ts";
 import { Client } from "../../src/features/client.ts";
-import { PageGateway } from "../../src/gateway/gateway.ts";
+import { BrowserGateway } from "../../src/gateway/gateway.ts";
 import {
   type ClusterNode,
   ConclaveError,
@@ -26,7 +26,7 @@ import { offerSecret, requestSecret } from "../../src/join/one-host/secret-excha
 import { Takeover } from "../../src/join/takeover/takeover.ts";
 import { findOwner, lockFolder } from "../../src/os/disk/data-lock.ts";
 import { claimOwnership } from "../../src/os/disk/data-lock-owner.ts";
-import { connectToPortOrSocket, toSocketUrl } from "../../src/os/network/unix-socket.ts";
+import { connectToPortOrSocket, toUnixSocketUrl } from "../../src/os/network/unix-socket.ts";
 import { realEnvironment } from "../../src/os/real-environment.ts";
 import { createSecret, hasSecretPrefix } from "../../src/security/secret.ts";
 import { connectByOptions } from "../../src/tools/cli/processes/connect.ts";
@@ -238,7 +238,7 @@ test("without a secret, the gateway of one process accepts the access tokens of 
     [holder, follower],
   ] as const) {
     const accessToken = issuer.client.accessToken({ allow: { keys: ["a"] }, expiresInMs: 600_000 });
-    const gateway = new PageGateway(client);
+    const gateway = new BrowserGateway(client);
     await using page = await connectTo(gateway, { accessToken });
     assert.is((await page.get("a", LONG_TIMEOUT))?.value, "1");
   }
@@ -319,7 +319,7 @@ test.skipIf(NO_CONTAINERS)("the socket of the node requires the secret", async (
   const dataDir = createFolder();
   await using _holder = await joinSeparately(dataDir);
   const [, file = ""] = listSockets(path.join(dataDir, "one-host"));
-  const connect: Network["connect"] = (_url, ...rest) => connectToPortOrSocket(toSocketUrl(file), ...rest);
+  const connect: Network["connect"] = (_url, ...rest) => connectToPortOrSocket(toUnixSocketUrl(file), ...rest);
   const environment = { ...realEnvironment, security: undefined, network: { ...realEnvironment.network, connect } };
   await using unauthenticated = new Client({ nodes: ["ws://127.0.0.1:1"] }, environment);
   assert.match(await errorOf(unauthenticated.get("a", LONG_TIMEOUT)), /^SECRET_REQUIRED/);

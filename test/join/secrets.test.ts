@@ -1,7 +1,7 @@
 /** Clusters with secrets: who may connect, and what each secret allows. Real sockets and TLS. */
 
 import * as assert from "uvu/assert";
-import { PageGateway } from "../../src/gateway/gateway.ts";
+import { BrowserGateway } from "../../src/gateway/gateway.ts";
 import { createSecret, type NodeEvent } from "../../src/index.ts";
 import { deriveSecret, parseSecret } from "../../src/security/secret.ts";
 import { connectTo } from "../support/browsers.ts";
@@ -34,10 +34,10 @@ test("a read secret can read and watch, and not change anything", () =>
   }));
 
 test("a token for a prefix can read only the keys and changes below it", () =>
-  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectBrowser }) => {
     const { client: admin } = await start("n1");
     await admin.put("b/secret", "1");
-    const user = await connectPage(tokenFor("ann", { keys: ["a/"] }));
+    const user = await connectBrowser(tokenFor("ann", { keys: ["a/"] }));
     await admin.put("a/1", "1");
     const { entries } = await user.list("a/");
     assert.equal(
@@ -61,9 +61,9 @@ test("a token for a prefix can read only the keys and changes below it", () =>
   }));
 
 test("of several reads that are sent together, only those fail that the token does not allow", () =>
-  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectBrowser }) => {
     await start("n1");
-    const user = await connectPage(tokenFor("ann", { keys: ["a/"] }));
+    const user = await connectBrowser(tokenFor("ann", { keys: ["a/"] }));
     await user.get("a/0");
     const keys = ["a/1", "a/2", "b/3", "a/4", "b/5", "a/6"];
     const codes = await Promise.all(keys.map((key) => outcomeOf(user.get(key))));
@@ -84,14 +84,14 @@ test("a client without a secret, or with another one, learns why it can't connec
   }));
 
 test.virtual("a page whose tokens expire gets new ones, and no call fails", () =>
-  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectBrowser }) => {
     const { client: admin } = await start("n1");
     let tokens = 0;
-    const page = await connectPage(() => {
+    const browser = await connectBrowser(() => {
       tokens++;
       return admin.accessToken({ subject: "ann", allow: { keys: ["a"] }, expiresInMs: 4_000 });
     });
-    while (tokens < 4) await Promise.all([page.get("a"), sleep(100)]);
+    while (tokens < 4) await Promise.all([browser.get("a"), sleep(100)]);
   }),
 );
 
@@ -102,15 +102,18 @@ test.virtual(
       const next = createSecret();
       const names = Array.from({ length: 200 }, (_, i) => `a/${i}/of-a-user-with-many-rooms`);
       let node = await start("n1");
-      let gateway = new PageGateway(node.client);
+      let gateway = new BrowserGateway(node.client);
       const accessToken = (): string => node.client.accessToken({ allow: { keys: names }, expiresInMs: 600_000 });
-      await using page = await connectTo({ acceptSocket: (socket) => gateway.acceptSocket(socket) }, { accessToken });
-      await page.get(names[0] ?? "");
+      await using browser = await connectTo(
+        { acceptSocket: (socket) => gateway.acceptSocket(socket) },
+        { accessToken },
+      );
+      await browser.get(names[0] ?? "");
       for (const secret of [[SECRET, next], [next, SECRET], [next]]) {
         await node.close();
         node = await start("n1", { secret });
-        gateway = new PageGateway(node.client);
-        await page.get(names[0] ?? "");
+        gateway = new BrowserGateway(node.client);
+        await browser.get(names[0] ?? "");
       }
       assert.throws(
         () => deriveSecret(parseSecret(SECRET), { right: "read", allow: { keys: [...names, "x".repeat(9_000)] } }),

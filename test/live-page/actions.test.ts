@@ -5,7 +5,7 @@
 import * as assert from "uvu/assert";
 import { describeConsequence, processActions, whyReadOnly } from "../../src/live-page/browser/actions.ts";
 import { momentAt } from "../../src/live-page/browser/moment.ts";
-import type { Access, NodeAction } from "../../src/live-page/protocol.ts";
+import type { AccessResponse, NodeAction } from "../../src/live-page/protocol.ts";
 import { suite } from "../support/suite.ts";
 import { healthyCluster, START_MS } from "./recordings.ts";
 
@@ -58,7 +58,7 @@ for (const [name, action, moment, text] of consequences) {
 }
 
 test("the page changes members only if a command serves it, and only in the present", () => {
-  const access: Access = { isAdmin: true, processes: null };
+  const access: AccessResponse = { isAdmin: true, processes: null };
   assert.match(whyReadOnly(null) ?? "", /npx --no-install conclave ui/);
   assert.is(whyReadOnly(access), null);
 });

@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { Clocks } from "../../src/live-page/browser/clocks.ts";
-import { entryToShow, progressOf, timesOf } from "../../src/live-page/browser/entry.ts";
+import { entryToShow, progressOf, writeTimesOf } from "../../src/live-page/browser/entry.ts";
 import { History, lastBefore } from "../../src/live-page/browser/history.ts";
 import { momentAt, roleOf, termOfEntry, votesFor } from "../../src/live-page/browser/moment.ts";
 import { suite } from "../support/suite.ts";
@@ -93,7 +93,7 @@ test("the term of an entry follows from the first entry of each leader", () => {
 });
 
 test("the way of an entry to the disks is found", () => {
-  const times = timesOf(clusterWithElection(), 11);
+  const times = writeTimesOf(clusterWithElection(), 11);
   assert.is(times?.appendedMs, START_MS + 2_091);
   assert.is(times?.committedMs, START_MS + 2_120);
   assert.equal(

@@ -20,7 +20,7 @@ import {
   handlersFor,
   LISTEN,
   message,
-  NO_PAGES,
+  NO_BROWSERS,
   RawSocket,
   type SocketEvent,
   serve,
@@ -33,10 +33,10 @@ const test = suite("os: acceptor");
 
 const security = createSecurity({ secret: SECRET });
 
-async function share(path: string, server = createServer(), pages = NO_PAGES) {
+async function share(path: string, server = createServer(), browsers = NO_BROWSERS) {
   afterTest(() => void server.close());
   await once(server.listen(0, "127.0.0.1"), "listening");
-  const shared = acceptOn(server, path, pages);
+  const shared = acceptOn(server, path, browsers);
   server.on("request", shared.handleRequest);
   return shared;
 }
@@ -89,7 +89,7 @@ for (const place of ["its own port", "a shared server"]) {
   const path = isShared ? "/node" : "";
 
   const listen = async (at: string, options: Partial<ListenOptions>, accept = (_: AcceptedSocket) => {}) => {
-    // The sockets of these tests name no subprotocol, so a shared server takes them for pages.
+    // The sockets of these tests name no subprotocol, so a shared server takes them for browsers.
     const shared = isShared ? await share(at, createServer(), { ...LISTEN, ...options, accept }) : null;
     const listener = await (shared ?? network).listen({ ...LISTEN, ...options }, accept);
     afterTest(() => void listener.close());
@@ -143,7 +143,9 @@ for (const place of ["its own port", "a shared server"]) {
 
   const countResponses = async (text: string): Promise<number> => {
     let count = 0;
-    const port = await listen(path, { pages: { "/page": { right: "none", respond: () => ({ body: `${count++}` }) } } });
+    const port = await listen(path, {
+      handlers: { "/page": { right: "none", respond: () => ({ body: `${count++}` }) } },
+    });
     await send(port, text);
     return count;
   };
@@ -172,8 +174,8 @@ for (const place of ["its own port", "a shared server"]) {
   });
 
   test(`a listener on ${place} closes a connection whose response does not end`, async () => {
-    const pages = { "/page": { right: "none", respond: () => new Promise<never>(() => {}) } } as const;
-    await send(await listen(path, { pages, upgradeTimeoutMs: 50 }), get(path));
+    const handlers = { "/page": { right: "none", respond: () => new Promise<never>(() => {}) } } as const;
+    await send(await listen(path, { handlers, upgradeTimeoutMs: 50 }), get(path));
   });
 }
 

@@ -10,7 +10,7 @@ import * as assert from "uvu/assert";
 import { WebSocketServer } from "ws";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { standardClock, standardRandom } from "../../src/base/async/clock.ts";
-import type { ListenOptions, Network, Page } from "../../src/base/environment.ts";
+import type { HttpHandler, ListenOptions, Network } from "../../src/base/environment.ts";
 import { ConclaveError } from "../../src/base/errors.ts";
 import { toTlsUrl } from "../../src/os/network/connect.ts";
 import { network as ws } from "../../src/os/network/network.ts";
@@ -27,7 +27,7 @@ import {
   eventually,
   LISTEN,
   message,
-  NO_PAGES,
+  NO_BROWSERS,
   RawSocket,
   runtime,
   serve,
@@ -405,12 +405,12 @@ listening("requests without an upgrade are routed by path and method", async () 
   const fail = (): never => {
     throw new Error("a bug");
   };
-  const pages = {
+  const handlers = {
     "/health": { right: "none", respond: () => ({ body: "ok" }) },
     "/failing": { right: "none", respond: fail },
     "/ui/a/b": { right: "none", respond: async () => ({ body: "ui" }) },
   } as const;
-  const server = await serve({ pages });
+  const server = await serve({ handlers });
   const url = `http://127.0.0.1:${server.listener.port}`;
   const responses = await Promise.all(
     ["GET /", "GET /health", "HEAD /health?x=1", "POST /health", "GET /failing", "GET /ui/a/b", "GET /other"].map(
@@ -433,9 +433,9 @@ listening("requests without an upgrade are routed by path and method", async () 
   await server.listener.close();
 });
 
-listening("a page receives the text of POST requests up to a limit, and no other requests", async () => {
-  const echo: Page = { method: "POST", right: "none", respond: ({ body }) => ({ body }) };
-  const server = await serve({ pages: { "/echo": echo } });
+listening("a handler receives the text of POST requests up to a limit, and no other requests", async () => {
+  const echo: HttpHandler = { method: "POST", right: "none", respond: ({ body }) => ({ body }) };
+  const server = await serve({ handlers: { "/echo": echo } });
   const statusOf = async (init: RequestInit): Promise<string> => {
     const response = await fetch(`http://127.0.0.1:${server.listener.port}/echo`, init);
     return `${response.status} ${(await response.text()).trim()}`;
@@ -504,7 +504,7 @@ listening(
 
 listening("a request path with 200,000 slashes is handled in linear time", async () => {
   const http = createServer();
-  const listener = await acceptOn(http, "/node", NO_PAGES).listen(LISTEN, () => {});
+  const listener = await acceptOn(http, "/node", NO_BROWSERS).listen(LISTEN, () => {});
   let received = 0;
   http.on("upgrade", () => received++);
   const startMs = cpuMs();

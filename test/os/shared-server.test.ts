@@ -22,7 +22,7 @@ import {
   handlersFor,
   LISTEN,
   message,
-  NO_PAGES,
+  NO_BROWSERS,
   type SocketEvent,
   uncaught,
 } from "../support/network.ts";
@@ -54,10 +54,10 @@ interface Gateway {
 }
 
 /** Attaches a gateway to the server of a program. */
-async function attach(server: Server, path = "/conclave", pages: ListenOptions["pages"] = {}): Promise<Gateway> {
+async function attach(server: Server, path = "/conclave", handlers: ListenOptions["handlers"] = {}): Promise<Gateway> {
   const accepted = new Events<End>();
-  const { listen, handleRequest } = acceptOn(server, path, NO_PAGES);
-  const listener = await listen({ ...LISTEN, pages }, (socket) => {
+  const { listen, handleRequest } = acceptOn(server, path, NO_BROWSERS);
+  const listener = await listen({ ...LISTEN, handlers }, (socket) => {
     const events = new Events<SocketEvent>();
     socket.handle(handlersFor(events));
     accepted.add({ socket, events });
@@ -293,7 +293,7 @@ test("a connection that was accepted before the server closed no longer reaches 
   await gateway.listener.close();
 });
 
-test("the gateway serves requests for its pages, and the program all others", async () => {
+test("the gateway serves requests for its handlers, and the program all others", async () => {
   const server = createServer();
   const port = await listening(server);
   const gateway = await attach(server, "/conclave", { "/health": { right: "none", respond: () => ({ body: "ok" }) } });
@@ -305,7 +305,7 @@ test("the gateway serves requests for its pages, and the program all others", as
   assert.equal(await responses(), ["program", "program", "program"]);
 });
 
-test("a request for a page that the program also handles causes no error", async () => {
+test("a request for a path that the program also handles causes no error", async () => {
   const server = createServer();
   const port = await listening(server);
   const gateway = await attach(server, "/conclave", { "/health": { right: "none", respond: () => ({ body: "ok" }) } });
@@ -327,11 +327,11 @@ test("two gateways on one server need different paths", async () => {
   for (const { listener } of [second, third]) await listener.close();
 });
 
-test("on an HTTP/2 server, the path of the WebSocket and the pages are served, and nothing throws", async () => {
+test("on an HTTP/2 server, the path of the WebSocket and the handlers are served, and nothing throws", async () => {
   const server = http2.createServer();
   await once(server.listen(0, "127.0.0.1"), "listening");
-  const pages = { "/livez": { right: "none", respond: () => ({ body: "ok" }) } } as const;
-  const { listener, handleRequest } = await attach(server as never, "/conclave", pages);
+  const handlers = { "/livez": { right: "none", respond: () => ({ body: "ok" }) } } as const;
+  const { listener, handleRequest } = await attach(server as never, "/conclave", handlers);
   server.on("request", (request, response) => handleRequest(request as never, response as never));
   const session = http2.connect(`http://127.0.0.1:${(server.address() as net.AddressInfo).port}`);
   const statusOf = async (path: string): Promise<unknown> =>
@@ -348,8 +348,8 @@ test("on an HTTP/2 server, the path of the WebSocket and the pages are served, a
 test("an exception in the response to a request closes its connection, and does not reach the program", async () => {
   const server = createServer();
   const port = await listening(server);
-  const pages = { "/bad": { right: "none", respond: () => ({ headers: { "no name": "" }, body: "" }) } } as const;
-  const { listener, handleRequest } = await attach(server, "/conclave", pages);
+  const handlers = { "/bad": { right: "none", respond: () => ({ headers: { "no name": "" }, body: "" }) } } as const;
+  const { listener, handleRequest } = await attach(server, "/conclave", handlers);
   server.on("request", handleRequest);
   const errors = await uncaught(async () => {
     assert.is(await fetch(`http://127.0.0.1:${port}/conclave/bad`).catch(() => "closed"), "closed");

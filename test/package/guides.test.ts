@@ -13,7 +13,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../scripts/bench/etcd-cluster.ts";
 import { freePorts } from "../../scripts/bench/ports.ts";
-import { connect as connectPage } from "../../src/browser.ts";
+import { connect as connectBrowser } from "../../src/browser.ts";
 import { createSecret, defineActor, join } from "../../src/index.ts";
 import type { TlsFiles } from "../../src/security/encryption.ts";
 import { POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
@@ -363,7 +363,7 @@ async function useGateway(): Promise<void> {
   const accessToken = node.client.accessToken({ subject: "ann", allow: { actors: ["echo/a"] }, expiresInMs: 600_000 });
   try {
     await untilStatus(200);
-    const page = await connectPage({ nodes: [`ws://127.0.0.1:${port}/conclave`], accessToken });
+    const page = await connectBrowser({ nodes: [`ws://127.0.0.1:${port}/conclave`], accessToken });
     const text = "x".repeat(100_000); // Larger than the limit of the server for one message.
     const response = await page
       .actor<typeof echo>("echo", "a")

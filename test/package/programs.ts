@@ -127,9 +127,9 @@ export const backup = await saveBackup(node.client, "file");
 
 /** The same for a web page. */
 export const TYPED_PAGE = `
-import { connect, hasCode, type PageClient } from "conclave/browser";
+import { connect, hasCode, type BrowserClient } from "conclave/browser";
 
-const client: PageClient = await connect({ accessToken: async () => (await fetch("/token")).text() });
+const client: BrowserClient = await connect({ accessToken: async () => (await fetch("/token")).text() });
 client.on("state", () => document.body.classList.toggle("offline", client.state === "offline"));
 for await (const change of client.watchPrefix("t")) if (change.type === "put") document.title = String(change.value);
 await client.get("title").catch((error: unknown) => hasCode(error, "FORBIDDEN"));

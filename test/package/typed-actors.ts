@@ -135,11 +135,11 @@ await lobby.subscribe(() => {}, { load: "read", onLoad() {} });
 `;
 
 export const ROOM_PAGE = `
-import { connect, type PageActor } from "conclave/browser";
+import { connect, type BrowserActor } from "conclave/browser";
 
 const client = await connect({ accessToken: "" });
 ${CALLS}
-same<typeof lobby, PageActor<typeof room>>(true);
+same<typeof lobby, BrowserActor<typeof room>>(true);
 declare const definition: typeof room;
 // @ts-expect-error a page does not take the definition
 client.actor(definition, "lobby");

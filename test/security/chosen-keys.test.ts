@@ -96,9 +96,9 @@ for (const method of ["add", "read"]) {
 
 test(
   "no Map or Set gets many keys of rows from a user",
-  withUsers(async ({ connectPage }) => {
+  withUsers(async ({ connectBrowser }) => {
     assert.is(
-      await (await connectPage(tokenFor("eve", ALL))).actor<typeof room>("room", "eve").store(NAMES),
+      await (await connectBrowser(tokenFor("eve", ALL))).actor<typeof room>("room", "eve").store(NAMES),
       NAMES.length,
     );
   }),

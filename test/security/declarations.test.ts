@@ -6,7 +6,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { ByteWriter } from "../../src/base/codec/bytes.ts";
+import { ByteWriter, NO_BYTES } from "../../src/base/codec/bytes.ts";
 import { DEFAULT_LIMITS } from "../../src/base/limits.ts";
 import { startDirectory } from "../../src/directory/start.ts";
 import { custom } from "../../src/features/custom/machine.ts";
@@ -15,7 +15,6 @@ import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { WAITS_ACTOR } from "../../src/features/queue/waits/idle-workers.ts";
 import { type WaitMessage, waitsProtocol } from "../../src/features/queue/waits/protocol.ts";
 import {
-  NO_VALUE,
   TOPIC_RIGHTS,
   TOPICS_ACTOR,
   type TopicRequestType,
@@ -25,7 +24,7 @@ import { hasCode } from "../../src/index.ts";
 import { realEnvironment } from "../../src/os/real-environment.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
 import { RIGHTS, type Right } from "../../src/security/rights.ts";
-import { createPages } from "../../src/transport/actor-system/health-checks.ts";
+import { createHealthChecks } from "../../src/transport/actor-system/health-checks.ts";
 import type { Protocol } from "../../src/transport/actor-system/index.ts";
 import {
   DIRECTORY_ACTOR,
@@ -133,7 +132,7 @@ const CALLS: readonly Call[] = [
   })),
   ...messagesTo("the leader", TOPICS_ACTOR, topicsProtocol, Object.keys(TOPIC_RIGHTS)).map((call) => ({
     ...call,
-    messages: [{ type: call.name as TopicRequestType, topic: KEY, id: "", value: NO_VALUE }],
+    messages: [{ type: call.name as TopicRequestType, topic: KEY, id: "", value: NO_BYTES }],
   })),
   ...messagesTo("the leader", WAITS_ACTOR, waitsProtocol, Object.keys(WAIT_SAMPLES)).map((call) => ({
     ...call,
@@ -158,7 +157,7 @@ function createTable(): string {
     rows.set(row, [...(rows.get(row) ?? []), `\`${name}\``]);
   };
   for (const call of CALLS) add(call.to, call.name, rightOf(call));
-  for (const [page, { right }] of Object.entries(createPages({}))) add("HTTP", page, right);
+  for (const [page, { right }] of Object.entries(createHealthChecks({}))) add("HTTP", page, right);
   return [
     "This table lists the right that a program's secret needs for each message, command and query of the protocol. A higher",
     "right is enough too. From the lowest to the highest, the rights are `none`, `read`, `write`, `admin` and `node`.",

@@ -19,7 +19,7 @@ import { deriveSecret, parseSecret } from "../../src/security/secret.ts";
 import { REVOKED } from "../../src/security/security.ts";
 import { ActorSystem, routeTo } from "../../src/transport/actor-system/index.ts";
 import { CloseCode, DEFAULT_LINK_LIMITS, type Hello, Link } from "../../src/transport/link/index.ts";
-import { connect, eventually, LISTEN, ManualClock, NO_PAGES, turns, uncaught } from "../support/network.ts";
+import { connect, eventually, LISTEN, ManualClock, NO_BROWSERS, turns, uncaught } from "../support/network.ts";
 import { closing, type LinkEnd, linkEnd, opened } from "../support/peers.ts";
 import { SECRET, secretFor } from "../support/secrets.ts";
 import { afterTest, suite } from "../support/suite.ts";
@@ -186,7 +186,7 @@ test("a client that leaves during a takeover leaves no timer in the gateway", as
 });
 
 test("handleRequest warns, and does not end the program, if it gets the wrappers of a framework", async () => {
-  const shared = acceptOn(createServer(), "/conclave", NO_PAGES);
+  const shared = acceptOn(createServer(), "/conclave", NO_BROWSERS);
   const listener = await shared.listen(LISTEN, () => {});
   afterTest(() => void listener.close());
   const warnings = collectWarningsStartingWith("A request to Conclave has failed");

@@ -1,10 +1,10 @@
-/** The rights of HTTP pages, which processes without the protocol of Conclave request, such as Prometheus. */
+/** The rights of HTTP handlers, which processes without the protocol of Conclave request, such as Prometheus. */
 
 import { once } from "node:events";
 import type { IncomingMessage } from "node:http";
 import { get } from "node:https";
 import * as assert from "uvu/assert";
-import { findPageDenial } from "../../src/os/network/http-guard.ts";
+import { findRightDenial } from "../../src/os/network/http-guard.ts";
 import { admit, IN_PROCESS } from "../../src/security/admission.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
 import type { Right } from "../../src/security/rights.ts";
@@ -12,12 +12,12 @@ import { withNodes } from "../support/nodes.ts";
 import { SECRET, secretFor, tokenFor } from "../support/secrets.ts";
 import { suite } from "../support/suite.ts";
 
-const test = suite("security: rights of pages");
+const test = suite("security: rights of HTTP handlers");
 
 function statusWith(secrets: readonly string[], required: Right, authorization?: string): number {
   const admission = admit(createSecurity({ secret: secrets }), IN_PROCESS);
   if (admission.type !== "admitted") throw new Error(admission.reason);
-  return findPageDenial(admission.verifier, required, authorization)?.status ?? 200;
+  return findRightDenial(admission.verifier, required, authorization)?.status ?? 200;
 }
 
 const statusFor = (required: Right, authorization?: string): number => statusWith([SECRET], required, authorization);

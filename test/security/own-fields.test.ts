@@ -17,14 +17,23 @@ import { realEnvironment } from "../../src/os/real-environment.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
 import { CERTIFICATE_NAME } from "../../src/security/encryption.ts";
 import { readSecretVariables } from "../../src/security/secret-variables.ts";
-import { closed, closeServers, connect, LISTEN, NO_PAGES, serve, statusOf, upgradeFrom } from "../support/network.ts";
+import {
+  closed,
+  closeServers,
+  connect,
+  LISTEN,
+  NO_BROWSERS,
+  serve,
+  statusOf,
+  upgradeFrom,
+} from "../support/network.ts";
 import { SECRET, secretFor } from "../support/secrets.ts";
 import { afterTest, suite } from "../support/suite.ts";
 
-const test = suite("runtime: inherited fields");
+const test = suite("security: inherited fields");
 
 const security = createSecurity({ secret: SECRET, insecure: true });
-const page = { right: "read", respond: () => ({ body: "" }) } as const;
+const handler = { right: "read", respond: () => ({ body: "" }) } as const;
 
 function pollute(fields: object): void {
   for (const [name, value] of Object.entries(fields)) {
@@ -34,7 +43,7 @@ function pollute(fields: object): void {
 }
 
 test("an inherited header does not authorize a request", async () => {
-  const { listener } = await serve({ security, pages: { "/": page } });
+  const { listener } = await serve({ security, handlers: { "/": handler } });
   pollute({ authorization: `Bearer ${secretFor({ right: "read" })}` });
   assert.is(await statusOf(listener.port, {}), 401);
 });
@@ -46,7 +55,7 @@ for (const fields of [
   { url: "ws://evil.example" },
 ]) {
   test(`an inherited ${Object.keys(fields)} does not let the name of another web site pass`, async () => {
-    const { listener } = await serve({ pages: { "/": page } });
+    const { listener } = await serve({ handlers: { "/": handler } });
     pollute(fields);
     assert.is(await statusOf(listener.port, { host: "evil.example" }), 403);
   });
@@ -62,9 +71,9 @@ for (const fields of [{ isTrusted: true }, { security: { allowsNoSecret: true, i
 
 test("an inherited address does not turn a Unix socket into loopback", async () => {
   const server = createServer();
-  const shared = acceptOn(server, "/node", NO_PAGES);
+  const shared = acceptOn(server, "/node", NO_BROWSERS);
   server.on("request", shared.handleRequest);
-  const listener = await shared.listen({ ...LISTEN, pages: { "/page": page } }, () => {});
+  const listener = await shared.listen({ ...LISTEN, handlers: { "/page": handler } }, () => {});
   afterTest(() => void listener.close().then(() => server.close()));
   const socketPath = path.join(process.platform === "win32" ? "\\\\.\\pipe" : os.tmpdir(), `conclave-${process.pid}`);
   await once(server.listen(socketPath), "listening");

@@ -58,7 +58,7 @@ async function writeAs(id: string): Promise<string> {
 }
 
 async function countRevocations(hosts: Nodes): Promise<number[]> {
-  const pages = await Promise.all(ABC.map((id) => hosts.page(id, "/metrics")));
+  const pages = await Promise.all(ABC.map((id) => hosts.fetchText(id, "/metrics")));
   return pages.map((page) => Number(/^conclave_server_revocations (\d+)/m.exec(page)?.[1]));
 }
 

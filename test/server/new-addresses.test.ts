@@ -1,7 +1,7 @@
 /** Members whose URLs are not those in the log any more. */
 
 import * as assert from "uvu/assert";
-import type { Member } from "../../src/server/index.ts";
+import type { MemberAddress } from "../../src/server/index.ts";
 import { type Nodes, withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -9,7 +9,7 @@ import { sleep } from "../support/virtual-time.ts";
 const test = virtualSuite("node: new addresses");
 
 /** Starts and stops three members. Returns a configuration in which they have new URLs. */
-async function moveAll(cluster: Nodes): Promise<readonly Member[]> {
+async function moveAll(cluster: Nodes): Promise<readonly MemberAddress[]> {
   const members = cluster.members.slice(0, 3);
   await Promise.all(members.map(({ id }) => cluster.startServer(id, { members })));
   const client = await cluster.connect();

@@ -12,7 +12,7 @@ import { NodeActor } from "../../src/server/node.ts";
 import { Recovery } from "../../src/server/recovery.ts";
 import { SnapshotStore, Wal } from "../../src/storage/index.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
-import type { ActorContext, Peer } from "../../src/transport/actor-system/index.ts";
+import type { MailboxContext, Peer } from "../../src/transport/actor-system/index.ts";
 import { encodeMessage } from "../../src/transport/protocol/raft-codec.ts";
 import { suite } from "../support/suite.ts";
 import { createContext, createPeer } from "./context.ts";
@@ -26,7 +26,7 @@ async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery
   const { clock } = realEnvironment;
   const { maxSegmentBytes } = DEFAULT_LIMITS;
   const wal = await Wal.open(disk, "/n1", { clock, salt: 1, maxSegmentBytes, reserveBytes: 0 }, recovery);
-  const actor: ActorContext<WakeUp> = {
+  const actor: MailboxContext<WakeUp> = {
     ref: () => {
       throw new Error("nothing is sent in this test");
     },

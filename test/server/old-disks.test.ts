@@ -197,7 +197,7 @@ test.virtual(
       const hasMoved = async (): Promise<boolean> =>
         (await client.cluster.members()).some(({ url }) => url === urlOf("new"));
       await eventually("the new URL", hasMoved);
-      await eventually("readiness", async () => (await hosts.page("new", "/readyz")) === "ok");
+      await eventually("readiness", async () => (await hosts.fetchText("new", "/readyz")) === "ok");
       hosts.network.heal();
       await expectFailure(hosts, id, "DATA_COPIED");
       assert.is(hosts.failureOf("new"), null);

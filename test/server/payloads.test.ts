@@ -261,7 +261,7 @@ test.virtual.slow("a node whose snapshots fail is not ready, and hands leadershi
     failSnapshots(diskOf(hosts, leader));
     for (const i of range(40)) await queue.push(dataOf(i)).catch(() => {});
     await sleep(1_000);
-    assert.match(await hosts.page(leader, "/readyz"), "its snapshots fail");
+    assert.match(await hosts.fetchText(leader, "/readyz"), "its snapshots fail");
     assert.not(hosts.node(leader).isLeader);
     await queue.push(dataOf(0));
   }),

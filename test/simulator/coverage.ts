@@ -99,8 +99,8 @@ export const NO_COVERAGE = {
   /** Clients that could reach the cluster only through relays. */
   clientsBehindRelays: 0,
   /** Times that a page has connected to a web server, and times that it was told that it has missed messages. */
-  pageConnections: 0,
-  pageGaps: 0,
+  browserConnections: 0,
+  browserGaps: 0,
   /** Volatile messages that pages have received. */
   volatileMessages: 0,
   /** Runs of `onJoin` and `onLeave` whose changes were saved. */

@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { type Batch, IdentityFile, inspect, SnapshotStore, Wal } from "../../src/storage/index.ts";
+import { IdentityFile, inspect, SnapshotStore, Wal, type WalBatch } from "../../src/storage/index.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { runs, suite } from "../support/suite.ts";
 import { batch, entry, FOLDER, logOf, PlainLog, walOptions } from "./plain-log.ts";
@@ -27,7 +27,7 @@ const piecesUpTo = (index: number): Uint8Array[] => Array.from({ length: index }
 interface CrashState {
   readonly disk: MemoryDisk;
   /** The durable batches, without and with the one that was being written. */
-  readonly batches: readonly (readonly Batch[])[];
+  readonly batches: readonly (readonly WalBatch[])[];
   readonly snapshot: number;
 }
 
@@ -56,9 +56,9 @@ test("after a crash at any moment, snapshot and log together hold all durable en
       async (steps, maxSegmentBytes) => {
         const disk = new MemoryDisk([FOLDER]);
         const { store, wal } = await start(disk, maxSegmentBytes);
-        const durable: Batch[] = [];
+        const durable: WalBatch[] = [];
         const crashes: CrashState[] = [];
-        let next: Batch[] = [];
+        let next: WalBatch[] = [];
         let snapshot = 0;
         let term = 1;
         disk.onOperation = () => {
@@ -71,7 +71,7 @@ test("after a crash at any moment, snapshot and log together hold all durable en
             }
           }
         };
-        const append = async (one: Batch): Promise<void> => {
+        const append = async (one: WalBatch): Promise<void> => {
           next = [one];
           await wal.append(one);
           durable.push(one);

@@ -10,7 +10,14 @@ import { hasCode } from "../../src/base/errors.ts";
 import { realEnvironment } from "../../src/os/real-environment.ts";
 import { EMPTY_CONFIGURATION, logIndex, term } from "../../src/raft/index.ts";
 import { Recovery } from "../../src/server/recovery.ts";
-import { type Batch, IdentityFile, inspect, type SnapshotHeader, SnapshotStore, Wal } from "../../src/storage/index.ts";
+import {
+  IdentityFile,
+  inspect,
+  type SnapshotHeader,
+  SnapshotStore,
+  Wal,
+  type WalBatch,
+} from "../../src/storage/index.ts";
 import { decodeSegmentHeader } from "../../src/storage/wal-format.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../os/code-of.ts";
@@ -49,7 +56,7 @@ function readOnly(disk: Disk): Disk {
 const look = (disk: MemoryDisk) => inspect(readOnly(disk), FOLDER);
 
 /** Three entries of term 1, two of which are overwritten in term 3, and one entry of term 4. */
-const BATCHES: readonly Batch[] = [
+const BATCHES: readonly WalBatch[] = [
   batchOf(1),
   batch([entry(2, 1), entry(3, 1)]),
   batch([entry(2, 3), entry(3, 3)], { term: 3, votedFor: null, commitIndex: 1 }),

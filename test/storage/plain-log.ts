@@ -1,11 +1,11 @@
 /** A simple log in memory, with which tests compare the durable one. */
 
 import {
-  type Batch,
   type EntryId,
   type LogHandler,
   type StoredState,
   Wal,
+  type WalBatch,
   type WalEntry,
   type WalOptions,
 } from "../../src/storage/index.ts";
@@ -45,7 +45,7 @@ export class PlainLog implements LogHandler {
     this.last = state;
   }
 
-  add({ reset, entries, state }: Batch): this {
+  add({ reset, entries, state }: WalBatch): this {
     if (reset !== null) this.reset(reset.index);
     for (const entry of entries) this.entry(entry);
     if (state !== null) this.state(state);
@@ -68,7 +68,7 @@ export class PlainLog implements LogHandler {
   }
 }
 
-export const logOf = (batches: readonly Batch[]): PlainLog =>
+export const logOf = (batches: readonly WalBatch[]): PlainLog =>
   batches.reduce((log, batch) => log.add(batch), new PlainLog());
 
 /** Timers that fire when a test calls `fire`. */
@@ -127,10 +127,10 @@ export const batch = (
   entries: readonly WalEntry[],
   state: StoredState | null = null,
   reset: EntryId | null = null,
-): Batch => ({ reset, entries, state });
+): WalBatch => ({ reset, entries, state });
 
 /** A batch of one entry and a state. */
-export const batchOf = (index: number, term = 1): Batch =>
+export const batchOf = (index: number, term = 1): WalBatch =>
   batch([entry(index, term)], { term, votedFor: "node-1", commitIndex: index - 1 });
 
 /** Waits for one turn of the event loop. */

@@ -5,7 +5,7 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { hasCode } from "../../src/base/errors.ts";
-import { type Batch, Wal } from "../../src/storage/index.ts";
+import { Wal, type WalBatch } from "../../src/storage/index.ts";
 import { decodeSegmentHeader, encodeSegmentHeader, type SegmentHeader } from "../../src/storage/wal-format.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../os/code-of.ts";
@@ -16,10 +16,10 @@ import { batch, batchOf, entry, FOLDER, logOf, openLog, SALT, turn, walOptions }
 const test = suite("storage: compacted log");
 
 const pathOf = (segment: number): string => `${FOLDER}/wal-${String(segment).padStart(10, "0")}.log`;
-const oneTo = (last: number, term = 1): Batch[] => Array.from({ length: last }, (_, i) => batchOf(i + 1, term));
+const oneTo = (last: number, term = 1): WalBatch[] => Array.from({ length: last }, (_, i) => batchOf(i + 1, term));
 
 /** A log with a segment for every batch, the first of them in segment 2. */
-async function logWith(batches: readonly Batch[], maxSegmentBytes = 1): Promise<{ disk: MemoryDisk; wal: Wal }> {
+async function logWith(batches: readonly WalBatch[], maxSegmentBytes = 1): Promise<{ disk: MemoryDisk; wal: Wal }> {
   const disk = new MemoryDisk([FOLDER]);
   const { wal } = await openLog(disk, maxSegmentBytes);
   for (const one of batches) await wal.append(one);
@@ -330,10 +330,10 @@ test("a crash at any moment loses no entry after the snapshot, no term and no vo
     fc.asyncProperty(steps, fc.integer({ min: 1, max: 400 }), async (all, maxSegmentBytes) => {
       let disk = new MemoryDisk([FOLDER]);
       let { wal } = await openLog(disk, maxSegmentBytes);
-      const durable: Batch[] = [];
+      const durable: WalBatch[] = [];
       let snapshot = 0;
       let term = 1;
-      let next: Batch | null = null;
+      let next: WalBatch | null = null;
       const crashes: CrashState[] = [];
       const watch = (): void => {
         const batches = [durable, ...(next === null ? [] : [[...durable, next]])];
@@ -346,7 +346,7 @@ test("a crash at any moment loses no entry after the snapshot, no term and no vo
           }
         }
       };
-      const append = async (one: Batch): Promise<void> => {
+      const append = async (one: WalBatch): Promise<void> => {
         next = one;
         await wal.append(one);
         durable.push(one);

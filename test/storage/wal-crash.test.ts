@@ -4,7 +4,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import type { Batch, WalOptions } from "../../src/storage/index.ts";
+import type { WalBatch, WalOptions } from "../../src/storage/index.ts";
 import { encodeFrame, encodeSegmentHeader } from "../../src/storage/wal-format.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../os/code-of.ts";
@@ -16,7 +16,7 @@ const test = suite("storage: log after a crash");
 
 /** Returns a disk on which all batches but the last are durable, and the last is written but not synced. */
 async function duringSync(
-  batches: readonly Batch[],
+  batches: readonly WalBatch[],
   { maxSegmentBytes, reserveBytes = 100 }: Partial<WalOptions> = {},
 ): Promise<MemoryDisk> {
   const disk = new MemoryDisk([FOLDER]);
@@ -222,7 +222,7 @@ test("the log equals a simple one after any appends, overwrites, crashes and res
         let disk = new MemoryDisk([FOLDER]);
         let { wal } = await openLog(disk, maxSegmentBytes);
         let term = 1;
-        let durable: Batch[] = [];
+        let durable: WalBatch[] = [];
         const reopen = async (): Promise<string[]> => {
           const opened = await openLog(disk, maxSegmentBytes);
           wal = opened.wal;

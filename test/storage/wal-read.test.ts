@@ -3,7 +3,7 @@
 // @bun-in-full @deno-in-full
 
 import * as assert from "uvu/assert";
-import type { Batch, Wal, WalEntry } from "../../src/storage/index.ts";
+import type { Wal, WalBatch, WalEntry } from "../../src/storage/index.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../os/code-of.ts";
 import { suite } from "../support/suite.ts";
@@ -14,7 +14,7 @@ const ENTRY_OVERHEAD_BYTES = 20;
 
 async function logWith(
   maxSegmentBytes: number,
-  batches: readonly Batch[],
+  batches: readonly WalBatch[],
 ): Promise<{ disk: MemoryDisk; wal: Wal; log: PlainLog }> {
   const disk = new MemoryDisk([FOLDER]);
   const { wal } = await openLog(disk, maxSegmentBytes);
@@ -47,7 +47,7 @@ async function readsEverywhere(wal: Wal, log: PlainLog, maxSizes: readonly numbe
   }
 }
 
-const entries = (first: number, count: number, term: number, size = (index: number) => index % 40): Batch =>
+const entries = (first: number, count: number, term: number, size = (index: number) => index % 40): WalBatch =>
   batch(Array.from({ length: count }, (_, i) => entry(first + i, term, new Uint8Array(size(first + i)).fill(term))));
 
 for (const maxSegmentBytes of [1, 150, 1000, 1 << 20]) {

@@ -5,7 +5,7 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { disk as realDisk } from "../../src/os/disk/disk.ts";
-import { type Batch, Wal } from "../../src/storage/index.ts";
+import { Wal, type WalBatch } from "../../src/storage/index.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../os/code-of.ts";
 import { suite } from "../support/suite.ts";
@@ -16,7 +16,7 @@ const test = suite("storage: log");
 
 test("appended batches are replayed after a restart", async () => {
   const disk = new MemoryDisk([FOLDER]);
-  const batches: Batch[] = [
+  const batches: WalBatch[] = [
     batch([], { term: 1, votedFor: null, commitIndex: 0 }),
     batch([entry(1, 1, ""), entry(2, 1, new Uint8Array(10_000).fill(7))]),
     batch([entry(3, 2)], { term: 2, votedFor: "ünï", commitIndex: Number.MAX_SAFE_INTEGER }),
@@ -88,7 +88,7 @@ test("large appends share a flush only up to 4 MiB", async () => {
     if (operation === "sync") written.push(before);
   };
   const MiB = 2 ** 20;
-  const large = (index: number, bytes: number): Batch => batch([entry(index, 1, new Uint8Array(bytes).fill(index))]);
+  const large = (index: number, bytes: number): WalBatch => batch([entry(index, 1, new Uint8Array(bytes).fill(index))]);
   const appends = [6 * MiB, MiB, MiB, MiB, 2 * MiB, 3, 5].map((bytes, i) => wal.append(large(i + 1, bytes)));
   await Promise.all(appends);
   assert.equal(
@@ -157,7 +157,7 @@ test("a log that exceeds the size of a segment continues in a new one", async ()
 test("a crash right after the creation of a segment loses nothing (etcd#6368)", async () => {
   const disk = new MemoryDisk([FOLDER]);
   const { wal } = await openLog(disk, 1);
-  const batches: Batch[] = [];
+  const batches: WalBatch[] = [];
   for (let index = 1; index <= 5; index++) {
     batches.push(batchOf(index));
     await wal.append(batchOf(index));

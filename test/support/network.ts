@@ -263,7 +263,7 @@ export const LISTEN: ListenOptions = {
 };
 
 /** For a gateway whose tests open only links. */
-export const NO_PAGES = { maxMessageBytes: 1_000, accept: (socket: AcceptedSocket): void => socket.terminate() };
+export const NO_BROWSERS = { maxMessageBytes: 1_000, accept: (socket: AcceptedSocket): void => socket.terminate() };
 
 const openListeners = new Set<Listener>();
 

@@ -10,12 +10,12 @@ import * as os from "node:os";
 import * as path from "node:path";
 import type { Environment } from "../../src/base/environment.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../src/base/limits.ts";
-import type { PageClient, PageOptions } from "../../src/browser.ts";
+import type { BrowserClient, BrowserOptions } from "../../src/browser.ts";
 import type { DirectoryEvent } from "../../src/directory/directory.ts";
 import { type RunningDirectory, startDirectory } from "../../src/directory/start.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { SOFT_STATES } from "../../src/features/soft-states.ts";
-import { PageGateway } from "../../src/gateway/gateway.ts";
+import { BrowserGateway } from "../../src/gateway/gateway.ts";
 import {
   type Client,
   type ClusterNode,
@@ -29,7 +29,13 @@ import {
 import type { MemoryNetwork } from "../../src/os/network/memory-network.ts";
 import { realEnvironment } from "../../src/os/real-environment.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
-import { type Member, type NodeOptions, type RunningNode, startNode, type Timing } from "../../src/server/index.ts";
+import {
+  type MemberAddress,
+  type NodeOptions,
+  type RunningNode,
+  startNode,
+  type Timing,
+} from "../../src/server/index.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import {
   type ActorEvent,
@@ -70,7 +76,7 @@ export class Nodes {
   readonly folder: string;
   /** The nodes on the host of the test. */
   readonly ids: readonly string[];
-  readonly members: readonly Member[];
+  readonly members: readonly MemberAddress[];
   readonly peers: Readonly<Record<string, string>>;
   readonly directoryUrl: string;
   /** The running nodes of `start`, and those of `startServer`. */
@@ -89,7 +95,7 @@ export class Nodes {
   readonly #lastOptions = new Map<string, StartOptions>();
   readonly #clients: { close(): Promise<void> }[] = [];
   #directory: RunningDirectory | null = null;
-  #gateway: Promise<PageGateway> | null = null;
+  #gateway: Promise<BrowserGateway> | null = null;
 
   constructor([directoryPort, ...ports]: readonly number[], settings: Settings) {
     this.#settings = settings;
@@ -282,8 +288,8 @@ export class Nodes {
     for (const other of others) this.network.cut(host, other);
   }
 
-  /** Returns the text of a host's page, such as `/readyz`. */
-  async page(host: string, pathname: string): Promise<string> {
+  /** Returns the text that a host serves at a path, such as `/readyz`. */
+  async fetchText(host: string, pathname: string): Promise<string> {
     return (await (await fetch(`${urlOf(host)}${pathname}`)).text()).trim();
   }
 
@@ -300,10 +306,10 @@ export class Nodes {
   }
 
   /** Returns a gateway that has a client of its own, with the secret of the cluster. */
-  readonly getGateway = (): Promise<PageGateway> =>
-    (this.#gateway ??= this.connect({ secret: this.#settings.secret }).then((client) => new PageGateway(client)));
+  readonly getGateway = (): Promise<BrowserGateway> =>
+    (this.#gateway ??= this.connect({ secret: this.#settings.secret }).then((client) => new BrowserGateway(client)));
 
-  readonly connectPage = async (accessToken: PageOptions["accessToken"]): Promise<PageClient> =>
+  readonly connectBrowser = async (accessToken: BrowserOptions["accessToken"]): Promise<BrowserClient> =>
     connectTo(await this.getGateway(), { accessToken, timeoutMs: 30_000 });
 
   /** Returns an actor system. It can send any message, and claim anything in its hello. */

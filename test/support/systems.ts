@@ -7,12 +7,12 @@ import type { ClientEnvironment, Network } from "../../src/base/environment.ts";
 import { ConclaveError } from "../../src/base/errors.ts";
 import { network } from "../../src/os/network/network.ts";
 import {
-  type ActorContext,
   type ActorEvent,
   type ActorRef,
   ActorSystem,
   type Codec,
   type Delivery,
+  type MailboxContext,
   type Peer,
   type Protocol,
   packed,
@@ -60,7 +60,7 @@ export interface TestActor {
   readonly received: Events<Received>;
   /** The number of deliveries in each batch. */
   readonly batches: number[];
-  readonly context: ActorContext<string>;
+  readonly context: MailboxContext<string>;
   readonly ref: ActorRef<TestRequest, number | string>;
   /** Responds to the requests of type `wait`. */
   release(): void;
@@ -70,7 +70,7 @@ export function testActor(system: ActorSystem, name = "actor"): TestActor {
   const received = new Events<Received>();
   const batches: number[] = [];
   const gate = Promise.withResolvers<void>();
-  let context: ActorContext<string> | undefined;
+  let context: MailboxContext<string> | undefined;
   const ref = system.spawn<TestRequest, number | string, string>(name, protocol, (given) => {
     context = given;
     return (batch) => {

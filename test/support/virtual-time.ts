@@ -77,7 +77,7 @@ export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<
   const block = (ms: number): void => {
     owner.pausedUntilMs = nowMs() + ms;
   };
-  const host = { network: new NetworkWithPages(), disk: new MemoryDisk(), block };
+  const host = { network: new NetworkWithHttp(), disk: new MemoryDisk(), block };
   host.disk.delay = (operation) => (operation === "sync" ? sleep(SYNC_MS) : null);
   const restores = [
     replace(standardClock, clock),
@@ -154,28 +154,28 @@ function methodsOf(memory: Disk): object {
   return Object.fromEntries(names.map((name) => [name, memory[name]?.bind(memory)]));
 }
 
-class NetworkWithPages extends MemoryNetwork {
+class NetworkWithHttp extends MemoryNetwork {
   /** By host and port. */
-  readonly #pages = new Map<string, ListenOptions["pages"]>();
+  readonly #handlers = new Map<string, ListenOptions["handlers"]>();
 
   override at(process: string): Network {
     const memory = super.at(process);
     const listen: Network["listen"] = async (options, accept) => {
       const { port, close } = await memory.listen(options, accept);
       const host = `${options.host}:${port}`;
-      this.#pages.set(host, options.pages);
-      return { port, close: () => close().then(() => void this.#pages.delete(host)) };
+      this.#handlers.set(host, options.handlers);
+      return { port, close: () => close().then(() => void this.#handlers.delete(host)) };
     };
     return { ...memory, listen };
   }
 
-  /** Gets a page of a listener, such as `/readyz`, without HTTP and without checking rights. */
+  /** Requests a path of a listener, such as `/readyz`, without HTTP and without checking rights. */
   readonly fetch = async (url: string): Promise<Response> => {
     await sleep(1);
     const { host, pathname, searchParams: query } = new URL(url);
-    const page = this.#pages.get(host)?.[pathname];
-    if (page === undefined) throw new TypeError(`No listener serves ${url} in virtual time.`);
-    const { body, status = 200, headers = {} } = await page.respond({ query, host, origin: null, body: "" });
+    const handler = this.#handlers.get(host)?.[pathname];
+    if (handler === undefined) throw new TypeError(`No listener serves ${url} in virtual time.`);
+    const { body, status = 200, headers = {} } = await handler.respond({ query, host, origin: null, body: "" });
     return new Response(typeof body === "string" ? body : new Uint8Array(body), { status, headers });
   };
 }

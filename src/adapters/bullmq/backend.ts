@@ -14,7 +14,7 @@ import type {
   RetryJobOpts,
   StreamReadRaw,
 } from "bullmq";
-import { nameCallers } from "../../base/api/async-stacks.ts";
+import { addAsyncStacks } from "../../base/api/async-stacks.ts";
 import { isAborted, linkAbort, onAbort, sleep } from "../../base/async/abort.ts";
 import { programTimeMs } from "../../base/async/clock.ts";
 import { delayAfter, mayHaveEffect } from "../../base/async/retry.ts";
@@ -26,12 +26,12 @@ import { isLackOfCapacity, MAX_DELAY_MS, sendWhenItFits } from "../../features/q
 import { limitData, resultNotStored } from "../../features/queue/data.ts";
 import type { ReturnRequest } from "../../features/queue/machine/attempts.ts";
 import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
-import type { Failure, OfConsumer, OfTakenJob, Report } from "../../features/queue/protocol.ts";
+import type { JobFailure, OfConsumer, OfTakenJob, Report } from "../../features/queue/protocol.ts";
 import { batchAcks } from "../../features/queue/worker/completions.ts";
 import { toReason } from "../../features/queue/worker/failures.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import type { Options } from "./base.ts";
-import type { Machine } from "./connection.ts";
+import type { QueuesClient } from "./connection.ts";
 import { bullError } from "./errors.ts";
 import { EventStream } from "./events.ts";
 import { type Fetched, Fetcher, toAttempt, toLockMs } from "./fetcher.ts";
@@ -43,7 +43,7 @@ import { type Retention, toDelayMs, toFailure, toKeepJobs, toQueueName } from ".
 /** A job with its id, the time for which the rate limit lets none start, and the time of the next delayed job. */
 type NextJob = [job: JobJson | null, id: string | null, throttledMs: number, dueAt: 0];
 
-type FailureReport = Omit<Report & Failure, keyof OfTakenJob | "cause">;
+type FailureReport = Omit<Report & JobFailure, keyof OfTakenJob | "cause">;
 
 /** An attempt of this worker. The options are those that the cluster has stored. */
 interface Held extends Partial<Record<"removeOnComplete" | "removeOnFail", Retention>> {
@@ -71,7 +71,7 @@ const CLOSE_CHECK_MS = 10;
 const MAX_DATA_POINTS = 60;
 const MAX_RUN_IGNORED = "A worker of BullMQ ignores `maxRunMs` of a job. Run such jobs with `work` of `client.queue`.";
 
-export class Backend extends Schedulers implements IQueueBackend {
+export class QueueBackend extends Schedulers implements IQueueBackend {
   readonly #fetcher = new Fetcher(this.link, this.options, () => this.#held.size);
   readonly #sendAck = batchAcks(this.link.queues, this.queue, this.#fetcher, this.link.defer);
   readonly #held = new Map<string, Held>();
@@ -82,7 +82,7 @@ export class Backend extends Schedulers implements IQueueBackend {
   #events: EventStream | undefined;
 
   static {
-    for (const layer of [Getters, Producer, Schedulers, Backend]) nameCallers(layer.prototype);
+    for (const layer of [Getters, Producer, Schedulers, QueueBackend]) addAsyncStacks(layer.prototype);
   }
 
   constructor(client: Client, name: string, options: Options, isWorker: boolean) {
@@ -128,7 +128,7 @@ export class Backend extends Schedulers implements IQueueBackend {
   }
 
   forQueue(name: string, prefix?: string): IQueueBackend {
-    return new Backend(this.conclave, name, this.optionsWith(prefix), false);
+    return new QueueBackend(this.conclave, name, this.optionsWith(prefix), false);
   }
 
   async disconnect(): Promise<void> {
@@ -216,7 +216,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     id: string,
     label: string,
     operation: string,
-    send: (machine: Machine, held: Held) => Promise<boolean>,
+    send: (machine: QueuesClient, held: Held) => Promise<boolean>,
     check?: (record: JobRecordView) => void,
   ): Promise<void> {
     const known = this.#held.get(id);
@@ -295,7 +295,7 @@ export class Backend extends Schedulers implements IQueueBackend {
   ): Promise<{ result: NextJob | undefined; finishedOn: number }> {
     const { id = "" } = job;
     const [json, at] = [JSON.stringify(value), programTimeMs()];
-    const ack = (_: Machine, held: Held): Promise<boolean> => {
+    const ack = (_: QueuesClient, held: Held): Promise<boolean> => {
       const request = { ...held.attempt, at, ...this.#keepOf(held, "removeOnComplete", retention) };
       return this.#ack(request, json, job.parentKey !== undefined);
     };

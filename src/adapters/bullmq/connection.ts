@@ -24,7 +24,7 @@ import { claimDatabase, SHARES_JOBS } from "./databases.ts";
 import { createRedisClient } from "./redis-client.ts";
 import { toQueueName } from "./translate.ts";
 
-export type Machine = ClientOf<typeof queues>;
+export type QueuesClient = ClientOf<typeof queues>;
 
 /** A subject of `call-order.ts`, or the subjects of all job schedulers. */
 export type ReadSubject = Subject | "schedules";
@@ -113,7 +113,7 @@ export class QueueLink {
   }
 
   /** Sends a command at once. Commands take effect in the order in which they are sent. */
-  send<T>(command: (machine: Machine) => Promise<T>): Promise<T> {
+  send<T>(command: (machine: QueuesClient) => Promise<T>): Promise<T> {
     return this.#track(JOBS, command(this.#machine));
   }
 
@@ -121,13 +121,13 @@ export class QueueLink {
    * Like `send`, for work that can take several commands. It starts after the earlier work with one of its subjects, and
    * such later work waits until it has ended, or has called `release`.
    */
-  sendInTurn<T>(work: (machine: Machine, release: Release) => Promise<T>, subjects = STARTS_AND_JOBS): Promise<T> {
+  sendInTurn<T>(work: (machine: QueuesClient, release: Release) => Promise<T>, subjects = STARTS_AND_JOBS): Promise<T> {
     const send = (release: Release): Promise<T> => work(this.#machine, release);
     return this.#track(subjects, this.queues.callOrder.startSeveral(this.queue, {}, send, subjects));
   }
 
   /** Like `sendInTurn`, for one command. */
-  sendOneInTurn<T>(command: (machine: Machine) => Promise<T>, subjects = STARTS_AND_JOBS): Promise<T> {
+  sendOneInTurn<T>(command: (machine: QueuesClient) => Promise<T>, subjects = STARTS_AND_JOBS): Promise<T> {
     const send = (): Promise<T> => command(this.#machine);
     return this.#track(subjects, this.queues.callOrder.start(this.queue, {}, send, subjects));
   }
@@ -142,7 +142,7 @@ export class QueueLink {
    * program has not awaited them.
    */
   async read<T>(
-    query: (machine: Machine) => Promise<T>,
+    query: (machine: QueuesClient) => Promise<T>,
     subjects = ALL_SUBJECTS,
     window = this.#queryWindow,
   ): Promise<T> {
@@ -151,7 +151,7 @@ export class QueueLink {
   }
 
   /** Retries a worker's call until the cluster responds, or the signal is aborted. The call must be idempotent. */
-  insist<T>(call: (machine: Machine) => Promise<T>, signal = this.closed): Promise<T> {
+  insist<T>(call: (machine: QueuesClient) => Promise<T>, signal = this.closed): Promise<T> {
     const { environment, machine } = this.queues;
     return retryUntilAvailable(environment, () => translateRejections(call(machine(OWN_REQUEST))), signal);
   }
@@ -173,7 +173,7 @@ export class QueueLink {
     await this.whenEnded(ALL_SUBJECTS);
   }
 
-  get #machine(): Machine {
+  get #machine(): QueuesClient {
     return this.queues.machine(this.#callOptions);
   }
 

@@ -1,6 +1,6 @@
 /**
  * The backend of an object that can be older than its client, because BullMQ's constructors are synchronous and `join`
- * is not. Calls wait in their order until the client is there, and then go to a `Backend`.
+ * is not. Calls wait in their order until the client is there, and then go to a `QueueBackend`.
  */
 
 import { withCaller } from "../../base/api/async-stacks.ts";
@@ -9,7 +9,7 @@ import { standardClock } from "../../base/async/clock.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
 import type { Client } from "../../features/client.ts";
-import { Backend } from "./backend.ts";
+import { QueueBackend } from "./backend.ts";
 import { BackendBase, type Options } from "./base.ts";
 
 /** A "flow-queue" is a result of `forQueue`. BullMQ never closes it, so it does not keep the client open. */
@@ -19,15 +19,15 @@ export class DeferredBackend extends BackendBase {
   closing: Promise<void> | undefined;
   readonly #shared: SharedClient;
   readonly #role: Role;
-  #backend: Backend | undefined;
+  #backend: QueueBackend | undefined;
   /** The argument of a `setName` that came before the client. */
   #listenerName: string | undefined;
   #openCalls = 0;
   #onIdle: (() => void) | undefined;
 
-  // Forwards each method of `Backend` that this class lacks. Those that BullMQ calls are all asynchronous.
+  // Forwards each method of `QueueBackend` that this class lacks. Those that BullMQ calls are all asynchronous.
   static {
-    for (let layer = Backend.prototype; layer !== BackendBase.prototype; layer = Object.getPrototypeOf(layer)) {
+    for (let layer = QueueBackend.prototype; layer !== BackendBase.prototype; layer = Object.getPrototypeOf(layer)) {
       for (const name of Object.getOwnPropertyNames(layer)) {
         if (name in DeferredBackend.prototype) continue;
         Reflect.set(DeferredBackend.prototype, name, function (this: DeferredBackend, ...args: unknown[]) {
@@ -90,15 +90,15 @@ export class DeferredBackend extends BackendBase {
     this.emit("close");
   }
 
-  readonly #attach = (client: Client): Backend => {
+  readonly #attach = (client: Client): QueueBackend => {
     if (this.#backend !== undefined) return this.#backend;
-    this.#backend = new Backend(client, this.name, this.options, this.#role === "worker");
+    this.#backend = new QueueBackend(client, this.name, this.options, this.#role === "worker");
     this.#backend.on("error", (error) => this.emit("error", error));
     if (this.#listenerName !== undefined) void this.#backend.setName(this.#listenerName);
     return this.#backend;
   };
 
-  async #call<T>(call: (backend: Backend) => Promise<T>): Promise<T> {
+  async #call<T>(call: (backend: QueueBackend) => Promise<T>): Promise<T> {
     if (this.#backend === undefined && this.closing !== undefined) throw closedError();
     this.#openCalls++;
     try {

@@ -18,7 +18,7 @@ import { COUNTED_BY_CONSUMER } from "../../features/queue/records.ts";
 import { collect } from "../../features/queue/worker/completions.ts";
 import { toReason } from "../../features/queue/worker/failures.ts";
 import { prepareStart, type UnstartedJob } from "../../features/queue/worker/take.ts";
-import { type Supply, TakeRequests } from "../../features/queue/worker/take-requests.ts";
+import { type DrainState, TakeRequests } from "../../features/queue/worker/take-requests.ts";
 import type { RateLimit } from "../../features/rate-limit/machine.ts";
 import { MAX_TTL_MS, MIN_TTL_MS } from "../../transport/protocol/leases.ts";
 import { JobsAhead, type ReceivedJob } from "./ahead.ts";
@@ -87,9 +87,9 @@ function toFetched({ job }: ReceivedJob): readonly [Fetched, dataProblem: string
   }
 }
 
-export class Fetcher implements Supply {
+export class Fetcher implements DrainState {
   /** Is kept only for one turn of the event loop, because `getNextJob` asks without waiting for a notification. */
-  drained: Supply["drained"] = null;
+  drained: DrainState["drained"] = null;
   readonly #link: QueueLink;
   readonly #options: Options;
   readonly #add: (request: Request, bytes: number) => void;

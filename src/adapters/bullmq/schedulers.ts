@@ -10,10 +10,10 @@ import { STARTS } from "../../features/queue/caller/call-order.ts";
 import { encodeJsonData, limitData } from "../../features/queue/data.ts";
 import type { SchedulerJobRequest } from "../../features/queue/machine/bullmq/job-schedulers.ts";
 import { isName } from "../../features/shared/checks.ts";
-import { CallWindow, type Machine } from "./connection.ts";
+import { CallWindow, type QueuesClient } from "./connection.ts";
 import { bullError } from "./errors.ts";
 import { Producer } from "./producer.ts";
-import { type GivenId, toEntry, toRange } from "./translate.ts";
+import { type GivenId, toPushEntry, toRange } from "./translate.ts";
 
 /** The stored fields of a scheduler. `data` and `opts` are JSON. */
 interface Template extends RepeatableOptions {
@@ -93,9 +93,9 @@ export abstract class Schedulers extends Producer {
   }
 
   /** Runs an upsert after an earlier `pause` or `add`. Only the later calls for the same scheduler wait for it. */
-  #upsertInTurn<T>(id: string, upsert: (machine: Machine) => Promise<T>): Promise<T> {
+  #upsertInTurn<T>(id: string, upsert: (machine: QueuesClient) => Promise<T>): Promise<T> {
     const earlier = Promise.resolve(this.link.whenEnded(STARTS));
-    const run = (machine: Machine): Promise<T> => earlier.then(() => this.#upserts.run(() => upsert(machine)));
+    const run = (machine: QueuesClient): Promise<T> => earlier.then(() => this.#upserts.run(() => upsert(machine)));
     return this.link.sendInTurn(run, [`schedule ${id}`]);
   }
 
@@ -133,14 +133,14 @@ export abstract class Schedulers extends Producer {
     // For a pattern, the worker computes the next time from `prevMillis`.
     const previous = options.prevMillis !== undefined && { prevMillis: timeMs };
     const opts = { ...options, ...previous, repeat, jobId, timestamp, delay: Math.max(0, timeMs - timestamp) };
-    const job = toEntry(ANY_SIZE, { name, data, opts, timestamp, repeatJobKey: id }, jobId);
+    const job = toPushEntry(ANY_SIZE, { name, data, opts, timestamp, repeatJobKey: id }, jobId);
     return { queue: this.queue, id, timeMs, job: { ...job, id: jobId } };
   }
 
   /** Returns 0 if the scheduler was removed, and 1 if there was none. */
   async removeJobScheduler(given: GivenId): Promise<number> {
     const id = String(given);
-    const remove = (machine: Machine) => machine.removeJobScheduler({ queue: this.queue, id });
+    const remove = (machine: QueuesClient) => machine.removeJobScheduler({ queue: this.queue, id });
     return Number(!(isName(id) && (await this.link.sendOneInTurn(remove, [`schedule ${id}`]))));
   }
 

@@ -11,7 +11,7 @@ import { toStack } from "../../features/queue/caller/reader.ts";
 import { decodeJson, encodeJsonData, limitData, readData, type SizeLimit } from "../../features/queue/data.ts";
 import { MAX_REASON_LENGTH } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/bullmq/commands.ts";
-import type { Entry } from "../../features/queue/machine/producers.ts";
+import type { PushEntry } from "../../features/queue/machine/producers.ts";
 import {
   type Backoff,
   DEFAULT_ATTEMPTS,
@@ -77,7 +77,7 @@ type Metadata = Omit<JobsOptions, "jobId" | "repeatJobKey"> & {
 
 type NewJob = Pick<JobJson, "name" | "data" | "opts" | "timestamp" | "repeatJobKey">;
 
-export function toEntry(limit: SizeLimit, job: NewJob, id: string | undefined): Entry {
+export function toPushEntry(limit: SizeLimit, job: NewJob, id: string | undefined): PushEntry {
   const { name, data, opts, timestamp, repeatJobKey } = job;
   const options = opts as JobsOptions;
   const { priority, delay = 0, lifo, telemetry } = options;
@@ -113,10 +113,15 @@ function toBackoff(backoff: JobsOptions["backoff"]): Backoff | undefined {
   return { type: type as Backoff["type"], delayMs: toBounded(delay), ...(jitter && { jitter }) };
 }
 
-export function toLinkedEntry(limit: SizeLimit, job: JobJson, id: string | undefined, awaitsChildren?: boolean): Entry {
+export function toLinkedEntry(
+  limit: SizeLimit,
+  job: JobJson,
+  id: string | undefined,
+  awaitsChildren?: boolean,
+): PushEntry {
   const { parent } = job;
   const { deduplication } = job.opts as JobsOptions;
-  const entry = toEntry(limit, job, id);
+  const entry = toPushEntry(limit, job, id);
   if ((parent ?? deduplication ?? awaitsChildren) === undefined) return entry;
   return {
     ...entry,

@@ -3,7 +3,7 @@
 import type { BackendFactory } from "bullmq";
 import { ConclaveError } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
-import { checkVersion, isAtLeast, unsupportedVersion } from "../../os/process/package-versions.ts";
+import { checkPackageVersion, isAtLeast, unsupportedVersion } from "../../os/process/package-versions.ts";
 
 /** Earlier versions have no backends. */
 const MAJOR = 6;
@@ -19,7 +19,7 @@ let hasWarned = false;
  * @throws ConclaveError `NOT_SUPPORTED` for another major version
  */
 export function withVersionCheck(factory: BackendFactory): BackendFactory {
-  const versions = checkVersion("bullmq", `${MAJOR}`);
+  const versions = checkPackageVersion("bullmq", `${MAJOR}`);
   const version = versions.find((one) => !isAtLeast(one, `${MAJOR + 1}`));
   if (version !== undefined) warnIfUntested(version);
   else if (versions.length > 0) {

@@ -3,7 +3,14 @@
 import { bindCallbacks } from "../../base/async/async-context.ts";
 import { unsupportedVersion } from "../../os/process/package-versions.ts";
 import type { RestoredSession } from "./history.ts";
-import { isSmall, type Request, type Room, type RoomChanges, type Session, type Target } from "./messages.ts";
+import {
+  type AdapterRequest,
+  isSmall,
+  type Room,
+  type RoomChanges,
+  type SocketSession,
+  type SocketTarget,
+} from "./messages.ts";
 import type { Replies, ResponseHandlers, ServerGroup } from "./server-group.ts";
 
 type OnCount = (clients: number) => void;
@@ -45,12 +52,12 @@ interface LocalAdapter {
   addAll(id: string, rooms: Set<Room>): void;
   del(id: string, room: Room): void;
   delAll(id: string): void;
-  broadcast(packet: Packet, target: Target): void;
-  broadcastWithAck(packet: Packet, target: Target, onCount: OnCount, onAck: OnAck): void;
-  fetchSockets(target: Target): Promise<SocketDetails[]>;
-  addSockets(target: Target, rooms: Room[]): void;
-  delSockets(target: Target, rooms: Room[]): void;
-  disconnectSockets(target: Target, close: boolean): void;
+  broadcast(packet: Packet, target: SocketTarget): void;
+  broadcastWithAck(packet: Packet, target: SocketTarget, onCount: OnCount, onAck: OnAck): void;
+  fetchSockets(target: SocketTarget): Promise<SocketDetails[]>;
+  addSockets(target: SocketTarget, rooms: Room[]): void;
+  delSockets(target: SocketTarget, rooms: Room[]): void;
+  disconnectSockets(target: SocketTarget, close: boolean): void;
 }
 
 type LocalAdapterClass = new (namespace: Namespace) => LocalAdapter;
@@ -83,13 +90,13 @@ export function findLocalAdapter({ server, _onServerSideEmit }: Namespace): Loca
 
 const EVENT = 2;
 
-const encodeTarget = ({ rooms, except = new Set(), flags = {} }: Target): Target<Room[]> => ({
+const encodeTarget = ({ rooms, except = new Set(), flags = {} }: SocketTarget): SocketTarget<Room[]> => ({
   rooms: [...rooms],
   except: [...except],
   flags,
 });
 
-const decodeTarget = ({ rooms, except, flags = {} }: Target<Room[]>): Target => ({
+const decodeTarget = ({ rooms, except, flags = {} }: SocketTarget<Room[]>): SocketTarget => ({
   rooms: new Set(rooms),
   except: new Set(except),
   flags,
@@ -136,14 +143,14 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
       super.delAll(id);
     }
 
-    override broadcast(packet: Packet, target: Target): void {
+    override broadcast(packet: Packet, target: SocketTarget): void {
       // A packet with an id is for one client of this server, which acknowledges it.
       const isForAll = packet.id === undefined;
       const data = isForAll ? this.#group.broadcast(this.nsp.name, encodeTarget(target), packet.data) : packet.data;
       super.broadcast({ ...packet, data }, target);
     }
 
-    override broadcastWithAck(packet: Packet, target: Target, onCount: OnCount, onAck: OnAck): void {
+    override broadcastWithAck(packet: Packet, target: SocketTarget, onCount: OnCount, onAck: OnAck): void {
       const onResponse = ([clients = 0]: readonly unknown[]): void => onCount(clients as number);
       const request = { type: "broadcast-with-ack", target: encodeTarget(target), data: packet.data } as const;
       // Ignores the timeout, because Socket.IO has the same time limit, and reports missing responses itself.
@@ -151,22 +158,22 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
       super.broadcastWithAck(packet, target, onCount, onAck);
     }
 
-    override addSockets(target: Target, rooms: Room[]): void {
+    override addSockets(target: SocketTarget, rooms: Room[]): void {
       this.#send({ type: "join", target: encodeTarget(target), rooms });
       super.addSockets(target, rooms);
     }
 
-    override delSockets(target: Target, rooms: Room[]): void {
+    override delSockets(target: SocketTarget, rooms: Room[]): void {
       this.#send({ type: "leave", target: encodeTarget(target), rooms });
       super.delSockets(target, rooms);
     }
 
-    override disconnectSockets(target: Target, close: boolean): void {
+    override disconnectSockets(target: SocketTarget, close: boolean): void {
       this.#send({ type: "disconnect", target: encodeTarget(target), close });
       super.disconnectSockets(target, close);
     }
 
-    override async fetchSockets(target: Target): Promise<SocketDetails[]> {
+    override async fetchSockets(target: SocketTarget): Promise<SocketDetails[]> {
       const sockets = await super.fetchSockets(target);
       const onResponse = (values: readonly unknown[]): void => void sockets.push(...(values as SocketDetails[]));
       await this.#ask(
@@ -195,7 +202,7 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
     }
 
     /** Called if the server has the option `connectionStateRecovery`, and so is `restoreSession`. */
-    persistSession(session: Omit<Session, "namespace" | "changes">): void {
+    persistSession(session: Omit<SocketSession, "namespace" | "changes">): void {
       const kept = this.#changes.get(session.sid);
       if (kept === undefined) return; // The program has removed the socket from all rooms, even from its own.
       const changes = { ...kept, joinedAt: [...kept.joinedAt] };
@@ -211,15 +218,15 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
       return session;
     }
 
-    #send(request: Request): void {
+    #send(request: AdapterRequest): void {
       this.#group.send(this.nsp.name, request);
     }
 
-    #ask(request: Request, handlers: ResponseHandlers): Promise<void> {
+    #ask(request: AdapterRequest, handlers: ResponseHandlers): Promise<void> {
       return this.#group.ask(this.nsp.name, request, bindCallbacks(handlers));
     }
 
-    #handle(request: Request, { respond, ack }: Replies): void {
+    #handle(request: AdapterRequest, { respond, ack }: Replies): void {
       if (request.type === "emit" || request.type === "emit-with-ack") {
         const callback = request.type === "emit" ? [] : [(value: unknown) => respond([value])];
         this.nsp._onServerSideEmit([...request.args, ...callback]);

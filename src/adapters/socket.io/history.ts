@@ -11,12 +11,12 @@
  */
 
 import type { Clock } from "../../base/environment.ts";
-import type { Room, Session, Target } from "./messages.ts";
+import type { Room, SocketSession, SocketTarget } from "./messages.ts";
 
 /** An event for the clients of a namespace. */
 export interface StoredEvent {
   readonly namespace: string;
-  readonly target: Target<Room[]>;
+  readonly target: SocketTarget<Room[]>;
   readonly data: readonly unknown[];
   /** The server that has sent the event. */
   readonly from: string;
@@ -24,7 +24,7 @@ export interface StoredEvent {
   readonly number: number;
 }
 
-export interface RestoredSession extends Session {
+export interface RestoredSession extends SocketSession {
   readonly missedPackets: unknown[][];
 }
 
@@ -49,7 +49,7 @@ const OFFSET = /^(\S{1,64}) (\S{1,64}) (\d{1,16})$/;
 
 const positionOf = ({ from, number }: StoredEvent): string => `${from}:${number}`;
 
-export class History {
+export class EventHistory {
   readonly #options: HistoryOptions;
   /** All events in the order in which servers receive them, by position. */
   readonly #events = new Map<string, StoredEvent & { readonly timeMs: number; readonly index: number }>();
@@ -59,7 +59,7 @@ export class History {
   readonly #deleted = new Map<string, number>();
   /** For each server the number of its latest event that was received. */
   readonly #received = new Map<string, number>();
-  readonly #sessions = new Map<string, Session & { readonly timeMs: number }>();
+  readonly #sessions = new Map<string, SocketSession & { readonly timeMs: number }>();
   #position = "";
   #lastNumber = 0;
   #lastIndex = 0;
@@ -106,7 +106,7 @@ export class History {
     for (const map of [this.#events, this.#sent, this.#deleted]) map.clear();
   }
 
-  addSession(session: Session): void {
+  addSession(session: SocketSession): void {
     const timeMs = this.#options.clock.nowMs();
     this.#sessions.delete(session.pid);
     this.#sessions.set(session.pid, { ...session, timeMs });

@@ -9,14 +9,14 @@ import { standardRandom } from "../../base/async/clock.ts";
 export type Room = string;
 
 /** The sockets of a namespace that a request applies to. */
-export interface Target<Rooms = Set<Room>> {
+export interface SocketTarget<Rooms = Set<Room>> {
   readonly rooms: Rooms;
   readonly except?: Rooms;
   readonly flags?: { readonly local?: boolean; readonly volatile?: boolean; readonly timeout?: number };
 }
 
 /** A client that has lost its connection. */
-export interface Session {
+export interface SocketSession {
   readonly namespace: string;
   readonly sid: string;
   readonly pid: string;
@@ -25,7 +25,7 @@ export interface Session {
   readonly changes: RoomChanges<readonly (readonly [Room, string])[]>;
 }
 
-/** The offsets that the server of a socket had when the socket's rooms changed. See `History`. */
+/** The offsets that the server of a socket had when the socket's rooms changed. See `EventHistory`. */
 export interface RoomChanges<Joins = Map<Room, string>> {
   readonly connectedAt: string;
   /** For each room that the socket is in. */
@@ -35,17 +35,17 @@ export interface RoomChanges<Joins = Map<Room, string>> {
 }
 
 /** Sent to all other servers. */
-export type Request =
+export type AdapterRequest =
   | {
       readonly type: "broadcast" | "broadcast-with-ack";
-      readonly target: Target<Room[]>;
+      readonly target: SocketTarget<Room[]>;
       readonly data: unknown[];
-      /** Set if clients can recover the event, see `History`. */
+      /** Set if clients can recover the event, see `EventHistory`. */
       readonly number?: number;
     }
-  | { readonly type: "join" | "leave"; readonly target: Target<Room[]>; readonly rooms: Room[] }
-  | { readonly type: "disconnect"; readonly target: Target<Room[]>; readonly close: boolean }
-  | { readonly type: "fetch"; readonly target: Target<Room[]> }
+  | { readonly type: "join" | "leave"; readonly target: SocketTarget<Room[]>; readonly rooms: Room[] }
+  | { readonly type: "disconnect"; readonly target: SocketTarget<Room[]>; readonly close: boolean }
+  | { readonly type: "fetch"; readonly target: SocketTarget<Room[]> }
   | { readonly type: "emit" | "emit-with-ack"; readonly args: unknown[] };
 
 /**
@@ -54,7 +54,7 @@ export type Request =
 interface SessionChange {
   readonly type: "session";
   readonly pid: string;
-  readonly session?: Session;
+  readonly session?: SocketSession;
 }
 
 /** Sent to the server whose request has the same id. */
@@ -64,7 +64,7 @@ type Reply =
   /** A client's acknowledgement of a broadcast. */
   | { readonly type: "ack"; readonly value?: unknown };
 
-export type Message = (Request | SessionChange | Reply) & {
+export type AdapterMessage = (AdapterRequest | SessionChange | Reply) & {
   readonly namespace: string;
   readonly id: string;
 };
@@ -76,7 +76,7 @@ export type Encoded = readonly [json: string, mark?: string, ...values: Uint8Arr
 const MAX_DEPTH = 500;
 
 /** @throws RangeError if a value is nested too deeply, or is circular */
-export function encode(message: Message, maxDepth = MAX_DEPTH): Encoded {
+export function encodeAdapterMessage(message: AdapterMessage, maxDepth = MAX_DEPTH): Encoded {
   if (isPlainJson(message, maxDepth)) return [JSON.stringify(message)];
   const binary: Uint8Array[] = [];
   let mark: string | undefined;
@@ -93,7 +93,7 @@ const MAX_SMALL_LENGTH = 64 * 1024;
 /** Whether a value can be encoded, and leaves enough space in a message for a few more such values. */
 export function isSmall(value: unknown): boolean {
   try {
-    const parts = encode({ type: "ack", value, namespace: "", id: "" }, MAX_DEPTH / 2);
+    const parts = encodeAdapterMessage({ type: "ack", value, namespace: "", id: "" }, MAX_DEPTH / 2);
     return parts.reduce((length, part) => length + (part?.length ?? 0), 0) <= MAX_SMALL_LENGTH;
   } catch {
     return false;
@@ -135,7 +135,7 @@ const CHANGES = v.object({
 });
 const SESSION = v.object({ namespace: v.string(), sid: v.string(), pid: v.string(), rooms: LIST, changes: CHANGES });
 
-const messageOf = (types: readonly Message["type"][], entries: v.ObjectEntries) =>
+const messageOf = (types: readonly AdapterMessage["type"][], entries: v.ObjectEntries) =>
   v.object({ ...entries, type: v.picklist(types), namespace: v.string(), id: v.string() });
 
 const MESSAGE = v.variant("type", [
@@ -149,10 +149,10 @@ const MESSAGE = v.variant("type", [
 ]);
 
 /** @throws if it is not a message of a server: other clients can publish anything */
-export function decode(encoded: Encoded): Message {
+export function decode(encoded: Encoded): AdapterMessage {
   const message = parse(encoded);
   if (!v.is(MESSAGE, message)) throw new TypeError("a message is invalid");
-  return message as Message;
+  return message as AdapterMessage;
 }
 
 function parse([json, mark, ...binary]: Encoded): unknown {

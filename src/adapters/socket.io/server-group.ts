@@ -1,21 +1,21 @@
 /** Connects one Socket.IO server to the servers of other processes. */
 
 import { standardClock, standardRandom } from "../../base/async/clock.ts";
-import { Backoff, isRetryable } from "../../base/async/retry.ts";
+import { isRetryable, RetryBackoff } from "../../base/async/retry.ts";
 import type { Timer } from "../../base/environment.ts";
 import { ConclaveError, hasCode, messageOf } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
 import type { Client, Presence } from "../../client.ts";
-import { History, type HistoryOptions, type RestoredSession } from "./history.ts";
+import { EventHistory, type HistoryOptions, type RestoredSession } from "./history.ts";
 import {
+  type AdapterMessage,
+  type AdapterRequest,
   decode,
   type Encoded,
-  encode,
-  type Message,
-  type Request,
+  encodeAdapterMessage,
   type Room,
-  type Session,
-  type Target,
+  type SocketSession,
+  type SocketTarget,
 } from "./messages.ts";
 
 interface Envelope {
@@ -60,20 +60,20 @@ export class ServerGroup {
   /** Identifies this server. */
   readonly #id = standardRandom.id();
   /** The handlers of requests, by namespace. */
-  readonly #handlers = new Map<string, (request: Request, replies: Replies) => void>();
+  readonly #handlers = new Map<string, (request: AdapterRequest, replies: Replies) => void>();
   readonly #pending = new Map<string, PendingRequest>();
   readonly #closing = new AbortController();
-  readonly #history: History | null;
+  readonly #history: EventHistory | null;
   readonly #ready: Promise<void>;
   #presence: Presence | null = null;
   #markTimer: Timer | null = null;
-  readonly #backoff = new Backoff({ clock: standardClock, random: standardRandom });
+  readonly #backoff = new RetryBackoff({ clock: standardClock, random: standardRandom });
 
   constructor(client: Client, { name, timeoutMs, history }: ServerGroupOptions) {
     this.#client = client;
     this.#topic = name;
     this.#timeoutMs = timeoutMs;
-    this.#history = history && new History({ ...history, clock: standardClock, server: this.#id });
+    this.#history = history && new EventHistory({ ...history, clock: standardClock, server: this.#id });
     this.#ready = this.#join();
     this.#ready.catch((error) => this.#warn(error));
   }
@@ -82,12 +82,12 @@ export class ServerGroup {
     return this.#closing.signal.aborted;
   }
 
-  /** See `History.offset`. Null if clients can't recover their sessions. */
+  /** See `EventHistory.offset`. Null if clients can't recover their sessions. */
   get offset(): string | null {
     return this.#history?.offset ?? null;
   }
 
-  addNamespace(name: string, handle: (request: Request, replies: Replies) => void): void {
+  addNamespace(name: string, handle: (request: AdapterRequest, replies: Replies) => void): void {
     this.#handlers.set(name, handle);
   }
 
@@ -112,12 +112,12 @@ export class ServerGroup {
   }
 
   /** Sends a request that expects no response. */
-  send(namespace: string, request: Request): void {
-    if (!isLocal(request)) this.#publish(this.#topic, encode({ ...request, namespace, id: "" }));
+  send(namespace: string, request: AdapterRequest): void {
+    if (!isLocal(request)) this.#publish(this.#topic, encodeAdapterMessage({ ...request, namespace, id: "" }));
   }
 
   /** Sends an event to all other servers. Returns the data to send to this server's own clients. */
-  broadcast(namespace: string, target: Target<Room[]>, data: unknown[]): unknown[] {
+  broadcast(namespace: string, target: SocketTarget<Room[]>, data: unknown[]): unknown[] {
     const event = { type: "broadcast", target, data } as const;
     const history = target.flags?.local === true || target.flags?.volatile === true ? null : this.#history;
     if (history === null) {
@@ -129,7 +129,7 @@ export class ServerGroup {
     return [...data, history.offset];
   }
 
-  saveSession(session: Session): void {
+  saveSession(session: SocketSession): void {
     this.#history?.addSession(session);
     void this.#trySend(this.#topic, { type: "session", pid: session.pid, session, namespace: "", id: "" });
   }
@@ -146,10 +146,10 @@ export class ServerGroup {
    *
    * @throws Error if some have not responded in time
    */
-  ask(namespace: string, request: Request, handlers: ResponseHandlers): Promise<void> {
+  ask(namespace: string, request: AdapterRequest, handlers: ResponseHandlers): Promise<void> {
     if (isLocal(request)) return Promise.resolve();
     const id = standardRandom.id();
-    const content = encode({ ...request, namespace, id });
+    const content = encodeAdapterMessage({ ...request, namespace, id });
     return new Promise((resolve, reject) => {
       const asked = new Set<string>();
       const missing = new Set([this.#id]); // This server counts as missing until it has joined the group.
@@ -213,7 +213,7 @@ export class ServerGroup {
     if (this.#history !== null) this.broadcast("", { rooms: [] }, []);
   }
 
-  #onMessage(from: string, message: Message): void {
+  #onMessage(from: string, message: AdapterMessage): void {
     const { namespace, id } = message;
     if (message.type === "broadcast" && message.number !== undefined && this.#history !== null) {
       this.#history.receive({ ...message, from, data: [...message.data], number: message.number });
@@ -245,14 +245,14 @@ export class ServerGroup {
 
   /** Sends a response, in several parts if it is too large for one message. */
   async #respond<Value>(
-    request: Pick<Message, "namespace" | "id"> & { readonly topic: string },
+    request: Pick<AdapterMessage, "namespace" | "id"> & { readonly topic: string },
     values: readonly Value[],
     shrink: ((value: Value) => Value) | undefined,
     isLast = true,
   ): Promise<void> {
     const { topic, namespace, id } = request;
     try {
-      await this.#send(topic, encode({ type: "response", values, isLast, namespace, id }));
+      await this.#send(topic, encodeAdapterMessage({ type: "response", values, isLast, namespace, id }));
     } catch (error) {
       if (error instanceof ConclaveError && !hasCode(error, "TOO_LARGE")) return this.#warn(error);
       if (values.length > 1) {
@@ -296,9 +296,9 @@ export class ServerGroup {
    * Sends a message whose content a client might have chosen. Its failure neither throws nor clears the history, because
    * it is not an event.
    */
-  async #trySend(topic: string, message: Message): Promise<void> {
+  async #trySend(topic: string, message: AdapterMessage): Promise<void> {
     try {
-      if (!this.isClosed) await this.#send(topic, encode(message));
+      if (!this.isClosed) await this.#send(topic, encodeAdapterMessage(message));
     } catch (error) {
       this.#warn(error);
     }
@@ -323,4 +323,4 @@ const SOCKET_TOO_LARGE =
   "`fetchSockets` on other servers lists a socket without its `auth`, `data` or rooms, because they are too large or too " +
   "deeply nested for a message. Check the values of clients in a middleware.";
 
-const isLocal = (request: Request): boolean => "target" in request && request.target.flags?.local === true;
+const isLocal = (request: AdapterRequest): boolean => "target" in request && request.target.flags?.local === true;

@@ -5,7 +5,7 @@
 
 import { isAborted, linkAbort, onAbort, sleep } from "../../base/async/abort.ts";
 import { Alarm } from "../../base/async/alarm.ts";
-import { Backoff } from "../../base/async/retry.ts";
+import { RetryBackoff } from "../../base/async/retry.ts";
 import type { ClientEnvironment } from "../../base/environment.ts";
 import { ConclaveError, type ErrorCode, hasCode, invalidArgument, messageOf } from "../../base/errors.ts";
 import { checkTimeout } from "../../client/call.ts";
@@ -137,7 +137,7 @@ export class EtcdApi {
     const body = JSON.stringify(request);
     const deadlineMs = environment.clock.nowMs() + timeoutMs;
     let last = new AttemptFailure("no member has responded", false);
-    const backoff = new Backoff(this.environment);
+    const backoff = new RetryBackoff(this.environment);
     this.#openCalls++;
     try {
       for (let attemptMs = ATTEMPT_TIMEOUT_MS; ; attemptMs *= 2) {

@@ -2,7 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { nameCallers } from "../../base/api/async-stacks.ts";
+import { addAsyncStacks } from "../../base/api/async-stacks.ts";
 import type { OptionTypes } from "../../base/api/options.ts";
 import { rejectCloseOptions } from "../../base/api/options.ts";
 import { standardClock, standardRandom } from "../../base/async/clock.ts";
@@ -10,7 +10,7 @@ import { invalidArgument } from "../../base/errors.ts";
 import { mayHaveSecret } from "../../base/redact.ts";
 import { SHORT_TIMEOUT_MS } from "../../client/call.ts";
 import { checkTtl, Leases } from "../../client/leases.ts";
-import type { ConnectOptions } from "../../client/options.ts";
+import type { ClientOptions } from "../../client/options.ts";
 import { checkMaxClose } from "../../client/started-work.ts";
 import { BaseClient } from "../../features/base-client.ts";
 import { schedules } from "../../features/schedule/machine.ts";
@@ -25,11 +25,11 @@ import { OwnedRecords } from "./owned-records.ts";
 import { RECORD_MARK } from "./records.ts";
 import { etcdRuns } from "./runs.ts";
 import { EtcdSpace } from "./space.ts";
-import { notSupported, UNSUPPORTED } from "./unsupported.ts";
+import { notOnEtcd, UNSUPPORTED } from "./unsupported.ts";
 
 /** Options of `connect` for etcd. */
 export interface EtcdOptions
-  extends Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes" | "maxCalls" | "ttlMs" | "maxCloseMs"> {
+  extends Pick<ClientOptions, "maxKeyBytes" | "maxValueBytes" | "maxCalls" | "ttlMs" | "maxCloseMs"> {
   /**
    * The URLs of the members of the etcd cluster, `http://host:2379` or `https://host:2379`. One reachable member is
    * enough.
@@ -82,7 +82,7 @@ export class EtcdClient extends BaseClient {
   #closing: Promise<void> | null = null;
 
   static {
-    nameCallers(EtcdClient.prototype);
+    addAsyncStacks(EtcdClient.prototype);
   }
 
   /** @internal Use `connect`. */
@@ -164,7 +164,7 @@ export class EtcdClient extends BaseClient {
 for (const [name, feature] of Object.entries(UNSUPPORTED)) {
   Object.defineProperty(EtcdClient.prototype, name, {
     get: () => {
-      throw notSupported(`client.${name}`, feature);
+      throw notOnEtcd(`client.${name}`, feature);
     },
   });
 }

@@ -1,6 +1,6 @@
 /**
  * Copies the keys of one store or key space while programs use it. First all keys are compared, and the keys that
- * differ are written. Then `followChanges` can copy each later change. A change does not say when its key expires, or
+ * differ are written. Then `copyChanges` can copy each later change. A change does not say when its key expires, or
  * whether it has a lease. A final comparison therefore sets the times to live, and deletes keys with leases, which
  * their owners put again.
  */
@@ -24,7 +24,7 @@ export interface KeyCopyOptions {
   readonly firstKey: string;
 }
 
-export interface Comparison {
+export interface CopyComparison {
   /** The number of keys in the source, without those that are too large. */
   readonly keys: number;
   /** The number of keys that were missing or different in the target, plus the keys that only the target had. */
@@ -62,7 +62,7 @@ export const retryWrite = (environment: ClientEnvironment, write: () => Promise<
  * value is written afterwards.
  */
 class Writer {
-  /** See `Comparison`. */
+  /** See `CopyComparison`. */
   readonly tooLarge = new Map<string, string>();
   readonly #options: KeyCopyOptions;
   /** The keys that are being written. */
@@ -136,7 +136,7 @@ export function readAll(
 }
 
 /** Writes the keys that are different in the target. */
-export async function writeDifferences(options: KeyCopyOptions): Promise<Comparison> {
+export async function writeDifferences(options: KeyCopyOptions): Promise<CopyComparison> {
   const { environment, source, target, firstKey } = options;
   const writer = new Writer(options);
   const existing = new Map((await readAll(environment, target)).entries.map((entry) => [entry.key, entry]));
@@ -166,7 +166,7 @@ export async function writeDifferences(options: KeyCopyOptions): Promise<Compari
 }
 
 /** Writes each change after a revision, until the signal is aborted or the source no longer has the next change. */
-export async function followChanges(options: KeyCopyOptions, revision: number, signal: AbortSignal): Promise<void> {
+export async function copyChanges(options: KeyCopyOptions, revision: number, signal: AbortSignal): Promise<void> {
   const writer = new Writer(options);
   try {
     for await (const change of options.source.watchPrefix("", { fromRevision: revision + 1, signal })) {

@@ -16,8 +16,8 @@ import { limitOfKey, type RateLimitRequest } from "../../features/rate-limit/mac
 import { isSharedKey } from "../../features/rate-limit/placement.ts";
 import { readPages } from "../../features/shared/watch-state.ts";
 import {
-  type Comparison,
-  followChanges,
+  type CopyComparison,
+  copyChanges,
   type KeyCopyOptions,
   MAX_WRITES,
   readAll,
@@ -93,7 +93,7 @@ export async function copyState(options: CopyOptions): Promise<Copied> {
   check(await findUnsupported(), "Nothing was copied. Remove these, or use --leave-behind to copy the rest.");
 
   const copyKeys = () => Promise.all([writeDifferences(store), writeDifferences(once), writeDifferences(caches)]);
-  const findTooLarge = ([keys, , entries]: readonly [Comparison, Comparison, Comparison]): string[] => [
+  const findTooLarge = ([keys, , entries]: readonly [CopyComparison, CopyComparison, CopyComparison]): string[] => [
     ...describeTooLarge("key", keys.tooLarge),
     ...describeTooLarge("entry of Keyv", entries.tooLarge),
   ];
@@ -101,7 +101,7 @@ export async function copyState(options: CopyOptions): Promise<Copied> {
     const first = await copyKeys();
     check(findTooLarge(first), COPY_AGAIN);
     options.onFollowing(first[0].keys);
-    await followChanges(store, first[0].revision, signal);
+    await copyChanges(store, first[0].revision, signal);
   } while (!signal.aborted);
 
   for (let pass = 0; pass < MAX_PASSES; pass++) {

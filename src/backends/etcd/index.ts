@@ -14,7 +14,7 @@
 
 import { checkOptions } from "../../base/api/options.ts";
 import { ETCD_OPTIONS, EtcdClient, type EtcdOptions } from "./client.ts";
-import { notSupported } from "./unsupported.ts";
+import { notOnEtcd } from "./unsupported.ts";
 
 export * from "../../features/base-exports.ts";
 export type { EtcdClient, EtcdOptions } from "./client.ts";
@@ -36,7 +36,7 @@ export type { EtcdClient, EtcdOptions } from "./client.ts";
  * `NOT_SUPPORTED` with the option `actors`
  */
 export async function connect(options: EtcdOptions): Promise<EtcdClient> {
-  if (Object(options).actors !== undefined) throw notSupported('The option "actors" of connect', "actors");
+  if (Object(options).actors !== undefined) throw notOnEtcd('The option "actors" of connect', "actors");
   checkOptions("connect", options, ETCD_OPTIONS);
   return new EtcdClient(options);
 }

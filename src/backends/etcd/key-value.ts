@@ -10,7 +10,7 @@ import { abortedError, timeoutError } from "../../client/errors.ts";
 import type { Leases } from "../../client/leases.ts";
 import type {
   CallOptions,
-  ConnectOptions,
+  ClientOptions,
   Lease,
   ListOptions,
   ReadOptions,
@@ -21,11 +21,11 @@ import type { KeyValueStore, PutOptions } from "../../features/key-value/client.
 import { type Expected, keysOf, MAX_LIST_LIMIT, type TransactionCommand } from "../../features/key-value/commands.ts";
 import {
   dueAfter,
+  EntryWork,
   type PlanContext,
   type StoredEntry,
   TransactionPlan,
-  toEntry,
-  Work,
+  toKeyValueEntry,
   type Write,
 } from "../../features/key-value/plan.ts";
 import type {
@@ -59,7 +59,7 @@ import {
 } from "./records.ts";
 import { rejectNode } from "./unsupported.ts";
 
-export interface EtcdKeyValueOptions extends Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes"> {
+export interface EtcdKeyValueOptions extends Pick<ClientOptions, "maxKeyBytes" | "maxValueBytes"> {
   readonly environment: ClientEnvironment;
   readonly api: EtcdApi;
   /** The first characters of all keys in etcd. */
@@ -235,7 +235,7 @@ export class EtcdKeyValue implements KeyValueStore {
     options: CallOptions,
   ): Promise<TransactionOutcome> {
     const run: Plan<TransactionOutcome> = (context) => {
-      const plan = new TransactionPlan(command, { ...context, work: new Work(0) });
+      const plan = new TransactionPlan(command, { ...context, work: new EntryWork(0) });
       const result = plan.run();
       if ("code" in result) throw new ConclaveError(result.code, result.message);
       return { result, writes: plan.writes };
@@ -292,7 +292,7 @@ export class EtcdKeyValue implements KeyValueStore {
     if (serializable && revision < seenBefore) return this.#read(request, { ...options, consistency: "linearizable" });
     const nowMs = this.#timeMs();
     const last = entries.at(-1)?.key ?? "";
-    return { entries: toLive(entries, nowMs).map((entry) => toEntry(entry, nowMs)), more, revision, last };
+    return { entries: toLive(entries, nowMs).map((entry) => toKeyValueEntry(entry, nowMs)), more, revision, last };
   }
 
   /** Makes changes in one step, if the comparisons hold. Otherwise returns the keys that `reads` find. */

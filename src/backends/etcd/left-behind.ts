@@ -7,7 +7,7 @@ import { custom } from "../../features/custom/machine.ts";
 import { RATE_LIMITS } from "../../features/key-value/spaces.ts";
 import { queues } from "../../features/queue/machine/machine.ts";
 import { isSharedKey } from "../../features/rate-limit/placement.ts";
-import { nameOf } from "../../features/shared/checks.ts";
+import { firstNameOf } from "../../features/shared/checks.ts";
 import { readPages, readPrefix } from "../../features/shared/watch-state.ts";
 import { KEY_START } from "./records.ts";
 
@@ -83,6 +83,6 @@ async function findReservedKeys(client: Client): Promise<string[]> {
 
 async function findSharedCounters(client: Client): Promise<string[]> {
   const entries = await readPrefix(client.space(RATE_LIMITS), "", {});
-  const names = new Set(entries.filter(({ key }) => isSharedKey(key)).map(({ key }) => nameOf(key)));
+  const names = new Set(entries.filter(({ key }) => isSharedKey(key)).map(({ key }) => firstNameOf(key)));
   return [...names].map((name) => `rate limiter ${quote(name)}: the counters that keys share after a flood`);
 }

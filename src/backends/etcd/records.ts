@@ -4,7 +4,7 @@
  * of the key-value store includes.
  */
 
-import { Backoff, isRetryable } from "../../base/async/retry.ts";
+import { isRetryable, RetryBackoff } from "../../base/async/retry.ts";
 import { decodeText, encodeText, joinBytes } from "../../base/codec/bytes.ts";
 import { ConclaveError, hasCode } from "../../base/errors.ts";
 import { compactedError } from "../../client/errors.ts";
@@ -65,7 +65,7 @@ export interface TransactionResponse {
   readonly revision: number;
 }
 
-export interface KeyRange {
+export interface EtcdRange {
   readonly key: Encoded;
   readonly range_end: Encoded;
 }
@@ -139,7 +139,7 @@ export class Records {
   }
 
   /** Returns the range of the keys that start with `prefix` and follow `after`. */
-  range(prefix: string, after = ""): KeyRange {
+  range(prefix: string, after = ""): EtcdRange {
     const first = encodeText(this.#base + (prefix || this.#start));
     const next = encodeText(`${this.#base}${after}\0`);
     const end = encodeText(this.#base + prefix);
@@ -196,7 +196,7 @@ export class Records {
     isExact = false,
   ): AsyncGenerator<RecordChange, void, undefined> {
     const keys = isExact ? { key: this.encodeKey(prefix) } : this.range(prefix);
-    const backoff = new Backoff(this.#api.environment);
+    const backoff = new RetryBackoff(this.#api.environment);
     for (let next = fromRevision; ; ) {
       /**
        * Changes with the same revision. They are complete when a change with a later revision follows, or the response

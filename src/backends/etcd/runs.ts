@@ -5,7 +5,7 @@ import { prefixOf } from "../../features/key-value/spaces.ts";
 import type { RunBackend } from "../../features/schedule/backend.ts";
 import type { LastRun } from "../../features/schedule/last-runs.ts";
 import { claimRun, finishRun } from "../../features/schedule/machine.ts";
-import { nameOf } from "../../features/shared/checks.ts";
+import { firstNameOf } from "../../features/shared/checks.ts";
 import type { EtcdKeyValue, Plan } from "./key-value.ts";
 
 const decodeRun = ({ value }: Pick<StoredEntry, "value">): LastRun => JSON.parse(String(value));
@@ -29,7 +29,10 @@ export function etcdRuns(store: EtcdKeyValue): RunBackend {
     finish: ({ name, timeMs }) => change(name, (job) => ({ result: undefined, next: finishRun(job, timeMs) })),
     async list(after) {
       const { entries, more } = await store.list("", { after: after && prefixOf(after), limit: 1_000 });
-      return { items: entries.map((entry) => ({ name: nameOf(entry.key), doneMs: decodeRun(entry).doneMs })), more };
+      return {
+        items: entries.map((entry) => ({ name: firstNameOf(entry.key), doneMs: decodeRun(entry).doneMs })),
+        more,
+      };
     },
   };
 }

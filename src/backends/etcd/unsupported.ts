@@ -29,7 +29,7 @@ export const UNSUPPORTED: {
   accessToken: "secrets and access tokens of Conclave, only users of its own",
 };
 
-export const notSupported = (what: string, feature: string): ConclaveError =>
+export const notOnEtcd = (what: string, feature: string): ConclaveError =>
   new ConclaveError(
     "NOT_SUPPORTED",
     `${what}: etcd has no ${feature}. For that, run embedded nodes with \`join\`. ` +

@@ -11,7 +11,7 @@ import type { Clock } from "../../base/environment.ts";
 import { busy, shorten } from "../../base/errors.ts";
 import { queues } from "../../features/queue/machine/machine.ts";
 import type { Descendant } from "../../features/queue/machine/new-jobs.ts";
-import type { Entry } from "../../features/queue/machine/producers.ts";
+import type { PushEntry } from "../../features/queue/machine/producers.ts";
 import { isName } from "../../features/shared/checks.ts";
 import type { SharedStorage } from "../../server/options.ts";
 import { decodeCall, encodeCall } from "../../transport/protocol/machine-calls.ts";
@@ -117,7 +117,7 @@ function readCall(bytes: Uint8Array): Call | null {
     }
     // A serial or a token names a job that is already in its queue.
     if (args.serial !== undefined || args.token !== undefined) return null;
-    const jobs: readonly Entry[] = name === "push" ? args.jobs : [];
+    const jobs: readonly PushEntry[] = name === "push" ? args.jobs : [];
     const ofChildren = jobs.flatMap((job) => [job, ...(job.descendants ?? [])].map((one) => one.queue ?? queue));
     const targets = jobs.length === 0 ? [] : [...new Set([queue, ...ofChildren])].filter((name) => isName(name));
     return { type: call.type, queue, targets, id: LOOKUPS.has(name) && isName(args.id) ? args.id : null };

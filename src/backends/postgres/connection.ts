@@ -5,15 +5,15 @@
  */
 
 import { onAbort } from "../../base/async/abort.ts";
-import { Backoff } from "../../base/async/retry.ts";
+import { RetryBackoff } from "../../base/async/retry.ts";
 import type { Environment, Timer } from "../../base/environment.ts";
 import { ConclaveError, hasCode } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
 import { abortedError } from "../../client/errors.ts";
-import type { Driver, DriverClient, Row } from "./driver.ts";
+import type { Driver, DriverClient, ResultRow } from "./driver.ts";
 import { isConflict, isMissingTable, Timeout, toDatabaseError } from "./errors.ts";
 
-export type Query = (text: string, values?: unknown[]) => Promise<readonly Row[]>;
+export type Query = (text: string, values?: unknown[]) => Promise<readonly ResultRow[]>;
 
 /**
  * A silent connection is replaced after this time. The time doubles with each timeout, so that a slow statement
@@ -46,7 +46,7 @@ const CLAIM_SESSION = `
     set_config('statement_timeout', '0', false), set_config('lock_timeout', '2s', false)
   WHERE pg_backend_pid() = $1`;
 
-export class Connection {
+export class DatabaseConnection {
   readonly name: string;
   /** The error of the most recent attempt; null if that attempt has succeeded. */
   failure: ConclaveError | null = null;
@@ -102,7 +102,7 @@ export class Connection {
   async run<T>(signal: AbortSignal | null, use: (query: Query, isRepeated: boolean) => Promise<T>): Promise<T> {
     const { clock } = this.#environment;
     const startMs = clock.nowMs();
-    const backoff = new Backoff(this.#environment);
+    const backoff = new RetryBackoff(this.#environment);
     for (let isRepeated = false; ; isRepeated = true) {
       const attempt = this.#last.then(() => this.#attempt(signal, (query) => use(query, isRepeated)));
       this.#last = attempt.catch(() => {});

@@ -5,12 +5,12 @@ import { mayMisreadPassword, redact } from "../../base/redact.ts";
 import { invalidUrl } from "./errors.ts";
 
 /** A row of a result. Its values are text, or null. */
-export type Row = Readonly<Record<string, unknown>>;
+export type ResultRow = Readonly<Record<string, unknown>>;
 
 /** The part of a `Client` of the package `pg` that Conclave uses. */
 export interface DriverClient {
   connect(): Promise<unknown>;
-  query(text: string, values?: unknown[]): Promise<{ readonly rows: readonly Row[] }>;
+  query(text: string, values?: unknown[]): Promise<{ readonly rows: readonly ResultRow[] }>;
   on(event: "error", listener: (error: Error) => void): unknown;
   on(
     event: "notice",

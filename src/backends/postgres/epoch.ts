@@ -8,8 +8,15 @@ import { onAbort, sleep } from "../../base/async/abort.ts";
 import type { Clock } from "../../base/environment.ts";
 import { ConclaveError } from "../../base/errors.ts";
 import type { HeldNodeLock } from "../../join/takeover/takeover.ts";
-import type { Connection } from "./connection.ts";
-import { type Change, type Fence, type FileRange, type FileRow, fenceAfter, type PostgresTables } from "./tables.ts";
+import type { DatabaseConnection } from "./connection.ts";
+import {
+  type Fence,
+  type FileRange,
+  type FileRow,
+  fenceAfter,
+  type PostgresTables,
+  type WriteEffect,
+} from "./tables.ts";
 
 /** The holder writes at least this often, to show that it runs. */
 const HEARTBEAT_MS = 750;
@@ -21,10 +28,10 @@ export const MAX_SILENCE_MS = 3_000;
  */
 export const ENDED_SILENCE_MS = 1_000;
 
-const RENEW: Change = { type: "renew" };
+const RENEW: WriteEffect = { type: "renew" };
 
 interface Write {
-  change: Change;
+  change: WriteEffect;
   readonly done: Promise<void>;
 }
 
@@ -98,7 +105,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   }
 
   /** Resolves when the change is durable. Changes take effect in the order of the calls. */
-  write(change: Change): Promise<void> {
+  write(change: WriteEffect): Promise<void> {
     const waiting = this.#waiting;
     // Merges a renewal with the write that already waits, because every write also renews the lock.
     if (waiting !== null && (change === RENEW || waiting.change === RENEW)) {
@@ -142,7 +149,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
    * Checks regularly that another connection leads to the server that takes these writes, and reconnects it otherwise.
    * Runs until the signal is aborted, and never rejects.
    */
-  async keepAtPrimary(connection: Connection, signal: AbortSignal): Promise<void> {
+  async keepAtPrimary(connection: DatabaseConnection, signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       await sleep(this.#clock, MAX_SILENCE_MS, signal);
       await this.#tables.reachPrimary(this.#fence, connection, signal).catch(() => {});
@@ -173,7 +180,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
     }
   }
 
-  async #commit(change: Change): Promise<void> {
+  async #commit(change: WriteEffect): Promise<void> {
     // After an unknown outcome, a renewal shows whether the write has taken effect, because it succeeds only directly
     // after that write.
     for (let next = change; ; next = RENEW) {

@@ -8,7 +8,7 @@ const SERIALIZATION_FAILURE = "40001";
 const MISSING_TABLE = ["42P01", "3F000"];
 
 /** The names that error messages use. */
-export interface Session {
+export interface DatabaseNames {
   /** The name of the database: see `DriverData`. */
   readonly name: string;
   /** See `DriverData`. */
@@ -17,7 +17,7 @@ export interface Session {
   readonly schema: string;
   /** Undefined until the connection is open. */
   readonly user: string | undefined;
-  /** See `Connection`. */
+  /** See `DatabaseConnection`. */
   readonly hasOwnSession: boolean;
 }
 
@@ -44,7 +44,7 @@ const OWN_POOL =
   "database runs.";
 
 /** The remedies for rejections, by the code or the text of the error. PgBouncer and `pg` itself report no codes. */
-const REMEDIES: readonly (readonly [RegExp, string | ((session: Session) => string)])[] = [
+const REMEDIES: readonly (readonly [RegExp, string | ((session: DatabaseNames) => string)])[] = [
   [/pg_hba/, `Allow this host and user in pg_hba.conf. Or does the server require TLS? ${TLS}`],
   [/^28...|password|SASL|no such user/, "Check the user and the password."],
   [/^3D000|no such database/, "Create the database, or correct its name."],
@@ -60,7 +60,7 @@ const REMEDIES: readonly (readonly [RegExp, string | ((session: Session) => stri
 ];
 
 /** Returns the remedy for a missing right. Its statements succeed whether or not the schema and the tables exist. */
-function grantRights({ schema, user }: Session): string {
+function grantRights({ schema, user }: DatabaseNames): string {
   if (user === undefined) return "Grant the user the right CONNECT on the database.";
   const role = `"${user.replaceAll('"', '""')}"`;
   return (
@@ -83,7 +83,7 @@ const isFromServer = (error: unknown): boolean => isError(error) && "severity" i
  * Returns `DATABASE_UNREACHABLE`, `DATABASE_REJECTED` or `INVALID_ARGUMENT`. `details.sqlState` is the code of
  * PostgreSQL, if any.
  */
-export function toDatabaseError(cause: unknown, session: Session): ConclaveError {
+export function toDatabaseError(cause: unknown, session: DatabaseNames): ConclaveError {
   const code = codeOf(cause);
   // The error of the URL parser might quote the whole URL. On Deno it has no code.
   if (code === "ERR_INVALID_URL" || cause instanceof URIError || messageOf(cause).startsWith("Invalid URL"))

@@ -5,12 +5,12 @@
 
 import { onAbort } from "../../base/async/abort.ts";
 import { retryUntilAvailable } from "../../base/async/retry.ts";
-import { encodeError, type SentError } from "../../base/async/thread-bridge.ts";
+import { type SentError, toSentError } from "../../base/async/thread-bridge.ts";
 import type { Timer } from "../../base/environment.ts";
 import { OWN_REQUEST } from "../../client/call.ts";
 import type { Client } from "../../features/client.ts";
 import { startOnThisThread } from "../../join/embedded-node.ts";
-import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "../../join/node-interface.ts";
+import type { Deployment, EmbeddedNode, EmbeddedNodeOptions } from "../../join/node-interface.ts";
 import { createClient } from "../../join/takeover/client.ts";
 import type { Loopback } from "../../os/network/loopback.ts";
 import type { NodeEvent } from "../../server/index.ts";
@@ -44,12 +44,12 @@ export interface HolderOptions {
   untilClosing(): Promise<void>;
   /** See `Epoch.startSilenceMs`. */
   onLost(startSilenceMs: number | null): void;
-  /** See `Connection.failure`. */
+  /** See `DatabaseConnection.failure`. */
   onDatabaseFailure(failure: SentError | null): void;
 }
 
 /** @param tables the tables of the program's thread, which the node uses if it has no thread of its own */
-export const shapeOf = (tables: PostgresTables): Shape<HolderOptions> => ({
+export const shapeOf = (tables: PostgresTables): Deployment<HolderOptions> => ({
   threadFile: "backends/postgres/conclave-postgres-thread.ts",
   obstacle: tables.driver.isCopyable ? undefined : "its pool has a function of the program, or another driver",
   start: (given, loopback, onTurn) => startHolder(tables, given, loopback, onTurn),
@@ -68,7 +68,7 @@ export async function startHolder(
   let reportCutOff = (_isCutOff: boolean): void => {};
   let cutOffTimer: Timer | null = null;
   tables.connection.onFailure = (failure) => {
-    options.onDatabaseFailure(failure && encodeError(failure));
+    options.onDatabaseFailure(failure && toSentError(failure));
     if (failure === null) {
       cutOffTimer?.cancel();
       cutOffTimer = null;

@@ -1,7 +1,7 @@
 /** `join` with PostgreSQL, and the client with which scripts reach its node. */
 
 import { onAbort } from "../../base/async/abort.ts";
-import { decodeError } from "../../base/async/thread-bridge.ts";
+import { fromSentError } from "../../base/async/thread-bridge.ts";
 import type { Environment } from "../../base/environment.ts";
 import { type ConclaveError, hasCode, invalidArgument } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
@@ -19,7 +19,7 @@ import { resolveBackup } from "../../join/start.ts";
 import type { StorageOptions } from "../../join/storage.ts";
 import { followNode } from "../../join/takeover/client.ts";
 import {
-  type CommandOptions,
+  type CliJoinOptions,
   describeSharedNode,
   NODE_ID,
   noDataError,
@@ -52,7 +52,7 @@ const MAX_REDIAL_MS = 100;
 export async function joinPostgres(
   database: unknown,
   schema: string | undefined,
-  given: StorageOptions & CommandOptions,
+  given: StorageOptions & CliJoinOptions,
 ): Promise<ClusterNode> {
   const options = given.server === undefined ? given : withoutGateway(given);
   // Checks the options now, so that a mistake fails at the start, and not at a later takeover.
@@ -90,7 +90,7 @@ export async function joinPostgres(
 }
 
 /** Warns if a new cluster starts empty beside data of one host. `storage` has no `dataDir`, so that is the default. */
-async function warnIfDataStaysBehind(options: StorageOptions & CommandOptions): Promise<void> {
+async function warnIfDataStaysBehind(options: StorageOptions & CliJoinOptions): Promise<void> {
   const { restore, command, environment } = options;
   if (resolveBackup(restore) !== undefined || command !== undefined || environment !== undefined) return;
   const dataDir = await findOneHostData();
@@ -103,7 +103,7 @@ async function warnIfDataStaysBehind(options: StorageOptions & CommandOptions): 
  *
  * @throws ConclaveError `DATA_FOREIGN`
  */
-function chooseClusterName(tables: PostgresTables, stored: string, given: string, { command }: CommandOptions): string {
+function chooseClusterName(tables: PostgresTables, stored: string, given: string, { command }: CliJoinOptions): string {
   if (stored === given || command !== undefined) return stored;
   throw otherNameError(`The schema ${tables.schema}`, "schema", stored, given);
 }
@@ -216,7 +216,7 @@ const nodeStarter =
       untilClosing: () =>
         new Promise((resolve) => (held.closing.aborted ? resolve() : onAbort(held.closing, () => resolve()))),
       onLost: (startSilenceMs) => void epoch.lose(startSilenceMs),
-      onDatabaseFailure: (failure) => held.setNodeFailure(failure && (decodeError(failure) as ConclaveError)),
+      onDatabaseFailure: (failure) => held.setNodeFailure(failure && (fromSentError(failure) as ConclaveError)),
     };
     const ofNode = {
       ...rest,

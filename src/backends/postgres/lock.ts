@@ -18,7 +18,7 @@
 import { sleep } from "../../base/async/abort.ts";
 import type { Environment, Network } from "../../base/environment.ts";
 import { ConclaveError } from "../../base/errors.ts";
-import type { HeldNodeLock, Holder, NodeLock } from "../../join/takeover/takeover.ts";
+import type { HeldNodeLock, NodeHolder, NodeLock } from "../../join/takeover/takeover.ts";
 import { preferDirectLinks } from "./direct.ts";
 import { ENDED_SILENCE_MS, Epoch, MAX_SILENCE_MS } from "./epoch.ts";
 import { isMissingTable } from "./errors.ts";
@@ -57,7 +57,7 @@ export interface HeldDatabaseLock extends HeldNodeLock {
 
 export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   readonly place: string;
-  /** The network for the client of this process. Its URLs are those of `Holder`. */
+  /** The network for the client of this process. Its URLs are those of `NodeHolder`. */
   readonly network: Network;
   /** Returns the highest index that a response to the client of this process has shown. */
   getSeenIndex = (): number => 0;
@@ -103,7 +103,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   }
 
   /** @throws ConclaveError `DATA_ROLLED_BACK`, `DATA_FOREIGN`, `ABORTED` */
-  async findHolder(signal: AbortSignal): Promise<Holder | null> {
+  async findHolder(signal: AbortSignal): Promise<NodeHolder | null> {
     const { clock } = this.#environment;
     this.#wake = new AbortController();
     await this.#reportSlowStart(signal);

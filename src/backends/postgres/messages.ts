@@ -2,7 +2,7 @@
 
 import type { Clock } from "../../base/environment.ts";
 import { decodeBase64 } from "../../os/network/http.ts";
-import type { Connection } from "./connection.ts";
+import type { DatabaseConnection } from "./connection.ts";
 
 export interface OutgoingRow {
   readonly receiver: string;
@@ -28,9 +28,9 @@ export const createMessages = (s: string): string => `
  */
 const MAX_DELAY_MS = 5_000;
 
-/** The methods throw as `Connection.run` does. */
+/** The methods throw as `DatabaseConnection.run` does. */
 export class MessageTable {
-  readonly connection: Connection;
+  readonly connection: DatabaseConnection;
   readonly #receive: string;
   readonly #exchange: string;
   readonly #deleteOld: string;
@@ -39,7 +39,7 @@ export class MessageTable {
   #lookedMs: number;
 
   /** @param s the quoted name of the schema */
-  constructor(connection: Connection, s: string, clock: Clock) {
+  constructor(connection: DatabaseConnection, s: string, clock: Clock) {
     this.connection = connection;
     this.#clock = clock;
     this.#lookedMs = clock.nowMs();

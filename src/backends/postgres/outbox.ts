@@ -11,7 +11,7 @@ import type { JobRow, Outbox } from "../../features/queue/context.ts";
 import type { PushTarget } from "../../features/queue/machine/producers.ts";
 import { MAX_NAME_LENGTH } from "../../features/shared/checks.ts";
 import { decodeBase64, encodeBase64 } from "../../os/network/http.ts";
-import type { Connection } from "./connection.ts";
+import type { DatabaseConnection } from "./connection.ts";
 import { standbyError } from "./errors.ts";
 import { executeIn } from "./transaction.ts";
 
@@ -63,13 +63,16 @@ export interface RowMark {
   readonly reason: string;
 }
 
-/** The methods with a signal throw as `Connection.run` does. */
+/** The methods with a signal throw as `DatabaseConnection.run` does. */
 export class OutboxTable implements Outbox {
   /** Quoted, with its schema. */
   readonly name: string;
-  readonly #connection: Pick<Connection, "run">;
+  readonly #connection: Pick<DatabaseConnection, "run">;
 
-  constructor({ connection, schema }: { readonly connection: Pick<Connection, "run">; readonly schema: string }) {
+  constructor({
+    connection,
+    schema,
+  }: { readonly connection: Pick<DatabaseConnection, "run">; readonly schema: string }) {
     this.name = `${schema}.outbox`;
     this.#connection = connection;
   }

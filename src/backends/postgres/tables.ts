@@ -15,7 +15,7 @@ import { ConclaveError, invalidArgument, isError } from "../../base/errors.ts";
 import { redact } from "../../base/redact.ts";
 import { warn } from "../../base/warning.ts";
 import { decodeBase64 } from "../../os/network/http.ts";
-import { Connection, SESSION_LOCK } from "./connection.ts";
+import { DatabaseConnection, SESSION_LOCK } from "./connection.ts";
 import type { Driver } from "./driver.ts";
 import { isMissingTable, standbyError } from "./errors.ts";
 import { createMessages } from "./messages.ts";
@@ -79,7 +79,7 @@ export interface FileRange {
 }
 
 /** The effect of a write, in addition to renewing the lock. */
-export type Change =
+export type WriteEffect =
   | { readonly type: "renew" | "release" }
   | { readonly type: "acquire"; readonly holder: string }
   /** The node has read its log, and not yet appended to it. */
@@ -95,7 +95,7 @@ export type Change =
   | { readonly type: "delete"; readonly file: number; readonly start: number };
 
 /** Returns the row in `cluster` after a write. */
-export function fenceAfter(fence: Fence, change: Change): Fence {
+export function fenceAfter(fence: Fence, change: WriteEffect): Fence {
   const { epoch, holder, status } = fence;
   const next = { epoch, holder, status, writes: fence.writes + 1 };
   if (change.type === "acquire") return { ...next, epoch: epoch + 1, holder: change.holder };
@@ -103,14 +103,14 @@ export function fenceAfter(fence: Fence, change: Change): Fence {
   return change.type === "begin" ? { ...next, status: "running" } : next;
 }
 
-/** The methods throw as `Connection.run` does. */
+/** The methods throw as `DatabaseConnection.run` does. */
 export class PostgresTables {
-  readonly connection: Connection;
+  readonly connection: DatabaseConnection;
   readonly driver: Driver;
   /** The quoted name of the schema. */
   readonly schema: string;
   /** Returns another connection to the same database. */
-  readonly connectAgain: () => Connection;
+  readonly connectAgain: () => DatabaseConnection;
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */
   constructor(driver: Driver, schema: string, environment: Pick<Environment, "clock" | "random">) {
@@ -119,7 +119,7 @@ export class PostgresTables {
     }
     this.schema = `"${schema}"`;
     this.driver = driver;
-    this.connectAgain = () => new Connection(driver, this.schema, environment);
+    this.connectAgain = () => new DatabaseConnection(driver, this.schema, environment);
     this.connection = this.connectAgain();
   }
 
@@ -238,7 +238,7 @@ export class PostgresTables {
    * @returns "fenced" if the values differ; "unknown" if they differ after an earlier attempt whose response was lost,
    * because that attempt might have changed them itself
    */
-  write(fence: Fence, change: Change, signal: AbortSignal): Promise<"done" | "fenced" | "unknown"> {
+  write(fence: Fence, change: WriteEffect, signal: AbortSignal): Promise<"done" | "fenced" | "unknown"> {
     const s = this.schema;
     const { set = "", also = [], values = [] } = statementOf(change, s);
     const textOf = (session: string): string => `
@@ -262,7 +262,7 @@ export class PostgresTables {
    * Reconnects until the connection leads to a server that has all writes up to `fence`. After a failover, the old
    * primary might still run every statement that does not wait for a standby.
    */
-  reachPrimary(fence: Fence, connection: Connection, signal: AbortSignal): Promise<void> {
+  reachPrimary(fence: Fence, connection: DatabaseConnection, signal: AbortSignal): Promise<void> {
     return connection.run(signal, async (query) => {
       const rows = await query(`SELECT FROM ${this.schema}.cluster WHERE $1 <= writes`, [fence.writes]);
       if (rows.length === 0) throw new Error("it lacks the last write");
@@ -335,7 +335,7 @@ const COMMIT_DURABLY = `
   THEN set_config('synchronous_commit', 'on', true) END`;
 
 /** Returns the assignments to `cluster`, the other statements, and the values from $5 on. */
-function statementOf(change: Change, s: string): { set?: string; also?: string[]; values?: unknown[] } {
+function statementOf(change: WriteEffect, s: string): { set?: string; also?: string[]; values?: unknown[] } {
   switch (change.type) {
     case "renew":
       return {};

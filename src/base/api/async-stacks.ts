@@ -41,7 +41,7 @@ export function withCaller(error: unknown): unknown {
 }
 
 /** Settles like a call, one microtask later. It does not use `catch`, in whose callback Bun knows no callers. */
-export async function nameCaller<T>(call: Promise<T>): Promise<T> {
+export async function withAsyncStack<T>(call: Promise<T>): Promise<T> {
   try {
     return await call;
   } catch (error) {
@@ -50,11 +50,11 @@ export async function nameCaller<T>(call: Promise<T>): Promise<T> {
 }
 
 /**
- * Like `nameCaller`, for a call that must not cause an unhandled rejection if the program does not await it.
+ * Like `withAsyncStack`, for a call that must not cause an unhandled rejection if the program does not await it.
  * @param isHarmless limits that to some errors
  */
-export function nameCallerIfAwaited<T>(call: Promise<T>, isHarmless?: (error: unknown) => boolean): Promise<T> {
-  const named = nameCaller(call);
+export function withAsyncStackIfAwaited<T>(call: Promise<T>, isHarmless?: (error: unknown) => boolean): Promise<T> {
+  const named = withAsyncStack(call);
   // Adds the handler only after the stack was captured, because V8 does not follow a promise that has two handlers.
   call.catch((error) => {
     if (isHarmless?.(error) !== false) named.catch(() => {});
@@ -63,10 +63,10 @@ export function nameCallerIfAwaited<T>(call: Promise<T>, isHarmless?: (error: un
 }
 
 /**
- * Applies `nameCaller` to the promises and async generators that the methods of an object or prototype return.
+ * Applies `withAsyncStack` to the promises and async generators that the methods of an object or prototype return.
  * @param except a method that names its caller itself
  */
-export function nameCallers<T extends object>(target: T, except?: keyof T): T {
+export function addAsyncStacks<T extends object>(target: T, except?: keyof T): T {
   for (const key of Reflect.ownKeys(target)) {
     const method: unknown = Object.getOwnPropertyDescriptor(target, key)?.value;
     if (typeof method !== "function" || key === "constructor" || key === except) continue;
@@ -80,7 +80,7 @@ type Method = (this: unknown, ...args: unknown[]) => unknown;
 function wrap(method: Method): Method {
   return function (...args) {
     const result = method.apply(this, args);
-    if (result instanceof Promise) return nameCaller(result);
+    if (result instanceof Promise) return withAsyncStack(result);
     if (isAsyncGenerator(result)) result.next = wrap(result.next);
     return result;
   };

@@ -8,7 +8,7 @@ const INTERVAL_MS = 5_000;
 export type OnProgress = (bytes: number, totalBytes: number) => void;
 
 /** Returns a function that calls `report` at most every five seconds, and not in the first five seconds. */
-export function limitProgress<Progress extends readonly unknown[] = Parameters<OnProgress>>(
+export function throttleProgress<Progress extends readonly unknown[] = Parameters<OnProgress>>(
   clock: Pick<Clock, "nowMs">,
   report: (...progress: Progress) => void,
 ): (...progress: Progress) => void {

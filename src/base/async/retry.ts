@@ -115,7 +115,7 @@ export const isNodeFault = (error: unknown): boolean => failureOf(error).isNodeF
 /** Returns true if a request might have taken effect although it has failed with this error. */
 export const mayHaveEffect = (error: unknown): boolean => isNodeFault(error) && outcomeOf(error) !== "not-done";
 
-/** The default limits of a `Backoff`. */
+/** The default limits of a `RetryBackoff`. */
 const MIN_DELAY_MS = 20;
 const MAX_DELAY_MS = 1_000;
 /** The longest delay that a server can ask for. */
@@ -128,8 +128,8 @@ export const delayAfter = (waitedMs: number, minMs: number, maxMs: number): numb
 type RetryEnvironment = Pick<ClientEnvironment, "clock" | "random" | "closed">;
 
 /**
- * Exponential back-off with jitter, so that clients do not all retry at the same time. It is the part of `Backoff` that
- * a page needs, whose script has to stay small.
+ * Exponential back-off with jitter, so that clients do not all retry at the same time. It is the part of `RetryBackoff`
+ * that a browser needs, whose script has to stay small.
  */
 export class BasicBackoff {
   protected readonly environment: RetryEnvironment;
@@ -168,7 +168,7 @@ export class BasicBackoff {
 }
 
 /** A back-off that can wait, and obeys the delays that servers ask for. */
-export class Backoff extends BasicBackoff {
+export class RetryBackoff extends BasicBackoff {
   /** The end of the delay that a server has asked for. It still applies after `reset`. */
   #requestedUntilMs = Number.NEGATIVE_INFINITY;
 
@@ -212,7 +212,7 @@ export async function retryUntilAvailable<T>(
   call: () => Promise<T>,
   signal?: AbortSignal,
 ): Promise<T> {
-  const backoff = new Backoff(environment);
+  const backoff = new RetryBackoff(environment);
   for (;;) {
     try {
       return await call();

@@ -68,7 +68,7 @@ export class Bridge<Remote extends Functions> {
       const call = this.#calls.get(message.id);
       this.#calls.delete(message.id);
       if (message.error === null) call?.resolve(message.result);
-      else call?.reject(decodeError(message.error));
+      else call?.reject(fromSentError(message.error));
     };
   }
 
@@ -76,7 +76,7 @@ export class Bridge<Remote extends Functions> {
     try {
       this.#post({ name: null, id, result: await run(), error: null });
     } catch (error) {
-      this.#post({ name: null, id, result: null, error: encodeError(error) });
+      this.#post({ name: null, id, result: null, error: toSentError(error) });
     }
   }
 
@@ -85,7 +85,7 @@ export class Bridge<Remote extends Functions> {
   }
 }
 
-export function encodeError(error: unknown, maxCauses = MAX_CAUSES): SentError {
+export function toSentError(error: unknown, maxCauses = MAX_CAUSES): SentError {
   if (!isError(error)) return { name: "Error", message: messageOf(error), stack: "" };
   const { name, message, stack = "", cause } = error;
   return {
@@ -94,12 +94,12 @@ export function encodeError(error: unknown, maxCauses = MAX_CAUSES): SentError {
     stack,
     code: "code" in error && typeof error.code === "string" ? error.code : undefined,
     details: error instanceof ConclaveError ? error.details : undefined,
-    cause: cause === undefined || maxCauses === 0 ? undefined : encodeError(cause, maxCauses - 1),
+    cause: cause === undefined || maxCauses === 0 ? undefined : toSentError(cause, maxCauses - 1),
   };
 }
 
-export function decodeError({ name, message, stack, code, details, cause: sentCause }: SentError): Error {
-  const cause = sentCause === undefined ? {} : { cause: decodeError(sentCause) };
+export function fromSentError({ name, message, stack, code, details, cause: sentCause }: SentError): Error {
+  const cause = sentCause === undefined ? {} : { cause: fromSentError(sentCause) };
   const error =
     details !== undefined && typeof code === "string" && isErrorCode(code)
       ? new ConclaveError(code, message, { ...cause, details })

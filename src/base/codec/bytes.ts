@@ -5,6 +5,8 @@
  * Plain values use WTF-8 instead: UTF-8 that encodes a lone surrogate like any other code point, in three bytes.
  */
 
+export const NO_BYTES: Uint8Array = new Uint8Array(0);
+
 const encoder = new TextEncoder();
 // A byte order mark is part of the text: without `ignoreBOM`, two different keys would become one.
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -49,7 +51,7 @@ let slabUsed = 0;
 
 const MAX_KNOWN_TEXTS = 1024;
 const MAX_KNOWN_TEXT_BYTES = 32;
-/** A cache of the strings that `knownText` has read recently, indexed by a hash. */
+/** A cache of the strings that `internedText` has read recently, indexed by a hash. */
 const knownTexts: string[] = Array.from({ length: MAX_KNOWN_TEXTS }, () => "");
 /**
  * The UTF-8 bytes of each cached string, whose length is in `knownLengths`. Comparing bytes is faster than comparing
@@ -163,7 +165,7 @@ const isHighSurrogate = (unit: number): boolean => unit >= 0xd800 && unit < 0xdc
 const isLowSurrogate = (unit: number): boolean => unit >= 0xdc00 && unit < 0xe000;
 
 /** Returns the length of text in UTF-8, which equals its length in WTF-8. */
-export function textBytes(text: string): number {
+export function utf8Length(text: string): number {
   let bytes = text.length;
   if (bytes > MAX_LOOP_LENGTH && !/[\u0080-\uffff]/.test(text)) return bytes;
   for (let i = 0; i < text.length; i++) {
@@ -270,11 +272,11 @@ export class ByteWriter {
         return this;
       }
     }
-    const bytes = textBytes(text);
+    const bytes = utf8Length(text);
     return this.count(bytes).rawText(text, bytes);
   }
 
-  /** Writes text as UTF-8 without its length. @param bytes what `textBytes` returns for the text */
+  /** Writes text as UTF-8 without its length. @param bytes what `utf8Length` returns for the text */
   rawText(text: string, bytes: number): this {
     const at = this.#advance(bytes);
     if (bytes > text.length || bytes > MAX_LOOP_LENGTH) encoder.encodeInto(text, this.#bytes.subarray(at));
@@ -323,7 +325,7 @@ export class ByteWriter {
  * Copies the bytes if they are a small view of a large buffer, so that keeping them does not keep the whole buffer in
  * memory.
  */
-export function withoutRest(bytes: Uint8Array): Uint8Array {
+export function trimBuffer(bytes: Uint8Array): Uint8Array {
   if (bytes.buffer.byteLength <= 2 * bytes.length) return bytes;
   const copy = allocate(bytes.length);
   copy.set(bytes);
@@ -466,7 +468,7 @@ export class ByteReader {
    *
    * @param length is passed if the text has no length before it, as for `rawText`
    */
-  knownText(length: number = this.count(), decode = textAt): string {
+  internedText(length: number = this.count(), decode = textAt): string {
     if (length === 0) return "";
     if (length > MAX_KNOWN_TEXT_BYTES) return this.rawText(length, decode);
     const at = this.#advance(length);

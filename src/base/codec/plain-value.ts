@@ -115,7 +115,7 @@ export function elementOf(array: readonly unknown[], index: number, position: Va
  *
  * @throws TypeError if it has a symbol as a key, or an accessor property
  */
-export function keysOf(object: PlainObject, position: ValuePosition): string[] {
+export function ownKeysOf(object: PlainObject, position: ValuePosition): string[] {
   if (Object.getOwnPropertySymbols(object).length > 0) throw notStorable(position.parent, "a symbol as a key");
   const keys = Object.keys(object);
   for (const key of keys) {

@@ -28,7 +28,7 @@ import {
   decodeAll,
   isNodeBuffer,
   isWellFormed,
-  textBytes,
+  utf8Length,
   wtf8At,
 } from "./bytes.ts";
 import { type KeyLimit, limitProgramKeys, limitUserKeys } from "./key-limits.ts";
@@ -48,11 +48,11 @@ import {
   isMap,
   isPlainObject,
   isSet,
-  keysOf,
   type Leaf,
   MAX_BIGINT_BYTES,
   MAX_DEPTH,
   notStorable,
+  ownKeysOf,
   type PlainObject,
   setProperty,
   type ValuePosition,
@@ -209,7 +209,7 @@ function writeNumber(writer: ByteWriter, value: number): void {
 }
 
 function writeText(writer: ByteWriter, text: string): void {
-  const bytes = textBytes(text);
+  const bytes = utf8Length(text);
   if (bytes < SHORT_TEXT_END) writer.u8(Tag.shortText + bytes);
   else writer.u8(Tag.text).count(bytes);
   if (bytes === text.length || isWellFormed(text)) writer.rawText(text, bytes);
@@ -218,10 +218,10 @@ function writeText(writer: ByteWriter, text: string): void {
 
 function writePropertyName(writer: ByteWriter, name: string): void {
   if (isWellFormed(name)) writer.shortText(name);
-  else writer.count(textBytes(name)).wtf8(name);
+  else writer.count(utf8Length(name)).wtf8(name);
 }
 
-const readPropertyName = (reader: ByteReader): string => reader.knownText(reader.count(), wtf8At);
+const readPropertyName = (reader: ByteReader): string => reader.internedText(reader.count(), wtf8At);
 
 function writeBigint(writer: ByteWriter, value: bigint, at: ValuePosition | null): void {
   checkPrimitive(value, at);
@@ -281,7 +281,7 @@ export function fillHoles(
 }
 
 function writePlainObject(writer: ByteWriter, object: PlainObject, here: ValuePosition, options: WriteOptions): void {
-  const keys = options.isTrusted === true ? Object.keys(object) : keysOf(object, here);
+  const keys = options.isTrusted === true ? Object.keys(object) : ownKeysOf(object, here);
   writer.u8(Tag.object).count(keys.length);
   for (const key of keys) {
     here.key = key;
@@ -391,7 +391,7 @@ function read(reader: ByteReader, state: DecodingState, depth: number): unknown 
   const tag = reader.u8();
   if (tag >= Tag.smallInteger) return tag - Tag.smallInteger;
   if (tag > Tag.shortText + MAX_WORD_BYTES) return reader.rawText(tag - Tag.shortText, wtf8At);
-  if (tag >= Tag.shortText) return reader.knownText(tag - Tag.shortText, wtf8At);
+  if (tag >= Tag.shortText) return reader.internedText(tag - Tag.shortText, wtf8At);
   switch (tag) {
     case Tag.undefined:
       return undefined;

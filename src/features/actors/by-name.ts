@@ -1,4 +1,4 @@
-/** The object for the calls of an actor whose definition the caller does not have. Pages load this file too. */
+/** The object for the calls of an actor whose definition the caller does not have. Browsers load this file too. */
 
 /** Names that `await`, `JSON.stringify` and test runners call, and the prefixes of the marks of React, Vue and the like. */
 const PROBED_NAME = /^(then$|toJSON$|asymmetricMatch$|\$|@|__)/;

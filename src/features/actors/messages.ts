@@ -15,7 +15,7 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { BYTES, COUNT } from "../shared/arguments.ts";
-import type { Channel, ListenOptions, Route, Subscription } from "../topics/client.ts";
+import type { Subscription, TopicChannel, TopicListenOptions, TopicRoute } from "../topics/client.ts";
 import type { Presence, PresenceOptions } from "../topics/presence.ts";
 import type { Forwarded } from "../topics/protocol.ts";
 import type { actors } from "./machine/machine.ts";
@@ -32,14 +32,22 @@ export interface Messenger {
   /** See `Topics.transferMs`. */
   readonly transferMs?: number;
   /** See `Topics.send`. */
-  send(route: Route, message: unknown, options?: CallOptions & { onOpen?(sending: Sending): void }): Promise<number>;
+  send(
+    route: TopicRoute,
+    message: unknown,
+    options?: CallOptions & { onOpen?(sending: Sending): void },
+  ): Promise<number>;
   /** See `Topics.listen`. */
-  listen(channel: Channel, onMessage: (message: never) => void, options?: ListenOptions): Promise<Subscription>;
+  listen(
+    channel: TopicChannel,
+    onMessage: (message: never) => void,
+    options?: TopicListenOptions,
+  ): Promise<Subscription>;
   /** See `Topics.presence`. */
   presence(topic: string, options: PresenceOptions): Promise<Presence>;
 }
 
-/** A batch of the users whose pages one gateway serves: the id of an actor, and a user who is subscribed to it. */
+/** A batch of the users whose browsers one gateway serves: the id of an actor, and a user who is subscribed to it. */
 export type UserReport = readonly (readonly [id: string, user: string])[];
 
 /** A message that is in flight. */
@@ -48,7 +56,7 @@ export interface Sending {
   cancel(reason: ConclaveError): void;
 }
 
-/** A call as its executor runs it. A *user* is a page with an access token. All other callers are trusted. */
+/** A call as its executor runs it. A *user* is a browser with an access token. All other callers are trusted. */
 export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "secretIds"> {
   /** The subject of the user; null if the caller is trusted. */
   readonly user: string | null;
@@ -123,7 +131,7 @@ export interface CallMessage extends CallAttempt {
   readonly traceparent: string | null;
   /** Set by a gateway, which has verified the token of this user. */
   readonly onBehalfOf?: CallingUser | undefined;
-  /** True if a page loads the data for a subscription. The result is then an encoded `Positioned`. */
+  /** True if a browser loads the data for a subscription. The result is then an encoded `Positioned`. */
   readonly isLoad?: boolean | undefined;
   /** True if a user who can only read has made this call, or a call that has led to it. It must change nothing. */
   readonly isViewer?: boolean | undefined;
@@ -135,7 +143,7 @@ export interface CallMessage extends CallAttempt {
  */
 export type Positioned = readonly [token: number, sequence: number, value: Uint8Array];
 
-/** An encoded broadcast. With `to`, only the pages of these users get it. */
+/** An encoded broadcast. With `to`, only the browsers of these users get it. */
 export type Broadcast = readonly [value: Uint8Array, to?: readonly string[]];
 
 /** A broadcast on its way to the gateways and programs that subscribe. */
@@ -303,7 +311,7 @@ export interface StatusResponse {
   readonly busiest: readonly AwakeActorStatus[];
 }
 
-export const DEFAULT_TIMEOUT_MS = 30_000;
+export const DEFAULT_ACTOR_TIMEOUT_MS = 30_000;
 
 /** The time after which a call without a response gets its first `KeepAlive`. The later intervals are longer. */
 export const KEEP_ALIVE_MS = 1_000;

@@ -1,6 +1,6 @@
 /** Tracks which process owns which actors, by watching the changes of the state machine. */
 
-import { Backoff, isRetryable } from "../../base/async/retry.ts";
+import { isRetryable, RetryBackoff } from "../../base/async/retry.ts";
 import { type ConclaveError, hasCode } from "../../base/errors.ts";
 import { watchState } from "../shared/watch-state.ts";
 import {
@@ -79,7 +79,7 @@ export class Placement {
 
   async #watch(type: string, slots: Map<SlotId, SlotOwner>): Promise<void> {
     const { environment, signal } = this.#options;
-    const backoff = new Backoff(environment);
+    const backoff = new RetryBackoff(environment);
     while (!signal.aborted) {
       try {
         for await (const update of this.#updates(type)) {

@@ -2,7 +2,7 @@
  * The messages of streams. The executor, which is the process that runs the actor, responds to the call of a streaming
  * method with `STREAM`, before the method's code runs. The caller then asks that executor for items, and the executor
  * sends them as they are produced. Both sides count the items. If the caller sees a gap, it starts a new *round*, in
- * which the executor sends the missing items again. It keeps each item until it is consumed, so that a page can
+ * which the executor sends the missing items again. It keeps each item until it is consumed, so that a browser can
  * continue a stream through another gateway, which starts with a higher round.
  */
 
@@ -35,7 +35,7 @@ export interface StreamRequest {
 
 export interface StreamItems {
   readonly stream: string;
-  /** The actor. The id of the stream does not imply it, because a page chooses that id. */
+  /** The actor. The id of the stream does not imply it, because a browser chooses that id. */
   readonly name: string;
   /** The round in which the executor has sent this message. */
   readonly round: number;

@@ -15,7 +15,7 @@ export interface Counter {
   reset(to?: number, options?: CallOptions): Promise<void>;
 }
 
-export const counter = (store: KeyValueStore, key: string): Counter => ({
+export const counterOf = (store: KeyValueStore, key: string): Counter => ({
   add: async (by, options = {}) => {
     checkOptions("counter.add", options, CALL_OPTIONS);
     return (await store.increment(key, by, options)).value;

@@ -1,11 +1,11 @@
 /** Checks of key-value commands. The client checks the arguments, and the leader checks the sizes again. */
 
 import { checkDuration, checkOptions, type OptionTypes } from "../../base/api/options.ts";
-import { ByteReader } from "../../base/codec/bytes.ts";
+import { ByteReader, NO_BYTES } from "../../base/codec/bytes.ts";
 import { encodeProgramValue } from "../../base/codec/program-values.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../base/errors.ts";
 import { checkValueSize, DEFAULT_LIMITS, type Limits, maxCommandBytes } from "../../base/limits.ts";
-import type { ConnectOptions, Lease, ListOptions, WatchOptions } from "../../client/options.ts";
+import type { ClientOptions, Lease, ListOptions, WatchOptions } from "../../client/options.ts";
 import {
   type Command,
   type Expected,
@@ -51,7 +51,7 @@ export class Checks {
   readonly maxTransactionBytes: number;
   readonly #isSpace: boolean;
 
-  constructor(options: Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes">, space = "") {
+  constructor(options: Pick<ClientOptions, "maxKeyBytes" | "maxValueBytes">, space = "") {
     const { maxKeyBytes = DEFAULT_LIMITS.maxKeyBytes, maxValueBytes = DEFAULT_LIMITS.maxValueBytes } = options;
     const limits = limitsOf(space, { maxKeyBytes, maxValueBytes });
     this.#isSpace = space !== "";
@@ -189,7 +189,6 @@ class SizeReader extends ByteReader {
   }
 }
 
-const NO_BYTES = new Uint8Array(0);
 /** The length of the command names "put" and "cas". The third byte of an encoded command is the length of its name. */
 const SHORT_NAME = 3;
 

@@ -10,7 +10,7 @@ import type { StateMachineClient } from "../../client/machine-client.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
-  type ConnectOptions,
+  type ClientOptions,
   type ListOptions,
   type ReadOptions,
   type WatchOptions,
@@ -93,7 +93,7 @@ export class KeyValueClient implements KeySpace {
   readonly #space: string;
 
   /** @param space see `spaces.ts` */
-  constructor(client: StateMachineClient, limits: Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes">, space = "") {
+  constructor(client: StateMachineClient, limits: Pick<ClientOptions, "maxKeyBytes" | "maxValueBytes">, space = "") {
     this.#client = client;
     this.#checks = new Checks(limits, space);
     this.#space = space;

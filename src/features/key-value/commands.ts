@@ -1,6 +1,6 @@
 /** The commands and queries of the key-value machine, and their encoding. `responses.ts` has their results. */
 
-import { asNodeBuffer, ByteReader, ByteWriter, isNodeBuffer, textBytes } from "../../base/codec/bytes.ts";
+import { asNodeBuffer, ByteReader, ByteWriter, isNodeBuffer, utf8Length } from "../../base/codec/bytes.ts";
 import { readTarget, type Target, writeTarget } from "../../transport/protocol/target.ts";
 import { isEncoded, lengthOf, type Value } from "./values.ts";
 
@@ -96,7 +96,7 @@ export const MAX_TRANSACTION_BYTES = 16 * 1024 * 1024;
 export const MAX_KEY_TTL_MS = 36_525 * 24 * 60 * 60 * 1_000;
 
 /** The byte that says what follows in an encoding: a value, a revision, nothing, or an expiry before a value. */
-export const Tag = {
+export const ValueTag = {
   text: 0,
   bytes: 1,
   revision: 2,
@@ -109,22 +109,22 @@ export const Tag = {
 } as const;
 
 /** Returns the size of a value, measuring a string in UTF-8. */
-export const valueBytes = (value: Value): number => (typeof value === "string" ? textBytes(value) : lengthOf(value));
+export const valueBytes = (value: Value): number => (typeof value === "string" ? utf8Length(value) : lengthOf(value));
 
 /** @param flags bits that share the byte of the tag */
-export function writeValue(writer: ByteWriter, value: Value, flags = 0): void {
-  if (typeof value === "string") writer.u8(Tag.text | flags).text(value);
-  else if (typeof value === "number") writer.u8(Tag.number | flags).f64(value);
-  else if (isEncoded(value)) writer.u8(Tag.encoded | flags).bytes(value.encoded);
-  else writer.u8((isNodeBuffer(value) ? Tag.nodeBuffer : Tag.bytes) | flags).bytes(value);
+export function writeTaggedValue(writer: ByteWriter, value: Value, flags = 0): void {
+  if (typeof value === "string") writer.u8(ValueTag.text | flags).text(value);
+  else if (typeof value === "number") writer.u8(ValueTag.number | flags).f64(value);
+  else if (isEncoded(value)) writer.u8(ValueTag.encoded | flags).bytes(value.encoded);
+  else writer.u8((isNodeBuffer(value) ? ValueTag.nodeBuffer : ValueTag.bytes) | flags).bytes(value);
 }
 
-export function readValue(reader: ByteReader, tag: number = reader.u8()): Value {
-  if (tag === Tag.text) return reader.text();
-  if (tag === Tag.bytes) return reader.bytes();
-  if (tag === Tag.nodeBuffer) return asNodeBuffer(reader.bytes());
-  if (tag === Tag.encoded) return { encoded: reader.bytes() };
-  if (tag !== Tag.number) throw new RangeError(`unknown kind of value: ${tag}`);
+export function readTaggedValue(reader: ByteReader, tag: number = reader.u8()): Value {
+  if (tag === ValueTag.text) return reader.text();
+  if (tag === ValueTag.bytes) return reader.bytes();
+  if (tag === ValueTag.nodeBuffer) return asNodeBuffer(reader.bytes());
+  if (tag === ValueTag.encoded) return { encoded: reader.bytes() };
+  if (tag !== ValueTag.number) throw new RangeError(`unknown kind of value: ${tag}`);
   const number = reader.f64();
   // Runtimes write NaN with different bits, so their snapshots would differ.
   if (!Number.isFinite(number)) throw new RangeError(`a number must be finite, not ${number}`);
@@ -211,7 +211,7 @@ export function readCommand(reader: ByteReader, space: string): Command {
     case "increment":
       return readIncrement(reader, key);
     case "append":
-      return { op: "append", key, maxValueBytes: reader.u53(), value: readValue(reader) };
+      return { op: "append", key, maxValueBytes: reader.u53(), value: readTaggedValue(reader) };
     case "cas":
       return { expected: readExpected(reader), ...readPut(reader, key), op: "cas" };
     case "deletePrefix":
@@ -241,40 +241,40 @@ function onlyKey(keys: readonly string[]): string {
 function writeArguments(writer: ByteWriter, operation: Operation): void {
   if (operation.op === "get" || operation.op === "delete") return;
   const expiry = operation.op === "append" ? undefined : operation.expiry;
-  if (expiry === "lease") writer.u8(Tag.lease);
-  else if (expiry !== undefined) writer.u8(Tag.ttl).count(expiry);
+  if (expiry === "lease") writer.u8(ValueTag.lease);
+  else if (expiry !== undefined) writer.u8(ValueTag.ttl).count(expiry);
   if (operation.op === "increment") writeInteger(writer, operation.by);
-  else writeValue(writer, operation.value);
+  else writeTaggedValue(writer, operation.value);
 }
 
 function readPut(reader: ByteReader, key: string): OperationOf<"put"> {
   const tag = reader.u8();
-  if (tag !== Tag.ttl && tag !== Tag.lease) return { op: "put", key, value: readValue(reader, tag) };
-  return { op: "put", key, expiry: readExpiry(reader, tag), value: readValue(reader) };
+  if (tag !== ValueTag.ttl && tag !== ValueTag.lease) return { op: "put", key, value: readTaggedValue(reader, tag) };
+  return { op: "put", key, expiry: readExpiry(reader, tag), value: readTaggedValue(reader) };
 }
 
 function readIncrement(reader: ByteReader, key: string): OperationOf<"increment"> {
   const tag = reader.u8();
-  if (tag < Tag.ttl) return { op: "increment", key, by: readInteger(reader, tag) };
+  if (tag < ValueTag.ttl) return { op: "increment", key, by: readInteger(reader, tag) };
   return { op: "increment", key, expiry: readExpiry(reader, tag), by: readInteger(reader) };
 }
 
 function readExpiry(reader: ByteReader, tag: number): Expiry {
-  if (tag === Tag.lease) return "lease";
-  if (tag !== Tag.ttl) throw new RangeError(`unknown kind of expiry: ${tag}`);
+  if (tag === ValueTag.lease) return "lease";
+  if (tag !== ValueTag.ttl) throw new RangeError(`unknown kind of expiry: ${tag}`);
   const ttlMs = reader.count();
   if (ttlMs < 1 || ttlMs > MAX_KEY_TTL_MS) throw new RangeError(`a time to live can't be ${ttlMs} ms`);
   return ttlMs;
 }
 
 function writeExpected(writer: ByteWriter, expected: Expected<Value>): void {
-  if ("value" in expected) writeValue(writer, expected.value);
-  else writer.u8(Tag.revision).u53(expected.revision);
+  if ("value" in expected) writeTaggedValue(writer, expected.value);
+  else writer.u8(ValueTag.revision).u53(expected.revision);
 }
 
 function readExpected(reader: ByteReader): Expected<Value> {
   const tag = reader.u8();
-  return tag === Tag.revision ? { revision: reader.u53() } : { value: readValue(reader, tag) };
+  return tag === ValueTag.revision ? { revision: reader.u53() } : { value: readTaggedValue(reader, tag) };
 }
 
 /** Reads the body of a transaction. @param keys the keys from the command's header, in the order of `keysOf` */
@@ -319,7 +319,7 @@ function readOperation(reader: ByteReader, key: string): Operation {
     case "increment":
       return readIncrement(reader, key);
     case "append":
-      return { op, key, value: readValue(reader) };
+      return { op, key, value: readTaggedValue(reader) };
     default:
       throw new RangeError(`unknown operation: ${kind}`);
   }

@@ -2,7 +2,7 @@
 
 import { addToCount } from "../../base/collections/counts.ts";
 import type { MachineWarning } from "../../machine/warnings.ts";
-import { nameOf } from "../shared/checks.ts";
+import { firstNameOf } from "../shared/checks.ts";
 import type { StoredEntry, Write } from "./plan.ts";
 import { CACHES } from "./spaces.ts";
 import { type EvictionOrder, type Group, oldestOf, type SpaceKind, type SpaceUsage } from "./usage.ts";
@@ -42,7 +42,7 @@ export const CACHE_SPACE: Space = {
   eviction: {
     kind: "caches",
     rankCount: 1,
-    groupOf: nameOf,
+    groupOf: firstNameOf,
     rankOf: () => 0,
     evict: (cache, { write }) => write({ key: (oldestOf(cache, 0) as StoredEntry).key, value: null }),
   },
@@ -66,7 +66,7 @@ export function evictKeys(
     if (count >= MAX_EVICTED && usage.evictableBytes <= bytesBefore) break;
     const group = usage.largestGroup as Group;
     evict(group, context);
-    addToCount(counts, nameOf(group.name), 1);
+    addToCount(counts, firstNameOf(group.name), 1);
   }
   const type = kind === "caches" ? "cache-full" : "rate-limiter-full";
   for (const [name, count] of counts) context.warn({ type, name, count });

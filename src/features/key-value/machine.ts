@@ -32,8 +32,9 @@ import {
 import { evictKeys, type Space, type UpdateContext } from "./eviction.ts";
 import {
   dueAfter,
+  EntryWork,
   entryValueBytes,
-  findMismatch,
+  findTypeMismatch,
   holds,
   type PlanContext,
   planWrite,
@@ -41,8 +42,7 @@ import {
   type StoredEntry,
   TOO_MUCH_WORK,
   TransactionPlan,
-  toEntry,
-  Work,
+  toKeyValueEntry,
   type Write,
 } from "./plan.ts";
 import {
@@ -57,11 +57,11 @@ import {
   type KeyValuePage,
   type KeyValueResults,
 } from "./responses.ts";
-import { copyValue, emptyState, type KeyValueState, newFeed, StateReader, writeSnapshot } from "./state.ts";
+import { copyValue, emptyState, type KeyValueState, keyValueSnapshotPieces, newKeyFeed, StateReader } from "./state.ts";
 import type { Replacement } from "./usage.ts";
 import { quoteKey, type Value } from "./values.ts";
 
-/** The `Work` of finding and deleting one key, expressed as the bytes that could be copied in the same time. */
+/** The `EntryWork` of finding and deleting one key, expressed as the bytes that could be copied in the same time. */
 const FOUND_KEY_BYTES = 128;
 /** A page ends when it has this size, even if its limit allows more keys. */
 const MAX_PAGE_BYTES = 2 * 1024 * 1024;
@@ -75,7 +75,7 @@ export class KeyValueMachine implements NamedMachine {
   readonly #feedBounds: FeedBounds;
   readonly #space: Space;
   #state: KeyValueState;
-  #work = new Work(0);
+  #work = new EntryWork(0);
   /** `evictableBytes` before the log entry that is being applied. */
   #evictableBytesBefore = 0;
   #feedOwner: FeedOwner = { machine: "", onChange: () => {} };
@@ -119,7 +119,7 @@ export class KeyValueMachine implements NamedMachine {
   }
 
   apply(bytes: Uint8Array, context: ApplyContext): Uint8Array {
-    if (context.index !== this.#work.index) this.#work = new Work(context.index);
+    if (context.index !== this.#work.index) this.#work = new EntryWork(context.index);
     let command: Command;
     try {
       command = decodeCommand(bytes, this.#space.name);
@@ -141,7 +141,7 @@ export class KeyValueMachine implements NamedMachine {
         const { key, expected } = command;
         const current = this.#find(key, context);
         const condition = { key, relation: "equal", ...expected } as const;
-        const mismatch = findMismatch(condition, current);
+        const mismatch = findTypeMismatch(condition, current);
         if (mismatch !== null) return encodeRejected(mismatch);
         const swapped = holds(condition, current);
         if (swapped) this.#put(command, current, context);
@@ -191,7 +191,7 @@ export class KeyValueMachine implements NamedMachine {
       case "get": {
         const entry = this.#entries.get(query.key);
         const isFound = entry !== undefined && !isExpired(entry, time);
-        return encodePage(this.#page(isFound ? [toEntry(entry, time.nowMs)] : [], false));
+        return encodePage(this.#page(isFound ? [toKeyValueEntry(entry, time.nowMs)] : [], false));
       }
       case "list":
         return encodePage(this.#list(query, time));
@@ -224,7 +224,7 @@ export class KeyValueMachine implements NamedMachine {
   }
 
   snapshot(): Iterable<Uint8Array> {
-    return writeSnapshot(this.#state);
+    return keyValueSnapshotPieces(this.#state);
   }
 
   loadSnapshot(): SnapshotLoader {
@@ -234,7 +234,7 @@ export class KeyValueMachine implements NamedMachine {
       finish: () => {
         this.#state = reader.finish();
         // Resets the work, because after an older snapshot the same log entry is applied again.
-        this.#work = new Work(0);
+        this.#work = new EntryWork(0);
         this.#evictableBytesBefore = this.evictableBytes();
       },
     };
@@ -251,7 +251,7 @@ export class KeyValueMachine implements NamedMachine {
    * so watches fail with `COMPACTED`.
    */
   skipNumbers(lastUsed: number): void {
-    this.#state = { ...this.#state, changes: newFeed(this.#feedBounds, Math.max(this.#revision, lastUsed)) };
+    this.#state = { ...this.#state, changes: newKeyFeed(this.#feedBounds, Math.max(this.#revision, lastUsed)) };
   }
 
   get #entries(): KeyValueState["entries"] {
@@ -404,7 +404,7 @@ export class KeyValueMachine implements NamedMachine {
       if ((key === after && after !== "") || isExpired(entry, time)) continue;
       const isFull = entries.length >= Math.min(limit, MAX_LIST_LIMIT) || bytes >= MAX_PAGE_BYTES;
       if (isFull) return this.#page(entries, true);
-      entries.push(toEntry(entry, time.nowMs));
+      entries.push(toKeyValueEntry(entry, time.nowMs));
       bytes += key.length + entryValueBytes(entry);
     }
     return this.#page(entries, false);

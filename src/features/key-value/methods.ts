@@ -1,6 +1,6 @@
 /** The public methods for keys, on every backend. They check the options, and decode the values that a store returns. */
 
-import { nameCallers } from "../../base/api/async-stacks.ts";
+import { addAsyncStacks } from "../../base/api/async-stacks.ts";
 import { checkNoOptions, checkOptions, rejectInvalid } from "../../base/api/options.ts";
 import {
   CALL_OPTIONS,
@@ -12,7 +12,7 @@ import {
   WATCH_OPTIONS,
   type WatchOptions,
 } from "../../client/options.ts";
-import { type Counter, counter } from "../counter/client.ts";
+import { type Counter, counterOf } from "../counter/client.ts";
 import { checkWholePage } from "../shared/whole-list.ts";
 import { type KeyValueStore, PUT_OPTIONS, type PutOptions } from "./client.ts";
 import type { Expected } from "./commands.ts";
@@ -27,7 +27,7 @@ export abstract class KeyValueMethods {
   readonly store: KeyValueStore;
 
   static {
-    nameCallers(KeyValueMethods.prototype);
+    addAsyncStacks(KeyValueMethods.prototype);
   }
 
   /** @internal */
@@ -262,6 +262,6 @@ export abstract class KeyValueMethods {
    */
   counter(key: string, ...rest: []): Counter {
     checkNoOptions("counter", rest);
-    return nameCallers(counter(this.store, key));
+    return addAsyncStacks(counterOf(this.store, key));
   }
 }

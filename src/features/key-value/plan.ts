@@ -30,7 +30,7 @@ const ttlOf = (due: StoredEntry["due"], nowMs: number): { readonly ttlMs?: numbe
   typeof due === "number" ? { ttlMs: Math.max(1, Math.ceil(due - nowMs)) } : {};
 
 /** Returns an entry as clients see it. */
-export function toEntry({ key, value, revision, due }: StoredEntry, nowMs: number): KeyValueEntry<Value> {
+export function toKeyValueEntry({ key, value, revision, due }: StoredEntry, nowMs: number): KeyValueEntry<Value> {
   if (due === undefined) return { key, value, revision };
   return { key, value, revision, ...(due === "lease" ? { isLeased: true } : ttlOf(due, nowMs)) };
 }
@@ -62,7 +62,7 @@ export interface PlanContext {
   readonly revision: number;
   /** The current time, on the scale of `StoredEntry.due`. */
   readonly nowMs: number;
-  readonly work: Work;
+  readonly work: EntryWork;
 }
 
 type ChangingOperation = Exclude<Operation, { readonly op: "get" }>;
@@ -123,7 +123,7 @@ export class TransactionPlan {
     const { compare, success, failure } = this.#command;
     const { entries } = this.#context;
     for (const condition of compare) {
-      const mismatch = findMismatch(condition, entries.get(condition.key));
+      const mismatch = findTypeMismatch(condition, entries.get(condition.key));
       if (mismatch !== null) return mismatch;
     }
     const succeeded = compare.every((condition) => holds(condition, entries.get(condition.key)));
@@ -141,7 +141,7 @@ export class TransactionPlan {
     if (entry === null) return null;
     this.#readBytes += valueBytes(key) + entryValueBytes(entry);
     if (this.#readBytes > this.#maxBytes) return tooLarge("RESPONSE_TOO_LARGE", "read", this.#maxBytes);
-    return toEntry(entry, this.#context.nowMs);
+    return toKeyValueEntry(entry, this.#context.nowMs);
   }
 
   #change(operation: ChangingOperation): OperationOutcome | Rejected {
@@ -179,7 +179,7 @@ export const isOrdering = (condition: Condition): boolean =>
   "value" in condition && (condition.relation === "less" || condition.relation === "greater");
 
 /** Rejects a comparison of values whose types the program has probably confused, such as "9" with 9. */
-export function findMismatch(condition: Condition, entry: StoredEntry | undefined): Rejected | null {
+export function findTypeMismatch(condition: Condition, entry: StoredEntry | undefined): Rejected | null {
   if (entry === undefined || !("value" in condition)) return null;
   const { key, value } = entry;
   if (isOrdering(condition)) return typeof value === "number" ? null : notANumber(key);
@@ -279,7 +279,7 @@ const MAX_WORK_BYTES = 64 * 1024 * 1024;
  * Counts the work that the commands of one log entry cause, as bytes copied. A small command can cause much work:
  * appending one byte to a large binary value copies the whole value.
  */
-export class Work {
+export class EntryWork {
   /** The index of the log entry. */
   readonly index: number;
   #bytes = 0;
@@ -307,7 +307,7 @@ function appendToValue(
   entry: StoredEntry | undefined,
   suffix: Value,
   maxValueBytes: number,
-  work: Work,
+  work: EntryWork,
 ): { readonly value: Value; readonly bytes: number; readonly isTwoByte?: boolean } | Rejected {
   const start = entry?.value ?? suffix;
   if (!isSequence(start) || !isSequence(suffix) || typeof start !== typeof suffix) {

@@ -6,11 +6,11 @@ import { type ChangesPage, decodeChangesPage, encodeChangesPage } from "../../tr
 import {
   type Operation,
   readInteger,
-  readValue,
-  Tag,
+  readTaggedValue,
   type TransactionCommand,
+  ValueTag,
   writeInteger,
-  writeValue,
+  writeTaggedValue,
 } from "./commands.ts";
 import { lengthOf, type Value } from "./values.ts";
 
@@ -191,12 +191,12 @@ function readOperationOutcome(reader: ByteReader, op: Operation["op"]): Operatio
 
 /** Writes an entry. Its last field encodes the expiry: 0 for none, 1 for a lease, and otherwise `ttlMs + 1`. */
 function writeEntry(writer: ByteWriter, { key, value, revision, ttlMs, isLeased }: KeyValueEntry<Value>): void {
-  writeValue(writer.text(key), value);
+  writeTaggedValue(writer.text(key), value);
   writer.u53(revision).count(ttlMs === undefined ? Number(isLeased === true) : ttlMs + 1);
 }
 
 function readEntry(reader: ByteReader): KeyValueEntry<Value> {
-  const entry = { key: reader.text(), value: readValue(reader), revision: reader.u53() };
+  const entry = { key: reader.text(), value: readTaggedValue(reader), revision: reader.u53() };
   const expiry = reader.count();
   return expiry === 0 ? entry : expiry === 1 ? { ...entry, isLeased: true } : { ...entry, ttlMs: expiry - 1 };
 }
@@ -223,14 +223,14 @@ export function decodePage(bytes: Uint8Array): KeyValuePage<Value> {
   return { entries, more, revision };
 }
 
-/** The bit that encodes `more` of a change. It shares a byte with the `Tag` of the value. */
+/** The bit that encodes `more` of a change. It shares a byte with the `ValueTag` of the value. */
 const MORE = 0x80;
 
 export function writeChange(writer: ByteWriter, change: Change<Value>): void {
   writer.text(change.key).u53(change.revision);
   const more = change.more === true ? MORE : 0;
-  if (change.type === "delete") writer.u8(Tag.nothing | more);
-  else writeValue(writer, change.value, more);
+  if (change.type === "delete") writer.u8(ValueTag.nothing | more);
+  else writeTaggedValue(writer, change.value, more);
 }
 
 export function readChange(reader: ByteReader): Change<Value> {
@@ -239,9 +239,9 @@ export function readChange(reader: ByteReader): Change<Value> {
   const kind = reader.u8();
   const tag = kind & ~MORE;
   const change: Change<Value> =
-    tag === Tag.nothing
+    tag === ValueTag.nothing
       ? { type: "delete", key, revision }
-      : { type: "put", key, value: readValue(reader, tag), revision };
+      : { type: "put", key, value: readTaggedValue(reader, tag), revision };
   return kind === tag ? change : { ...change, more: true };
 }
 

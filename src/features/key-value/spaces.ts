@@ -23,4 +23,4 @@ export function prefixOf(name: string): string {
 /**
  * Returns a key up to and including its last separator. For example, all keys of one rate limiter have the same group.
  */
-export const groupOf = (key: string): string => key.slice(0, key.lastIndexOf(SEPARATOR) + 1);
+export const keyGroupOf = (key: string): string => key.slice(0, key.lastIndexOf(SEPARATOR) + 1);

@@ -4,7 +4,7 @@ import { ByteReader, ByteWriter, copyOfBytes } from "../../base/codec/bytes.ts";
 import { emptyTree, type Tree } from "../../base/collections/tree.ts";
 import { ChangeFeed, type FeedBounds } from "../../machine/change-feed.ts";
 import { HISTORY_PIECE, packPieces } from "../../machine/pieces.ts";
-import { readValue, Tag, writeValue } from "./commands.ts";
+import { readTaggedValue, ValueTag, writeTaggedValue } from "./commands.ts";
 import type { StoredEntry } from "./plan.ts";
 import { type Change, readChange, writeChange } from "./responses.ts";
 import { type SpaceKind, SpaceUsage } from "./usage.ts";
@@ -20,7 +20,7 @@ export interface KeyValueState {
 /** @param lastRevision the revision before that of the first change */
 export const emptyState = (bounds: FeedBounds, space: SpaceKind, lastRevision = 0): KeyValueState => ({
   entries: emptyTree(),
-  changes: newFeed(bounds, lastRevision),
+  changes: newKeyFeed(bounds, lastRevision),
   usage: new SpaceUsage(space),
 });
 
@@ -29,14 +29,14 @@ const bytesOf = (change: Change<Value>): number =>
   32 + change.key.length + (change.type === "put" ? lengthOf(change.value) : 0);
 
 /** @param lastRevision the revision before that of the first change */
-export const newFeed = (bounds: FeedBounds, lastRevision = 0): ChangeFeed<Change<Value>> =>
+export const newKeyFeed = (bounds: FeedBounds, lastRevision = 0): ChangeFeed<Change<Value>> =>
   new ChangeFeed({ ...bounds, match: "prefix", bytesOf }, lastRevision);
 
 /** The first byte of a piece: the type of its items. */
 const PieceKind = { entries: 1, changes: HISTORY_PIECE } as const;
 
 /** Returns the pieces of a snapshot. The state is cloned first, so later changes do not affect the snapshot. */
-export function writeSnapshot({ entries, changes }: KeyValueState): Iterable<Uint8Array> {
+export function keyValueSnapshotPieces({ entries, changes }: KeyValueState): Iterable<Uint8Array> {
   return writePieces(entries.clone(), changes.lastRevision, changes.snapshot(writeChange));
 }
 
@@ -51,18 +51,19 @@ function* writePieces(
 
 function writeEntry(writer: ByteWriter, { key, value, revision, due }: StoredEntry): void {
   writer.text(key).u53(revision);
-  if (due === "lease") writer.u8(Tag.lease);
-  else if (due !== undefined) writer.u8(Tag.ttl).f64(due);
-  writeValue(writer, value);
+  if (due === "lease") writer.u8(ValueTag.lease);
+  else if (due !== undefined) writer.u8(ValueTag.ttl).f64(due);
+  writeTaggedValue(writer, value);
 }
 
 function readEntry(reader: ByteReader): StoredEntry {
   const key = reader.text();
   const revision = reader.u53();
   const tag = reader.u8();
-  if (tag !== Tag.ttl && tag !== Tag.lease) return { key, value: copyValue(readValue(reader, tag)), revision };
-  const due = tag === Tag.lease ? "lease" : reader.f64();
-  return { key, value: copyValue(readValue(reader)), revision, due };
+  if (tag !== ValueTag.ttl && tag !== ValueTag.lease)
+    return { key, value: copyValue(readTaggedValue(reader, tag)), revision };
+  const due = tag === ValueTag.lease ? "lease" : reader.f64();
+  return { key, value: copyValue(readTaggedValue(reader)), revision, due };
 }
 
 /** Reads a snapshot whose pieces arrive one by one. */

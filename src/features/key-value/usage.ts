@@ -4,7 +4,7 @@ import { emptyTree, type Tree } from "../../base/collections/tree.ts";
 import { deferredId, sizeOfDeferred } from "../../machine/deferred-sizes.ts";
 import type { EvictableKind, Share } from "../../machine/quota.ts";
 import { BINARY_BYTES, sizeOfText } from "../../machine/size.ts";
-import { nameOf } from "../shared/checks.ts";
+import { firstNameOf } from "../shared/checks.ts";
 import { hasTwoByteText, type StoredEntry } from "./plan.ts";
 import { isEncoded, lengthOf } from "./values.ts";
 
@@ -97,7 +97,7 @@ export class SpaceUsage {
   groupOf(key: string): Group | null {
     const { name: space, eviction } = this.#space;
     if (space === "") return null;
-    const name = eviction?.groupOf(key) ?? nameOf(key);
+    const name = eviction?.groupOf(key) ?? firstNameOf(key);
     const known = this.#groups.get(name);
     return known ?? { name, bytes: 0, ranks: Array.from({ length: eviction?.rankCount ?? 0 }, () => emptyTree()) };
   }

@@ -2,7 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { keepIdentity, nameCaller } from "../../base/api/async-stacks.ts";
+import { keepIdentity, withAsyncStack } from "../../base/api/async-stacks.ts";
 import { type OptionTypes, rejectInvalid } from "../../base/api/options.ts";
 import { isAborted, linkAbort, onAbort, sleep } from "../../base/async/abort.ts";
 import { withResolvers } from "../../base/async/resolvers.ts";
@@ -215,7 +215,7 @@ export class Locks {
       throw new ConclaveError("LOST", `This process no longer leads the election "${name}".`);
     };
     const proclaim: Leadership["proclaim"] = (value, callOptions) =>
-      nameCaller(rejectInvalid("proclaim", callOptions, CALL_OPTIONS) ?? update(value, callOptions));
+      withAsyncStack(rejectInvalid("proclaim", callOptions, CALL_OPTIONS) ?? update(value, callOptions));
     return Object.assign(new AcquiredLock(held, name), { proclaim });
   }
 

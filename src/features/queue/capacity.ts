@@ -4,7 +4,7 @@
  */
 
 import { isAborted, sleep } from "../../base/async/abort.ts";
-import { Backoff } from "../../base/async/retry.ts";
+import { RetryBackoff } from "../../base/async/retry.ts";
 import type { ClientEnvironment } from "../../base/environment.ts";
 import { ConclaveError, checkSize, hasCode } from "../../base/errors.ts";
 import { warnOfQueue } from "./context.ts";
@@ -20,7 +20,7 @@ const WAITS = "Active jobs wait for capacity to store their results or their new
 export type Stops = readonly (AbortSignal | undefined)[] | null;
 
 /** The job whose follow-up work a call adds. Every `Job` has these members, also in a thread. */
-export interface Origin {
+export interface OriginJob {
   readonly queue: string;
   readonly fencingToken: number;
   readonly signal: AbortSignal;
@@ -61,7 +61,7 @@ export function checkBounds(jobs: Flow): void {
 }
 
 /** A job never waits for its own queue, because waiting jobs could take all slots of that queue's workers. */
-export const mayWaitFor = (origin: Origin, jobs: readonly { readonly queue: string }[]): boolean =>
+export const mayWaitFor = (origin: OriginJob, jobs: readonly { readonly queue: string }[]): boolean =>
   jobs.every(({ queue }) => queue !== origin.queue) && origin.stops !== null;
 
 /**
@@ -77,7 +77,7 @@ export async function sendWhenItFits<R>(
   send: () => Promise<R>,
   beforeDelay: () => Stops | Promise<Stops>,
 ): Promise<R> {
-  for (let backoff: Backoff | undefined; ; ) {
+  for (let backoff: RetryBackoff | undefined; ; ) {
     try {
       return await send();
     } catch (error) {
@@ -86,7 +86,7 @@ export async function sendWhenItFits<R>(
       if (stops === null || stops.some(isAborted)) throw error;
       warnOfQueue(environment, "job-waits-for-capacity", queue, `${WAITS} ${error.message}`);
       // The jitter lets one waiting job after the other take the capacity that has become free.
-      backoff ??= new Backoff(environment, MIN_DELAY_MS, MAX_DELAY_MS);
+      backoff ??= new RetryBackoff(environment, MIN_DELAY_MS, MAX_DELAY_MS);
       backoff.fail(); // Ignores the short `retryAfterMs` of a full disk, so that the delays grow.
       await sleep(environment.clock, backoff.remainingMs, environment.closed, ...stops);
     }

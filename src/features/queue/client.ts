@@ -2,7 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { nameCallers } from "../../base/api/async-stacks.ts";
+import { addAsyncStacks } from "../../base/api/async-stacks.ts";
 import { checkOptions } from "../../base/api/options.ts";
 import { requireDelay } from "../../base/api/when.ts";
 import type { DateObject } from "../../base/codec/plain-value.ts";
@@ -28,7 +28,7 @@ import { declareSchedule } from "./caller/declare-schedule.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
 import { type FlowNode, type JobInfo, JobReader, type ListedJob, notFound } from "./caller/reader.ts";
 import { checkGroupLimits, checkQueueLimits, toAffectedGroup, toDrainedStates, toRetryFilter } from "./caller/scope.ts";
-import { type QueueEvent, subscribe } from "./caller/subscription.ts";
+import { type QueueEvent, subscribeToQueue } from "./caller/subscription.ts";
 import type { StepInfo } from "./caller/timeline.ts";
 import type { QueueClientOptions } from "./context.ts";
 import { encodeJobData, limitData } from "./data.ts";
@@ -92,7 +92,7 @@ export class WorkQueue<T> implements Queue<T> {
   #caller: Caller | null = null;
 
   static {
-    nameCallers(WorkQueue.prototype);
+    addAsyncStacks(WorkQueue.prototype);
   }
 
   constructor(client: QueueClientOptions, name: string, options: QueueOptions) {
@@ -199,7 +199,7 @@ export class WorkQueue<T> implements Queue<T> {
 
   async subscribe(onEvent: (event: QueueEvent) => void, options: SubscribeOptions = {}): Promise<Subscription> {
     checkOptions("queue.subscribe", options, SUBSCRIBE_OPTIONS);
-    return subscribe(this.#client, this.name, onEvent, options);
+    return subscribeToQueue(this.#client, this.name, onEvent, options);
   }
 
   async schedule(id: string, data: T, options: ScheduleOptions): Promise<void> {

@@ -79,7 +79,7 @@ export interface EncodedResult {
 export const resultNotStored = (id: string, why: string): ConclaveError =>
   new ConclaveError("RESULT_NOT_STORED", `Job "${id}" is completed, but its result is missing: ${why}`);
 
-export function encodeResult(returned: unknown): EncodedResult {
+export function encodeJobResult(returned: unknown): EncodedResult {
   try {
     return returned === undefined ? {} : { result: encodeData("result", returned) };
   } catch (error) {

@@ -14,7 +14,7 @@ import { readWhenAvailable } from "./unavailable.ts";
 /** The part of a client with which the machine of queues is called. */
 export interface QueueAccess extends SizeLimit {
   readonly environment: ClientEnvironment;
-  /** @param added options for all calls, see `ClientActor.machine` */
+  /** @param added options for all calls, see `ClientCore.machine` */
   machine(added?: object): ClientOf<typeof queues>;
 }
 

@@ -104,7 +104,7 @@ export interface Report extends OfTakenJob, Dated {
 export type Ack = Report & Pick<JobResult, "resultError"> & { readonly result?: Uint8Array | undefined };
 
 /** The end of an attempt that has failed. */
-export interface Failure {
+export interface JobFailure {
   /** The delay before the next attempt. */
   readonly delayMs: number;
   readonly reason?: string | undefined;

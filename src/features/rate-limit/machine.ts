@@ -7,7 +7,7 @@
 import * as v from "valibot";
 import { validateArgs } from "../../machine/typed/validate-args.ts";
 import { MAX_KEY_TTL_MS } from "../key-value/commands.ts";
-import { type StoredEntry, toEntry } from "../key-value/plan.ts";
+import { type StoredEntry, toKeyValueEntry } from "../key-value/plan.ts";
 import { lengthOf } from "../key-value/values.ts";
 import { COUNT, declare, fields, integer } from "../shared/arguments.ts";
 import { checkInteger, invalid, SEPARATOR } from "../shared/checks.ts";
@@ -209,5 +209,5 @@ function takeBack(window: Window | null): RateLimitUpdate {
 
 function toWindow(entry: StoredEntry | undefined, nowMs: number): Window | null {
   if (entry === undefined) return null;
-  return { count: Number.parseInt(String(entry.value), 10) || 0, leftMs: toEntry(entry, nowMs).ttlMs ?? null };
+  return { count: Number.parseInt(String(entry.value), 10) || 0, leftMs: toKeyValueEntry(entry, nowMs).ttlMs ?? null };
 }

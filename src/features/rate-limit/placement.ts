@@ -11,7 +11,7 @@
 
 import type { Space, UpdateContext } from "../key-value/eviction.ts";
 import type { StoredEntry, Write } from "../key-value/plan.ts";
-import { groupOf, RATE_LIMITS } from "../key-value/spaces.ts";
+import { keyGroupOf, RATE_LIMITS } from "../key-value/spaces.ts";
 import { type Group, oldestOf } from "../key-value/usage.ts";
 import { invalid } from "../shared/checks.ts";
 import { fullnessOf, type Next, updateRateLimit, VALUE_LENGTH } from "./machine.ts";
@@ -31,7 +31,7 @@ const hadOneCall = ({ value }: StoredEntry): boolean =>
   typeof value === "string" && value[VALUE_LENGTH - 1] === FIRST_CALL;
 
 /** Returns true for the key of an entry that several keys share. */
-export const isSharedKey = (key: string): boolean => key[groupOf(key).length] === "#";
+export const isSharedKey = (key: string): boolean => key[keyGroupOf(key).length] === "#";
 
 function rankOf(entry: StoredEntry): number {
   if (isSharedKey(entry.key)) return Rank.shared;
@@ -40,12 +40,12 @@ function rankOf(entry: StoredEntry): number {
 
 export const RATE_LIMIT_SPACE: Space = {
   name: RATE_LIMITS,
-  eviction: { kind: "limiters", rankCount: Object.keys(Rank).length, groupOf, rankOf, evict },
+  eviction: { kind: "limiters", rankCount: Object.keys(Rank).length, groupOf: keyGroupOf, rankOf, evict },
   update,
 };
 
 function update(key: string, args: unknown, context: UpdateContext): unknown {
-  if (groupOf(key) === "") throw invalid("The key must start with the name of a limiter.");
+  if (keyGroupOf(key) === "") throw invalid("The key must start with the name of a limiter.");
   const own = context.find(key);
   if (own !== undefined) {
     const { result, next, call } = updateRateLimit(own, args, context.nowMs);
@@ -92,7 +92,7 @@ function merge(entry: StoredEntry, context: UpdateContext): void {
 }
 
 /** Returns the key of the entry that all keys of a limiter share, if not even its shared entries fit. */
-const lastKeyOf = (key: string): string => `${groupOf(key)}#`;
+const lastKeyOf = (key: string): string => `${keyGroupOf(key)}#`;
 
 /** Returns the key of the entry into which an entry is merged. */
 function sharedKeyOf(key: string, { quotaBytes }: UpdateContext): string {

@@ -2,7 +2,7 @@
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import { translateRejections } from "../shared/rejections.ts";
-import type { ClaimRequest, RunRequest, schedules, TickClaim } from "./machine.ts";
+import type { ClaimRequest, ScheduledRunRequest, schedules, TickClaim } from "./machine.ts";
 
 interface RunPage {
   /** The jobs in the order of their names, with the time up to which their runs are done. */
@@ -15,7 +15,7 @@ export interface RunBackend {
   /** Applies `claimRun` to the record of a job. */
   claim(request: ClaimRequest): Promise<TickClaim>;
   /** Applies `finishRun` to the record of a job. */
-  finish(request: RunRequest): Promise<unknown>;
+  finish(request: ScheduledRunRequest): Promise<unknown>;
   /** Returns the jobs after a name. */
   list(after: string): Promise<RunPage>;
 }

@@ -7,7 +7,7 @@ import type { OptionTypes } from "../../base/api/options.ts";
 import { sleep } from "../../base/async/abort.ts";
 import { bindCallbacks } from "../../base/async/async-context.ts";
 import { formatTime, standardClock, standardRandom } from "../../base/async/clock.ts";
-import { Backoff, isRetryable, retryUntilAvailable } from "../../base/async/retry.ts";
+import { isRetryable, RetryBackoff, retryUntilAvailable } from "../../base/async/retry.ts";
 import type { Clock, Random } from "../../base/environment.ts";
 import { ConclaveError, hasCode, messageOf } from "../../base/errors.ts";
 import { MAX_TIME_MS } from "../../base/limits.ts";
@@ -328,7 +328,7 @@ export class ScheduledJob {
    */
   async #claim(timeMs: number, owner: string | null, mayBeFirst: boolean): Promise<TickClaim> {
     const { client, name } = this.#options;
-    const backoff = new Backoff(this.#environment);
+    const backoff = new RetryBackoff(this.#environment);
     let isReported = false;
     const reportDelay = (problem: Problem, cause?: unknown): void => {
       if (!isReported) this.report(problem, timeMs, cause);

@@ -7,13 +7,13 @@ import { args, BOOLEAN, COUNT, NAME, PREFIX } from "../shared/arguments.ts";
 import { PAGE, type PageRequest, pageOf } from "../shared/named-page.ts";
 import { type LastRun, LastRuns } from "./last-runs.ts";
 
-export interface RunRequest {
+export interface ScheduledRunRequest {
   readonly name: string;
   /** The time for which the run is scheduled, in milliseconds since 1970. */
   readonly timeMs: number;
 }
 
-export interface ClaimRequest extends RunRequest {
+export interface ClaimRequest extends ScheduledRunRequest {
   /**
    * A random id with which the client claims the run, so that no other client makes it. Null only asks if it is due.
    */
@@ -98,7 +98,7 @@ export const schedules = defineMachine({
     },
 
     /** Records that a run has ended. Returns the time up to which runs are done. */
-    finish({ runs }, { name, timeMs }: RunRequest, context): number {
+    finish({ runs }, { name, timeMs }: ScheduledRunRequest, context): number {
       const next = finishRun(runs.find(name), timeMs);
       runs.record(name, next, context);
       return next.doneMs;
@@ -106,7 +106,7 @@ export const schedules = defineMachine({
   },
   queries: {
     /** The jobs whose names start with `name`, with the time up to which their runs are done. */
-    list: ({ runs }, { name: prefix, ...request }: Pick<RunRequest, "name"> & PageRequest) => {
+    list: ({ runs }, { name: prefix, ...request }: Pick<ScheduledRunRequest, "name"> & PageRequest) => {
       const all = { keys: () => runs.names(), get: (name: string) => runs.find(name) };
       return pageOf(all, prefix, request, (name, { doneMs }) => ({ name, doneMs }));
     },

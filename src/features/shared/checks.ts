@@ -51,7 +51,7 @@ export const SEPARATOR = "\0";
 export const joinNames = (outer: string, inner: string): string => outer + SEPARATOR + inner;
 
 /** Returns the name at the start of a key or topic. */
-export const nameOf = (key: string): string => key.split(SEPARATOR, 1)[0] ?? key;
+export const firstNameOf = (key: string): string => key.split(SEPARATOR, 1)[0] ?? key;
 
 /** Returns the error for NaN or Infinity as an id. All failed conversions would otherwise share that one id. */
 export const notFinite = (subject: string, id: number): ConclaveError =>

@@ -59,12 +59,12 @@ export interface Subscription {
 }
 
 /** The options of `Topics.listen`. */
-export interface ListenOptions extends SubscribeOptions {
+export interface TopicListenOptions extends SubscribeOptions {
   /** Gets the volatile messages that accompany the broadcasts of an actor. It must not throw. */
   readonly onVolatile?: ((user: string, value: Uint8Array) => void) | undefined;
 }
 
-interface Listener extends Pick<ListenOptions, "onVolatile"> {
+interface Listener extends Pick<TopicListenOptions, "onVolatile"> {
   readonly onMessage: (message: never) => void;
   readonly onGap: () => void;
   /** True once `subscribe` has resolved. `onGap` is not called before that. */
@@ -72,20 +72,20 @@ interface Listener extends Pick<ListenOptions, "onVolatile"> {
 }
 
 /** The messages of one kind and topic. */
-export interface Channel {
+export interface TopicChannel {
   readonly kind: MessageKind;
   readonly topic: string;
 }
 
-interface Listeners extends Channel {
+interface Listeners extends TopicChannel {
   readonly all: Set<Listener>;
   /** Only published messages have positions. The other kinds have a gap at each change of the leader or the link. */
   readonly cursor: Cursor | undefined;
 }
 
-const idOf = ({ kind, topic }: Channel): string => `${kind} ${topic}`;
+const idOf = ({ kind, topic }: TopicChannel): string => `${kind} ${topic}`;
 
-const createListeners = ({ kind, topic }: Channel): Listeners => ({
+const createListeners = ({ kind, topic }: TopicChannel): Listeners => ({
   kind,
   topic,
   all: new Set(),
@@ -97,7 +97,7 @@ const MESSAGES_MISSED =
   "process was too slow. Pass `onGap` to `subscribe`, and read the current state there.";
 
 /** The receiver of a message. */
-export type Route = Omit<RequestFields, "value">;
+export type TopicRoute = Omit<RequestFields, "value">;
 
 export class Topics {
   readonly #options: LeaderAccess;
@@ -160,7 +160,7 @@ export class Topics {
   }
 
   /** Sends a message about an actor. Unlike `publish`, it fails with `UNKNOWN_OUTCOME` if the link breaks. */
-  async send(route: Route, message: unknown, options: OpenOptions<Request> = {}): Promise<number> {
+  async send(route: TopicRoute, message: unknown, options: OpenOptions<Request> = {}): Promise<number> {
     checkTopic(route.topic);
     const value = encodeMessage(message, this.#maxValueBytes);
     return this.#requests.ask({ ...route, value }, options);
@@ -168,9 +168,9 @@ export class Topics {
 
   /** Like `subscribe`, for any kind of message. */
   async listen(
-    channel: Channel,
+    channel: TopicChannel,
     onMessage: (message: never) => void,
-    options: ListenOptions = {},
+    options: TopicListenOptions = {},
   ): Promise<Subscription> {
     const { kind, topic } = channel;
     checkTopic(topic);

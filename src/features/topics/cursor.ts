@@ -1,9 +1,9 @@
 /** A client's position in the messages of one topic. See `replay.ts` for the leader's part. */
 
 import type { Peer } from "../../transport/actor-system/index.ts";
-import { formatPosition, type Position } from "./protocol.ts";
+import { formatPosition, type TopicPosition } from "./protocol.ts";
 
-const isAfter = (a: Position, b: Position): boolean => (a.term - b.term || a.index - b.index) > 0;
+const isAfter = (a: TopicPosition, b: TopicPosition): boolean => (a.term - b.term || a.index - b.index) > 0;
 
 export class Cursor {
   /**
@@ -12,7 +12,7 @@ export class Cursor {
    */
   source: Peer | null = null;
   /** The client has all messages up to this position, or has reported a gap. */
-  #position: Position = { term: 0, index: 0 };
+  #position: TopicPosition = { term: 0, index: 0 };
   /** A restored cluster has another id, and positions of its own. Null before the first subscription. */
   #clusterId: string | null = null;
 
@@ -26,7 +26,7 @@ export class Cursor {
   }
 
   /** Follows a link that sends all messages after a position. Returns true if earlier messages might be missing. */
-  start(source: Peer, after: Position): boolean {
+  start(source: Peer, after: TopicPosition): boolean {
     const clusterId = source.hello.clusterId ?? "";
     const skips = clusterId !== this.#clusterId || isAfter(after, this.#position);
     const hasGap = skips && this.hasStarted && source !== this.source;
@@ -37,7 +37,7 @@ export class Cursor {
   }
 
   /** Moves to a position. Returns false if it is not from the source, or if the client has passed it already. */
-  advance(from: Peer, position: Position): boolean {
+  advance(from: Peer, position: TopicPosition): boolean {
     if (from !== this.source || !isAfter(position, this.#position)) return false;
     this.#position = position;
     return true;

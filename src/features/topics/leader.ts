@@ -7,6 +7,7 @@
  * which sends them the published messages that they have missed (`replay.ts`).
  */
 
+import { NO_BYTES } from "../../base/codec/bytes.ts";
 import { counter, gauge, type Metric } from "../../base/codec/prometheus.ts";
 import { encodeValue } from "../../base/codec/value-codec.ts";
 import { SeededMap } from "../../base/collections/seeded-map.ts";
@@ -15,7 +16,7 @@ import { checkValueSize, fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../base/lim
 import type { RevocationReader } from "../../machine/machine.ts";
 import type { Revocation } from "../../security/rights.ts";
 import type { SoftState, StartSoftState } from "../../server/soft-state.ts";
-import type { ActorContext, Behaviour, Peer, Responder } from "../../transport/actor-system/index.ts";
+import type { Behaviour, MailboxContext, Peer, Responder } from "../../transport/actor-system/index.ts";
 import {
   type Forwarded,
   formatPosition,
@@ -24,19 +25,18 @@ import {
   MAX_REPORT_BYTES,
   MAX_SIGNAL_BYTES,
   type MessageKind,
-  NO_VALUE,
-  type Position,
   parsePosition,
   parseStamp,
   RESPONSES,
   REVOCATIONS,
   TOPICS_ACTOR,
+  type TopicPosition,
   type TopicRequest,
   topicsProtocol,
   USERS_PREFIX,
 } from "./protocol.ts";
-import { Replay, type ReplayHost } from "./replay.ts";
-import { encode, type Receiver, Sender, type SenderHost, type Work } from "./sender.ts";
+import { type ReplayHost, TopicReplay } from "./replay.ts";
+import { encodeTopicNotification, type Receiver, type SenderHost, TopicSender, type TurnWork } from "./sender.ts";
 
 /** One client can have this many subscriptions, and as many presence members. */
 const MAX_CLIENT_ENTRIES = 10_000;
@@ -99,13 +99,13 @@ type Internal =
 const idOf = (kind: string, name: string): string => `${kind} ${name}`;
 
 export const startTopics: StartSoftState = (host) =>
-  host.spawn(TOPICS_ACTOR, topicsProtocol, (actor: ActorContext<Internal>) => new Topics(actor, host));
+  host.spawn(TOPICS_ACTOR, topicsProtocol, (actor: MailboxContext<Internal>) => new LeaderTopics(actor, host));
 
-export class Topics implements SoftState {
+export class LeaderTopics implements SoftState {
   readonly #host: Host;
-  readonly #actor: Pick<ActorContext<Internal>, "watch" | "post">;
-  readonly #sender: Sender;
-  readonly #replay: Replay;
+  readonly #actor: Pick<MailboxContext<Internal>, "watch" | "post">;
+  readonly #sender: TopicSender;
+  readonly #replay: TopicReplay;
   #subscribers = new Map<Peer, Subscriber>();
   #byAddress = new Map<string, Subscriber>();
   #lastAddress = 0;
@@ -116,17 +116,17 @@ export class Topics implements SoftState {
   #entries = 0;
   #term: number | null = null;
   /** The position of the most recent published message. */
-  #position: Position = { term: 0, index: 0 };
+  #position: TopicPosition = { term: 0, index: 0 };
   /** The clients that have subscribed to published messages. */
   readonly #positioned = new Set<Subscriber>();
   /** The batch that waits for its next turn. */
-  #unfinished: Work | null = null;
+  #unfinished: TurnWork | null = null;
 
-  constructor(actor: Pick<ActorContext<Internal>, "watch" | "post">, host: Host) {
+  constructor(actor: Pick<MailboxContext<Internal>, "watch" | "post">, host: Host) {
     this.#actor = actor;
     this.#host = host;
-    this.#sender = new Sender(host);
-    this.#replay = new Replay(host, () => actor.post({ type: "position-due" }));
+    this.#sender = new TopicSender(host);
+    this.#replay = new TopicReplay(host, () => actor.post({ type: "position-due" }));
   }
 
   /** The number of subscriptions and present members, of all clients. */
@@ -165,7 +165,7 @@ export class Topics implements SoftState {
     Array.from(this.#reset(null));
   }
 
-  /** Tells the gateways, which have the tokens of pages. */
+  /** Tells the gateways, which have the tokens of browsers. */
   handleRevocation({ id, expiresAt }: Revocation): void {
     if (this.#subscribers.size > 0) this.#actor.post({ type: "revoked", revocation: { id, expiresAt } });
   }
@@ -179,7 +179,7 @@ export class Topics implements SoftState {
     return work.next().done === true ? undefined : this.#continue(work);
   };
 
-  async #continue(work: Work): Promise<void> {
+  async #continue(work: TurnWork): Promise<void> {
     this.#unfinished = work;
     do {
       await new Promise<void>((resolve) => this.#host.clock.defer(resolve));
@@ -188,7 +188,7 @@ export class Topics implements SoftState {
     this.#unfinished = null;
   }
 
-  *#handleAll(batch: Parameters<Topics["behaviour"]>[0]): Work {
+  *#handleAll(batch: Parameters<LeaderTopics["behaviour"]>[0]): TurnWork {
     for (const delivery of batch) {
       while (this.#host.getTerm() !== this.#term) yield* this.#reset(this.#host.getTerm());
       this.#replay.updateTerm();
@@ -209,7 +209,7 @@ export class Topics implements SoftState {
     }
   }
 
-  *#handle(request: TopicRequest, peer: Peer, responder: Responder<number> | null): Work {
+  *#handle(request: TopicRequest, peer: Peer, responder: Responder<number> | null): TurnWork {
     try {
       if (this.#term === null) throw new ConclaveError("NOT_LEADER", "Only the leader has subscriptions.");
       const count = yield* this.#carryOut(request, peer);
@@ -224,7 +224,7 @@ export class Topics implements SoftState {
    * Carries out a request, and returns the number that is its response.
    * @throws ConclaveError `BUSY`, `TOO_LARGE`, `INVALID_ARGUMENT`, `FORBIDDEN`
    */
-  *#carryOut({ type, topic: name, id, value }: TopicRequest, peer: Peer): Work<number> {
+  *#carryOut({ type, topic: name, id, value }: TopicRequest, peer: Peer): TurnWork<number> {
     if (name === "" || !fitsWithSuffix(name, MAX_TOPIC_LENGTH)) {
       throw invalidArgument(`A topic has 1 to ${MAX_TOPIC_LENGTH} characters.`);
     }
@@ -245,10 +245,12 @@ export class Topics implements SoftState {
         if (!ACTOR_NAME.test(name)) throw invalidArgument("The name of an actor is its type, a slash, and its id.");
         return yield* this.#forward(type, id, name, value, peer);
       case "ask-executor":
-        return yield* this.#forward("call", id, null, NO_VALUE, peer);
+        return yield* this.#forward("call", id, null, NO_BYTES, peer);
       case "response": {
         const caller = this.#byAddress.get(name);
-        return Number(caller !== undefined && this.#sender.send(caller, encode("response", RESPONSES, "", value)));
+        return Number(
+          caller !== undefined && this.#sender.send(caller, encodeTopicNotification("response", RESPONSES, "", value)),
+        );
       }
       case "subscribe":
         return yield* this.#subscribeAfter(name, id === "" ? null : parsePosition(id), peer);
@@ -282,44 +284,52 @@ export class Topics implements SoftState {
     }
   }
 
-  *#publish(kind: MessageKind, name: string, value: Uint8Array, id = ""): Work<number> {
+  *#publish(kind: MessageKind, name: string, value: Uint8Array, id = ""): TurnWork<number> {
     const topic = this.#topics.get(idOf(kind, name));
-    return topic === undefined ? 0 : yield* this.#sender.broadcast(topic.subscribers, encode(kind, name, id, value));
+    return topic === undefined
+      ? 0
+      : yield* this.#sender.broadcast(topic.subscribers, encodeTopicNotification(kind, name, id, value));
   }
 
   /** Publishes a message once. If a crashed leader might have sent the message, publishes a gap in its place. */
-  *#publishInOrder(name: string, stamp: string, given: Uint8Array, peer: Peer): Work<number> {
+  *#publishInOrder(name: string, stamp: string, given: Uint8Array, peer: Peer): TurnWork<number> {
     const verdict = this.#replay.admit(peer.hello.process, parseStamp(stamp));
     if (verdict === "repeated") return this.#topics.get(idOf("message", name))?.subscribers.size ?? 0;
-    const value = verdict === "new" ? given : NO_VALUE;
+    const value = verdict === "new" ? given : NO_BYTES;
     this.#position = this.#replay.add(name, value);
     const count = yield* this.#publish("message", name, value, formatPosition(this.#position));
     return verdict === "new" ? count : 0;
   }
 
   /** Subscribes a client to published messages, and sends it those after its position. */
-  *#subscribeAfter(name: string, after: Position | null, peer: Peer): Work<number> {
+  *#subscribeAfter(name: string, after: TopicPosition | null, peer: Peer): TurnWork<number> {
     const missed = this.#replay.findMissed(name, after);
     const count = this.#subscribe("message", name, peer);
     const subscriber = this.#subscriberOf(peer);
     this.#positioned.add(subscriber);
-    this.#sender.sendNow(subscriber, encode("subscribed", name, formatPosition((missed && after) ?? this.#position)));
+    this.#sender.sendNow(
+      subscriber,
+      encodeTopicNotification("subscribed", name, formatPosition((missed && after) ?? this.#position)),
+    );
     if (missed === null) return count;
     for (const message of missed) {
-      if (!this.#sender.send(subscriber, encode("message", name, formatPosition(message), message.value))) break;
+      if (
+        !this.#sender.send(subscriber, encodeTopicNotification("message", name, formatPosition(message), message.value))
+      )
+        break;
       if (this.#sender.isTurnOver) yield;
     }
     yield* this.#announcePosition([subscriber], name);
     return count;
   }
 
-  #announcePosition(subscribers: Iterable<Subscriber> = this.#positioned, topic = ""): Work {
-    return this.#sender.notify(subscribers, encode("position", topic, formatPosition(this.#position)));
+  #announcePosition(subscribers: Iterable<Subscriber> = this.#positioned, topic = ""): TurnWork {
+    return this.#sender.notify(subscribers, encodeTopicNotification("position", topic, formatPosition(this.#position)));
   }
 
-  *#publishVolatile(name: string, user: string, value: Uint8Array): Work<number> {
+  *#publishVolatile(name: string, user: string, value: Uint8Array): TurnWork<number> {
     const subscribers = this.#topics.get(idOf("broadcast", name))?.subscribers ?? [];
-    yield* this.#sender.broadcastVolatile(subscribers, encode("volatile", name, user, value));
+    yield* this.#sender.broadcastVolatile(subscribers, encodeTopicNotification("volatile", name, user, value));
     return 0;
   }
 
@@ -333,7 +343,7 @@ export class Topics implements SoftState {
     name: string | null,
     body: Uint8Array,
     peer: Peer,
-  ): Work<number> {
+  ): TurnWork<number> {
     const { identity } = peer;
     const topic = this.#topics.get(idOf("call", executor));
     const { address: replyTo } = this.#subscriberOf(peer);
@@ -347,7 +357,10 @@ export class Topics implements SoftState {
     };
     return topic === undefined
       ? 0
-      : yield* this.#sender.broadcast(topic.subscribers, encode(type, executor, "", encodeValue(call)));
+      : yield* this.#sender.broadcast(
+          topic.subscribers,
+          encodeTopicNotification(type, executor, "", encodeValue(call)),
+        );
   }
 
   /** Subscribes a client. Returns the number of all clients with subscriptions, whatever their topics. */
@@ -389,7 +402,7 @@ export class Topics implements SoftState {
     return 0;
   }
 
-  *#join(name: string, id: string, value: Uint8Array, peer: Peer): Work {
+  *#join(name: string, id: string, value: Uint8Array, peer: Peer): TurnWork {
     if (id === "" || id.length > MAX_ID_LENGTH) {
       throw invalidArgument(`The id of a member has 1 to ${MAX_ID_LENGTH} characters.`);
     }
@@ -413,16 +426,25 @@ export class Topics implements SoftState {
     }
     this.#checkCapacity(owner.members.size, "presence members");
     const topic = this.#getTopic("members", name);
-    const member: Member = { id, topic, owner, serial: ++this.#lastSerial, joined: encode("joined", name, id, value) };
+    const member: Member = {
+      id,
+      topic,
+      owner,
+      serial: ++this.#lastSerial,
+      joined: encodeTopicNotification("joined", name, id, value),
+    };
     topic.members.set(id, member);
     owner.members.add(member);
     this.#entries++;
     yield* this.#sender.broadcast(topic.subscribers, member.joined);
   }
 
-  *#leave(member: Member): Work {
+  *#leave(member: Member): TurnWork {
     this.#removeMember(member);
-    yield* this.#sender.broadcast(member.topic.subscribers, encode("left", member.topic.key, member.id));
+    yield* this.#sender.broadcast(
+      member.topic.subscribers,
+      encodeTopicNotification("left", member.topic.key, member.id),
+    );
   }
 
   #removeMember(member: Member): void {
@@ -466,7 +488,7 @@ export class Topics implements SoftState {
     }
   }
 
-  *#removeSubscriber(peer: Peer): Work {
+  *#removeSubscriber(peer: Peer): TurnWork {
     const subscriber = this.#subscribers.get(peer);
     if (subscriber === undefined) return;
     this.#subscribers.delete(peer);
@@ -478,7 +500,7 @@ export class Topics implements SoftState {
   }
 
   /** Forgets all subscriptions of the previous term, and tells their clients that this node has stepped down. */
-  *#reset(term: number | null): Work {
+  *#reset(term: number | null): TurnWork {
     yield* this.#announcePosition();
     const subscribers = this.#subscribers;
     this.#term = term;
@@ -489,7 +511,7 @@ export class Topics implements SoftState {
     this.#topics = new SeededMap();
     this.#entries = 0;
     this.#sender.slow.clear();
-    const steppedDown = encode("stepped-down");
+    const steppedDown = encodeTopicNotification("stepped-down");
     for (const subscriber of subscribers.values()) {
       this.#sender.sendNow(subscriber, steppedDown);
       if (this.#sender.isTurnOver) yield;

@@ -4,7 +4,7 @@
  *
  *     u8         type
  *     short text topic: or the name of an actor, the id of an executor, the address of a caller
- *     short text id: of a member or of the executor that is called, a `Position`, or a `Stamp`; "" if the type has none
+ *     short text id: of a member or of the executor that is called, a `TopicPosition`, or a `Stamp`; "" if the type has none
  *     the rest   value: a message, or the value of a member. The leader does not decode it
  */
 
@@ -42,7 +42,7 @@ interface TopicMessage<Type extends string> {
 export const TOPIC_RIGHTS = {
   /** The `id` is a `Stamp`. An empty value tells the subscribers that a message might be lost. */
   publish: "write",
-  /** The `id` is the `Position` of a returning subscriber, which first gets the later messages. */
+  /** The `id` is the `TopicPosition` of a returning subscriber, which first gets the later messages. */
   subscribe: "read",
   /** Ends a subscription of the kind that `id` names, see `SUBSCRIPTIONS`. */
   unsubscribe: "read",
@@ -114,7 +114,7 @@ const SENDING_TYPES: readonly string[] = [
 export const isSending = (type: TopicRequestType): boolean => SENDING_TYPES.includes(type);
 
 /** The place of a published message in the order of all topics. The `index` starts again in each term. */
-export interface Position {
+export interface TopicPosition {
   readonly term: number;
   readonly index: number;
 }
@@ -134,11 +134,11 @@ export interface Stamp {
 const ZERO = "0".charCodeAt(0);
 const MAX_COUNTS_LENGTH = 80;
 
-export const formatPosition = ({ term, index }: Position): string => `${term} ${index}`;
+export const formatPosition = ({ term, index }: TopicPosition): string => `${term} ${index}`;
 export const formatStamp = ({ serial, previous, term, sentInTerm }: Stamp): string =>
   `${serial} ${previous} ${term} ${sentInTerm}`;
 
-export function parsePosition(id: string): Position {
+export function parsePosition(id: string): TopicPosition {
   const [term = 0, index = 0] = parseCounts(id);
   return { term, index };
 }
@@ -182,10 +182,11 @@ export interface Forwarded extends Principal {
 }
 
 /**
- * The notifications to a client. The `id` of a `message` is its `Position`. Besides the kinds of messages, these are:
+ * The notifications to a client. The `id` of a `message` is its `TopicPosition`. Besides the kinds of messages, these
+ * are:
  *
- * - `subscribed`: this link sends all messages of the topic after the `Position` in `id`.
- * - `position`: this link has sent all messages up to the `Position` in `id`, of the topic or else of all topics.
+ * - `subscribed`: this link sends all messages of the topic after the `TopicPosition` in `id`.
+ * - `position`: this link has sent all messages up to the `TopicPosition` in `id`, of the topic or else of all topics.
  * - `signal`: a message of the kind `call`, which the request `signal` has sent.
  * - `volatile`: a message for the subscribers of the kind `broadcast`. Its loss is not reported.
  * - `joined`, `left`: a member of the topic has joined or left.
@@ -197,8 +198,6 @@ const NOTIFICATION_TYPES = [
   ...(["signal", "joined", "left", "messages-dropped", "stepped-down", "volatile", "subscribed", "position"] as const),
 ];
 export type TopicNotification = TopicMessage<(typeof NOTIFICATION_TYPES)[number]>;
-
-export const NO_VALUE: Uint8Array = new Uint8Array(0);
 
 function typeOf<Type>(types: readonly Type[], kind: number): Type {
   const type = types[kind];
@@ -214,7 +213,7 @@ function codecOf<Type extends string>(types: readonly Type[]): Codec<TopicMessag
     decode: (bytes) => {
       const reader = new ByteReader(bytes);
       const type = typeOf(types, reader.u8());
-      return { type, topic: reader.knownText(), id: reader.shortText(), value: reader.raw(reader.remaining) };
+      return { type, topic: reader.internedText(), id: reader.shortText(), value: reader.raw(reader.remaining) };
     },
   };
 }

@@ -14,7 +14,7 @@ import { ByteReader, ByteWriter } from "../../base/codec/bytes.ts";
 import { busy } from "../../base/errors.ts";
 import type { SoftStateHost } from "../../server/soft-state.ts";
 import type { Peer } from "../../transport/actor-system/index.ts";
-import { type Position, type Stamp, TOPICS_ACTOR, topicsProtocol } from "./protocol.ts";
+import { type Stamp, TOPICS_ACTOR, type TopicPosition, topicsProtocol } from "./protocol.ts";
 import { type KeptMessage, TermHistory } from "./term-history.ts";
 
 /** A message is kept for this time. The time starts again after a handover, and after a time without a leader. */
@@ -43,7 +43,7 @@ export type ReplayHost = Pick<
 /** `unknown`: a leader whose history is missing might have sent the message to some subscribers. */
 type Verdict = "new" | "repeated" | "unknown";
 
-export class Replay {
+export class TopicReplay {
   readonly #host: ReplayHost;
   readonly #expiryAlarm: Alarm;
   readonly #announceAlarm: Alarm;
@@ -133,7 +133,7 @@ export class Replay {
     return verdict;
   }
 
-  add(topic: string, value: Uint8Array): Position {
+  add(topic: string, value: Uint8Array): TopicPosition {
     const nowMs = this.#host.timers.nowMs();
     const bytesBefore = this.#own.bytes;
     const position = this.#own.add(topic, value, nowMs);
@@ -148,7 +148,7 @@ export class Replay {
    * @param after null for a new subscriber
    * @throws ConclaveError `BUSY`
    */
-  findMissed(topic: string, after: Position | null): KeptMessage[] | null {
+  findMissed(topic: string, after: TopicPosition | null): KeptMessage[] | null {
     this.#use();
     const histories = after && this.#listSince(after.term);
     if (after === null || histories === null || histories[0]?.term !== after.term) return null;

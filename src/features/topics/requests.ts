@@ -1,6 +1,7 @@
 /** Sends requests about topics to the leader, in their order. */
 
 import { retryUntilAvailable } from "../../base/async/retry.ts";
+import { NO_BYTES } from "../../base/codec/bytes.ts";
 import { hasCode, retryAfterMs } from "../../base/errors.ts";
 import { MAX_CLIENT_WINDOW } from "../../base/limits.ts";
 import { type CallStart, Calls, type OpenOptions } from "../../client/call.ts";
@@ -10,7 +11,7 @@ import type { ConnectedLeader } from "../../client/leader-tracker.ts";
 import { type Attempt, Request, type RequestKind, type RequestQueue } from "../../client/request-queue.ts";
 import type { ActorRef } from "../../transport/actor-system/index.ts";
 import type { Cursor } from "./cursor.ts";
-import { formatStamp, isSending, NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "./protocol.ts";
+import { formatStamp, isSending, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "./protocol.ts";
 
 /** Roughly the time that a leader needs to accept one connection. */
 const CONNECT_MS = 1;
@@ -102,7 +103,7 @@ export class TopicRequests {
 
   /** Returns the response of the leader, see `topicsProtocol`. */
   ask(request: RequestFields, options: OpenOptions<Request>): Promise<number> {
-    const message = { id: "", value: NO_VALUE, ...request };
+    const message = { id: "", value: NO_BYTES, ...request };
     const queue = request.type === "signal" || request.cursor?.hasStarted ? this.#urgent : this.#queue;
     const serial = request.type === "publish" ? ++this.#lastSerial : 0;
     return this.#calls.open(options, (start: CallStart<number>) => queue.add(new OpenRequest(start, message, serial)));
@@ -129,7 +130,7 @@ export class TopicRequests {
    * for this client.
    */
   tell(type: "unsubscribe" | "unwatch-members" | "leave", topic: string, id = ""): void {
-    const message = { type, topic, id, value: NO_VALUE };
+    const message = { type, topic, id, value: NO_BYTES };
     for (const peer of this.#options.leaderTracker.linkedNodes) peer.ref(TOPICS_ACTOR, topicsProtocol).tell(message);
   }
 

@@ -1,9 +1,10 @@
 /** Sends the leader's notifications to clients. It skips clients that read too slowly, and limits the work of a turn. */
 
 import { Alarm } from "../../base/async/alarm.ts";
+import { NO_BYTES } from "../../base/codec/bytes.ts";
 import type { SoftStateHost } from "../../server/soft-state.ts";
 import { encodeTell, type Peer } from "../../transport/actor-system/index.ts";
-import { NO_VALUE, subscriberProtocol, TOPICS_ACTOR, type TopicNotification } from "./protocol.ts";
+import { subscriberProtocol, TOPICS_ACTOR, type TopicNotification } from "./protocol.ts";
 
 /**
  * The maximum number of links to which one turn sends. Each link costs a write to a socket, and more writes would delay
@@ -31,12 +32,16 @@ export type SenderHost = Pick<SoftStateHost, "clock" | "timers" | "limits" | "ma
  * Work that yields when its turn is over. It is a generator and not an async function, because a link combines the
  * messages of one turn into one write, but does not combine those of different microtasks.
  */
-export type Work<Result = void> = Generator<void, Result>;
+export type TurnWork<Result = void> = Generator<void, Result>;
 
-export const encode = (type: TopicNotification["type"], topic = "", id = "", value = NO_VALUE): Uint8Array =>
-  encodeTell(TOPICS_ACTOR, subscriberProtocol, { type, topic, id, value });
+export const encodeTopicNotification = (
+  type: TopicNotification["type"],
+  topic = "",
+  id = "",
+  value = NO_BYTES,
+): Uint8Array => encodeTell(TOPICS_ACTOR, subscriberProtocol, { type, topic, id, value });
 
-export class Sender {
+export class TopicSender {
   /** How many messages were sent to subscribers, and how many were dropped because a subscriber reads too slowly. */
   readonly counts = { sent: 0, dropped: 0 };
   /** Clients that read too slowly. Nothing is sent to them. */
@@ -61,7 +66,7 @@ export class Sender {
   }
 
   /** Returns to how many clients the message was sent. */
-  *broadcast(receivers: Iterable<Receiver>, encoded: Uint8Array): Work<number> {
+  *broadcast(receivers: Iterable<Receiver>, encoded: Uint8Array): TurnWork<number> {
     let count = 0;
     for (const receiver of receivers) {
       if (this.send(receiver, encoded)) count++;
@@ -71,7 +76,7 @@ export class Sender {
   }
 
   /** Like `broadcast`, for positions. The metrics count only messages. */
-  *notify(receivers: Iterable<Receiver>, encoded: Uint8Array): Work {
+  *notify(receivers: Iterable<Receiver>, encoded: Uint8Array): TurnWork {
     for (const receiver of receivers) {
       if (!this.slow.has(receiver)) this.sendNow(receiver, encoded);
       if (this.isTurnOver) yield;
@@ -88,7 +93,7 @@ export class Sender {
     return !isSlow && this.sendNow(receiver, encoded);
   }
 
-  *broadcastVolatile(receivers: Iterable<Receiver>, encoded: Uint8Array): Work {
+  *broadcastVolatile(receivers: Iterable<Receiver>, encoded: Uint8Array): TurnWork {
     for (const receiver of receivers) {
       if (receiver.peer.bufferedBytes <= this.#maxBufferedBytes * VOLATILE_SHARE) this.send(receiver, encoded);
       else this.counts.dropped++;
@@ -110,7 +115,7 @@ export class Sender {
     for (const receiver of this.slow) {
       if (receiver.peer.bufferedBytes > this.#maxBufferedBytes / 2) continue;
       this.slow.delete(receiver);
-      this.sendNow(receiver, encode("messages-dropped"));
+      this.sendNow(receiver, encodeTopicNotification("messages-dropped"));
     }
     if (this.slow.size > 0) this.#slowAlarm.setFor(this.#host.clock.nowMs() + BUFFER_CHECK_MS);
   }

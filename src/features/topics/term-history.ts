@@ -1,11 +1,11 @@
 /** The recent messages and the publishers of one leader's term. See `replay.ts`. */
 
-import { type ByteReader, type ByteWriter, textBytes } from "../../base/codec/bytes.ts";
+import { type ByteReader, type ByteWriter, NO_BYTES, utf8Length } from "../../base/codec/bytes.ts";
 import { SeededMap } from "../../base/collections/seeded-map.ts";
 import { List } from "../../base/collections/short-lived.ts";
-import { NO_VALUE, type Position } from "./protocol.ts";
+import { type TopicPosition } from "./protocol.ts";
 
-export interface KeptMessage extends Position {
+export interface KeptMessage extends TopicPosition {
   readonly topic: string;
   readonly value: Uint8Array;
   readonly keptMs: number;
@@ -38,7 +38,7 @@ export class TermHistory {
   readonly #serials = new Map<string, number>();
   #hasAllPublishers = true;
   /** The unused end of the array that has the newest values. */
-  #free = NO_VALUE;
+  #free = NO_BYTES;
 
   constructor(term: number, previousTerm: number) {
     this.term = term;
@@ -66,7 +66,7 @@ export class TermHistory {
     return this.#messages.first;
   }
 
-  add(topic: string, value: Uint8Array, nowMs: number): Position {
+  add(topic: string, value: Uint8Array, nowMs: number): TopicPosition {
     const message = { term: this.term, index: ++this.lastIndex, topic, value: this.#copy(value), keptMs: nowMs };
     let ofTopic = this.#byTopic.get(topic);
     if (ofTopic === undefined) {
@@ -131,7 +131,7 @@ export class TermHistory {
     const newest: KeptMessage[] = [];
     let bytes = writer.length;
     for (let node = this.#messages.lastNode; node !== null; node = node.before) {
-      bytes += LENGTH_BYTES + textBytes(node.item.topic) + node.item.value.byteLength;
+      bytes += LENGTH_BYTES + utf8Length(node.item.topic) + node.item.value.byteLength;
       if (bytes > maxBytes) break;
       newest.push(node.item);
     }

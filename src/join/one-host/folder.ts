@@ -20,7 +20,7 @@ import { warn } from "../../base/warning.ts";
 import { describeOwner, findOwner, lockFolder } from "../../os/disk/data-lock.ts";
 import { type Owner, requireLockPermissions, waitForOwner } from "../../os/disk/data-lock-owner.ts";
 import { retryWhileInUse } from "../../os/disk/folders.ts";
-import { connectToPortOrSocket, toSocketUrl } from "../../os/network/unix-socket.ts";
+import { connectToPortOrSocket, toUnixSocketUrl } from "../../os/network/unix-socket.ts";
 import { getNetworkNamespace, getUserId } from "../../os/process/host.ts";
 import { realEnvironment } from "../../os/real-environment.ts";
 import { createSecurity } from "../../security/create-security.ts";
@@ -30,7 +30,7 @@ import { isNotFoundError, lostLockError, toDiskError } from "../../storage/index
 import { findSharedFolder } from "../data-dir.ts";
 import { type EnvironmentOptions, environmentOf } from "../environment.ts";
 import { gatewaySecurityOf } from "../gateway.ts";
-import type { HeldNodeLock, Holder, NodeLock } from "../takeover/takeover.ts";
+import type { HeldNodeLock, NodeHolder, NodeLock } from "../takeover/takeover.ts";
 import { registerProcess } from "./processes.ts";
 import { isOffered, requestSecret, type SecretOffer } from "./secret-exchange.ts";
 import { type HolderSockets, removeOldSockets, socketsOf } from "./sockets.ts";
@@ -139,7 +139,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
     return this.path;
   }
 
-  findHolder(): Promise<Holder | null> {
+  findHolder(): Promise<NodeHolder | null> {
     return onDisk(this.path, async () => {
       // If the folder was replaced, the client of this process would silently continue with the data of another
       // cluster.
@@ -239,7 +239,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
     if (own !== undefined && own === other) return address;
     const sockets = socketsOf(this.path, owner);
     if (sockets !== null) {
-      return { url: toSocketUrl(sockets.node), offer: { ...address.offer, url: toSocketUrl(sockets.auth) } };
+      return { url: toUnixSocketUrl(sockets.node), offer: { ...address.offer, url: toUnixSocketUrl(sockets.auth) } };
     }
     if (own === undefined || other === undefined) return address;
     throw new ConclaveError(

@@ -2,7 +2,7 @@
 
 import { parentPort, workerData } from "node:worker_threads";
 import { standardClock } from "../../base/async/clock.ts";
-import { Bridge, encodeError } from "../../base/async/thread-bridge.ts";
+import { Bridge, toSentError } from "../../base/async/thread-bridge.ts";
 import type { Disk } from "../../base/environment.ts";
 import { tracing } from "../../base/tracing.ts";
 import { warningOutput } from "../../base/warning.ts";
@@ -14,11 +14,11 @@ import { SharedJson } from "../../os/thread/shared-json.ts";
 import { ThreadSockets } from "../../os/thread/sockets.ts";
 import { VERSION } from "../../server/version.ts";
 import { environmentOf } from "../environment.ts";
-import type { EmbeddedNode, Shape } from "../node-interface.ts";
+import type { Deployment, EmbeddedNode } from "../node-interface.ts";
 import { LeaveResult, type ProgramFunctions, type ThreadData, type ThreadFunctions } from "./protocol.ts";
 
 /** Handles the calls of the program's thread. */
-export function serveNode<Own>(startNode: Shape<Own>["start"]): void {
+export function serveNode<Own>(startNode: Deployment<Own>["start"]): void {
   const data: ThreadData = workerData;
   if (parentPort === null || data.version !== VERSION) throw new Error(`its file is that of version ${VERSION}`);
   const bridge = new Bridge<ProgramFunctions>(parentPort);
@@ -50,7 +50,7 @@ export function serveNode<Own>(startNode: Shape<Own>["start"]): void {
     const environment = { ...real, disk: { ...directDisk, lock }, memoryBytes };
     const onFatal = (error: Error): void => {
       shareStatus();
-      bridge.tell("fail", encodeError(error));
+      bridge.tell("fail", toSentError(error));
     };
     node = await startNode({ options, hooks, config, environment, onFatal }, loopback, shareStatus);
     shareStatus();
@@ -91,6 +91,6 @@ function adoptProcess(data: ThreadData, askProgram: Bridge<ProgramFunctions>["as
   tracing.apply.subscribe("end", ({ error, ...context }) => {
     const endedAt = standardClock.timeMs();
     const ran = { startedAt: endedAt - (standardClock.nowMs() - startedMs), endedAt };
-    void askProgram("trace", { ...context, ran }, error === undefined ? undefined : encodeError(error));
+    void askProgram("trace", { ...context, ran }, error === undefined ? undefined : toSentError(error));
   });
 }

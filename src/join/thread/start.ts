@@ -1,7 +1,7 @@
 /** Starts a node in a worker thread, and represents it on the program's thread. `serve.ts` is the other side. */
 
 import type { Worker } from "node:worker_threads";
-import { Bridge, decodeError } from "../../base/async/thread-bridge.ts";
+import { Bridge, fromSentError } from "../../base/async/thread-bridge.ts";
 import type { Network } from "../../base/environment.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../base/errors.ts";
 import { tracing } from "../../base/tracing.ts";
@@ -17,12 +17,12 @@ import { ThreadSockets } from "../../os/thread/sockets.ts";
 import { checkThread, startThread } from "../../os/thread/start.ts";
 import { listSecurityFiles } from "../../security/create-security.ts";
 import { VERSION } from "../../server/version.ts";
-import { harmless } from "../../transport/actor-system/index.ts";
-import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "../node-interface.ts";
+import { ignoreErrors } from "../../transport/actor-system/index.ts";
+import type { Deployment, EmbeddedNode, EmbeddedNodeOptions } from "../node-interface.ts";
 import { leaveAtExit } from "./exit.ts";
 import type { ProgramFunctions, ThreadData, ThreadFunctions } from "./protocol.ts";
 
-type ThreadOfShape = Omit<Shape, "start">;
+type ThreadOfShape = Omit<Deployment, "start">;
 
 /**
  * The options that bind the node to the program's thread. The node uses them synchronously, and they can't be copied.
@@ -178,14 +178,17 @@ async function startNodeIn(
 /** Returns the functions with which the thread reaches the code of the program. */
 function getCallbacks(given: EmbeddedNodeOptions): Pick<ProgramFunctions, "call" | "fail" | "warn" | "trace"> {
   // The result of `onEvent` is not sent back.
-  const options: Record<string, unknown> = { ...given.options, onEvent: harmless(given.options.onEvent ?? (() => {})) };
+  const options: Record<string, unknown> = {
+    ...given.options,
+    onEvent: ignoreErrors(given.options.onEvent ?? (() => {})),
+  };
   return {
     call: (name, args) => (options[name] as (...args: unknown[]) => unknown)(...args),
-    fail: (error) => given.onFatal(decodeError(error) as ConclaveError),
+    fail: (error) => given.onFatal(fromSentError(error) as ConclaveError),
     warn: warningOutput.emit,
     trace: (context, error) =>
       tracing.apply.traceSync(context, () => {
-        if (error !== undefined) throw decodeError(error);
+        if (error !== undefined) throw fromSentError(error);
       }),
   };
 }

@@ -3,8 +3,8 @@
  * consequences.
  */
 
-import type { Access, NodeAction } from "../protocol.ts";
-import { isUp, type Moment, type NodeView } from "./moment.ts";
+import type { AccessResponse, NodeAction } from "../protocol.ts";
+import { type ClusterMoment, isUp, type NodeView } from "./moment.ts";
 import { verb } from "./text.ts";
 
 type ActionType = NodeAction["type"];
@@ -22,11 +22,11 @@ export const LABELS: Readonly<Record<ActionType, string>> = {
 };
 
 /** Returns why the page can't change the members, or null if it can. */
-export const whyReadOnly = (access: Access | null): string | null =>
+export const whyReadOnly = (access: AccessResponse | null): string | null =>
   access === null ? "To change the members, run: npx --no-install conclave ui" : null;
 
 /** Returns the actions that make sense for a process now. There are none if this page does not control the process. */
-export function processActions(access: Access | null, id: string): readonly ActionType[] {
+export function processActions(access: AccessResponse | null, id: string): readonly ActionType[] {
   const process = access?.processes?.[id];
   if (process === undefined) return [];
   const { isRunning, isPaused, isIsolated } = process;
@@ -35,7 +35,7 @@ export function processActions(access: Access | null, id: string): readonly Acti
 }
 
 /** Describes the consequences of an action, for the dialog that asks for confirmation. */
-export function describeConsequence({ type, id }: NodeAction, moment: Moment): string {
+export function describeConsequence({ type, id }: NodeAction, moment: ClusterMoment): string {
   const { voters, leader } = moment;
   const others = voters.filter((node) => node.id !== id);
   const election = leader?.id === id ? " The others elect a new leader." : "";
@@ -69,7 +69,7 @@ function failuresText(count: number, up: number): string {
 }
 
 /** Returns a text that says whether the cluster works if only the voters in `left` run, and no member is removed. */
-function lossText(left: readonly NodeView[], { voters, majority }: Moment): string {
+function lossText(left: readonly NodeView[], { voters, majority }: ClusterMoment): string {
   const up = left.filter(isUp).length;
   const remaining = `${up} of ${voters.length} voters ${verb(up, "is", "are")} left`;
   return up < majority

@@ -3,7 +3,7 @@
 import type { CommandWords } from "../protocol.ts";
 import { element } from "./dom.ts";
 import type { Playback } from "./playback.ts";
-import type { Range } from "./timeline.ts";
+import type { TimeRange } from "./timeline.ts";
 
 export const VIEWS = ["cluster", "overview", "data", "listing", "members"] as const;
 export type View = (typeof VIEWS)[number];
@@ -32,16 +32,16 @@ interface Page {
   readonly newest: () => number;
   readonly oldest: () => number;
   readonly isReplay: () => boolean;
-  readonly range: () => Range;
+  readonly range: () => TimeRange;
   /** Returns the times of all items in "What happened", oldest first. */
   readonly events: () => readonly number[];
   readonly select: (node: string | null) => void;
-  readonly showView: (address: Address) => void;
+  readonly showView: (address: PageAddress) => void;
   /** Called when the user has chosen a moment, or has paused or continued the playback. */
   readonly changed: () => void;
 }
 
-export interface Address {
+export interface PageAddress {
   readonly view: View;
   readonly tab: string;
   /** The listing that is shown, if any. */
@@ -51,7 +51,7 @@ export interface Address {
 }
 
 /** Parses an address such as `#cluster@1766510000000` or `#jobs/mails/failed`. */
-export function parseAddress(hash: string): Address {
+export function parsePageAddress(hash: string): PageAddress {
   const [path = "", at] = hash.replace("#", "").split("@");
   // Decodes with `URLSearchParams`, because `decodeURIComponent` throws for invalid text.
   const words = path.split("/").map((word) => new URLSearchParams(`w=${word}`).get("w") ?? "");
@@ -62,7 +62,7 @@ export function parseAddress(hash: string): Address {
   return { view, tab: view, command: null, atMs: view === "cluster" && Number(at) > 0 ? Number(at) : null };
 }
 
-export const addressOf = (command: CommandWords): string =>
+export const pageAddressOf = (command: CommandWords): string =>
   `#${command.map((word) => encodeURIComponent(word.toWellFormed())).join("/")}`;
 
 export function connectControls(page: Page): void {
@@ -116,7 +116,7 @@ function connectKeys(page: Page): void {
 function connectPlot(page: Page): void {
   const plot = element("plot");
   /** The range of the timeline moves while the page is live. A drag keeps the range that it began with. */
-  let range: Range | null = null;
+  let range: TimeRange | null = null;
   const drag = (event: PointerEvent): void => {
     if (range === null) return;
     const { left, width } = plot.getBoundingClientRect();
@@ -151,7 +151,7 @@ function connectClicks(page: Page): void {
     playback.slowsElections = (target as HTMLInputElement).checked;
   });
   addEventListener("hashchange", () => {
-    const address = parseAddress(location.hash);
+    const address = parsePageAddress(location.hash);
     showView(address);
     if (address.atMs !== null) show(page, address.atMs);
   });

@@ -1,10 +1,10 @@
 /** Draws the area below the log. It shows when an entry reached each disk, or the details of the selected node. */
 
 import { colourOfTerm, element } from "./dom.ts";
-import { entryToShow, progressOf, timesOf } from "./entry.ts";
+import { entryToShow, progressOf, writeTimesOf } from "./entry.ts";
 import type { History } from "./history.ts";
 import { LOG } from "./marks.ts";
-import { commitsPerSecond, isUp, type Moment, type NodeView, roleOf, slowest, termOfEntry } from "./moment.ts";
+import { type ClusterMoment, commitsPerSecond, isUp, type NodeView, roleOf, slowest, termOfEntry } from "./moment.ts";
 import { html, nothing, render, svg, type TemplateResult } from "./template.ts";
 import { duration } from "./text.ts";
 
@@ -18,12 +18,12 @@ const CHARACTER_WIDTH = 7.2;
 const EXACT_MS = 5;
 const SCALES_MS = [5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000];
 
-export function drawDetails(history: History, moment: Moment, selected: string | null, isMoving: boolean): void {
+export function drawDetails(history: History, moment: ClusterMoment, selected: string | null, isMoving: boolean): void {
   const node = moment.nodes.find(({ id }) => id === selected);
   render(node === undefined ? drawEntry(history, moment, isMoving) : drawNode(moment, node), element("details"));
 }
 
-function drawNode({ atMs }: Moment, node: NodeView): TemplateResult {
+function drawNode({ atMs }: ClusterMoment, node: NodeView): TemplateResult {
   const since = duration(atMs - node.sinceMs);
   const state = isUp(node)
     ? `${roleOf(node)} for ${since}`
@@ -37,7 +37,7 @@ function drawNode({ atMs }: Moment, node: NodeView): TemplateResult {
     <p><button type="button" data-deselect="true">Show entries again</button></p>`;
 }
 
-function drawEntry(history: History, moment: Moment, isMoving: boolean): TemplateResult {
+function drawEntry(history: History, moment: ClusterMoment, isMoving: boolean): TemplateResult {
   const { leader, voters, majority, atMs } = moment;
   if (moment.lastIndex === 0) return html`<p>The log is empty.</p>`;
   const rate = commitsPerSecond(history, atMs, 3_000);
@@ -49,7 +49,7 @@ function drawEntry(history: History, moment: Moment, isMoving: boolean): Templat
     </p>`;
   }
   const index = entryToShow(history, moment, isMoving);
-  const times = timesOf(history, index);
+  const times = writeTimesOf(history, index);
   const term = termOfEntry(history, index, Math.max(...voters.map(({ state }) => state?.lastTerm ?? 0)));
   if (times === null) return html`<p>Entry <b>${index}</b>, term ${term}: written before the recording begins.</p>`;
 

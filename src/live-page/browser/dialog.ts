@@ -3,7 +3,7 @@
 import type { Button, NodeAction, PageAction } from "../protocol.ts";
 import { describeConsequence, LABELS } from "./actions.ts";
 import { element, setText } from "./dom.ts";
-import type { Moment } from "./moment.ts";
+import type { ClusterMoment } from "./moment.ts";
 import type { Server } from "./server.ts";
 
 interface Question {
@@ -18,7 +18,7 @@ interface Question {
  * @returns a function that opens the dialog for a button of a listing. Its promise resolves only if the button's
  * command succeeds.
  */
-export function connectDialog(server: Server, present: () => Moment): (button: Button) => Promise<string> {
+export function connectDialog(server: Server, present: () => ClusterMoment): (button: Button) => Promise<string> {
   const dialog = element<HTMLDialogElement>("dialog");
   const confirm = element<HTMLButtonElement>("confirm");
   let asked: Question | null = null;

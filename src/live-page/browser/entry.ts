@@ -1,9 +1,9 @@
 /** Finds when an entry was written to each disk, and when it was committed. */
 
 import { firstWhere, type History, lastBefore, type NodeHistory, type StateAt } from "./history.ts";
-import type { Moment } from "./moment.ts";
+import type { ClusterMoment } from "./moment.ts";
 
-export interface EntryTimes {
+export interface WriteTimes {
   readonly index: number;
   readonly appendedMs: number;
   /** Null while the entry is not committed. */
@@ -36,7 +36,7 @@ const CHOICE_MS = 1_000;
  */
 export function entryToShow(
   history: History,
-  { leader, atMs, lastIndex, majority }: Moment,
+  { leader, atMs, lastIndex, majority }: ClusterMoment,
   isMoving: boolean,
 ): number {
   const node = leader === null ? undefined : history.nodes.get(leader.id);
@@ -48,9 +48,9 @@ export function entryToShow(
   if (!isMoving && (state?.commitIndex ?? 0) < newest) return newest;
   let best = newest;
   let leastMs = Number.POSITIVE_INFINITY;
-  const newestMs = timesOf(history, newest)?.appendedMs ?? thenMs;
+  const newestMs = writeTimesOf(history, newest)?.appendedMs ?? thenMs;
   for (let index = newest; index > Math.max(0, newest - CHOICE); index--) {
-    const times = timesOf(history, index);
+    const times = writeTimesOf(history, index);
     if (times !== null && times.appendedMs < newestMs - CHOICE_MS) break;
     const tookMs = times === null ? leastMs : durationOf(times, majority);
     if (tookMs >= leastMs) continue;
@@ -64,7 +64,7 @@ export function entryToShow(
  * Returns how long an entry took to reach all disks and to be committed; infinite if it seems to be committed before a
  * majority had it.
  */
-function durationOf({ appendedMs, committedMs, diskMs }: EntryTimes, majority: number): number {
+function durationOf({ appendedMs, committedMs, diskMs }: WriteTimes, majority: number): number {
   const times = [...diskMs.values()].sort((a, b) => a - b);
   const majorityMs = times[majority - 1];
   if (majorityMs === undefined || committedMs === null || committedMs < majorityMs) return Number.POSITIVE_INFINITY;
@@ -72,7 +72,7 @@ function durationOf({ appendedMs, committedMs, diskMs }: EntryTimes, majority: n
 }
 
 /** Returns what has happened to an entry up to a moment. */
-export function progressOf(times: EntryTimes, { voters, majority }: Moment, untilMs: number): EntryProgress {
+export function progressOf(times: WriteTimes, { voters, majority }: ClusterMoment, untilMs: number): EntryProgress {
   const { appendedMs, committedMs, diskMs } = times;
   const majorityMs = voters.flatMap(({ id }) => diskMs.get(id) ?? []).sort((a, b) => a - b)[majority - 1];
   // Never shows a commit before the majority's writes, although the aligned clocks can be off by a fraction of a
@@ -87,7 +87,7 @@ export function progressOf(times: EntryTimes, { voters, majority }: Moment, unti
 }
 
 /** Returns null if the history does not contain the write. */
-export function timesOf(history: History, index: number): EntryTimes | null {
+export function writeTimesOf(history: History, index: number): WriteTimes | null {
   const nodes = [...history.nodes.values()];
   const first = (isTrue: (state: StateAt) => boolean): number | null => {
     const times = nodes.map((node) => firstTime(node, isTrue)).filter((atMs) => atMs !== null);

@@ -1,9 +1,9 @@
 /** Explains what happens at a moment: the steps of an election, or how a leader keeps its role. */
 
 import type { Election } from "./elections.ts";
-import { timesOf } from "./entry.ts";
+import { writeTimesOf } from "./entry.ts";
 import type { History } from "./history.ts";
-import { isUp, type Moment, momentAt, namesOf, roleOf, votesFor } from "./moment.ts";
+import { type ClusterMoment, isUp, listIds, momentAt, roleOf, votesFor } from "./moment.ts";
 import { duration, verb } from "./text.ts";
 
 export interface Explanation {
@@ -20,7 +20,7 @@ const FIRST_STEPS: Readonly<Record<Election["cause"], string>> = {
   timeout: "Silence",
 };
 
-export function explain(history: History, moment: Moment, election: Election | null): Explanation {
+export function explain(history: History, moment: ClusterMoment, election: Election | null): Explanation {
   if (election !== null) return explainElection(history, moment, election);
   return { steps: [], step: -1, text: withoutElection(moment) };
 }
@@ -31,7 +31,7 @@ export function timeOfStep(history: History, election: Election, step: number): 
   return timesMs.find((atMs) => explain(history, momentAt(history, atMs), election).step === step) ?? null;
 }
 
-function withoutElection({ leader, voters, majority, candidates }: Moment): string {
+function withoutElection({ leader, voters, majority, candidates }: ClusterMoment): string {
   if (leader !== null && voters.length === 1) return `${leader.id} is the only voter, so it commits each entry alone.`;
   if (leader !== null) {
     return `${leader.id} sends every change to the other nodes, and heartbeats in between. As long as these arrive, no node asks for votes.`;
@@ -40,10 +40,10 @@ function withoutElection({ leader, voters, majority, candidates }: Moment): stri
   if (up.length >= majority) return "The nodes wait for a leader.";
   if (candidates.length === 0)
     return `With ${up.length} of ${voters.length} voters there is no majority, so no node can lead.`;
-  return `${namesOf(candidates)} ${verb(candidates.length, "asks", "ask")} for pre-votes again and again. With ${up.length} of ${voters.length} voters there is no majority, so no new term begins.`;
+  return `${listIds(candidates)} ${verb(candidates.length, "asks", "ask")} for pre-votes again and again. With ${up.length} of ${voters.length} voters there is no majority, so no new term begins.`;
 }
 
-function explainElection(history: History, moment: Moment, election: Election): Explanation {
+function explainElection(history: History, moment: ClusterMoment, election: Election): Explanation {
   const { cause, term, previous } = election;
   const steps = [
     FIRST_STEPS[cause],
@@ -59,7 +59,7 @@ function explainElection(history: History, moment: Moment, election: Election): 
   if (leader !== null && leader.state?.term === term) {
     const firstIndex = history.terms.get(term) ?? Number.POSITIVE_INFINITY;
     if (commitIndex >= firstIndex) {
-      const committedMs = timesOf(history, firstIndex)?.committedMs ?? election.wonMs;
+      const committedMs = writeTimesOf(history, firstIndex)?.committedMs ?? election.wonMs;
       return at(
         4,
         `The first entry of ${leader.id} is on the disks of a majority. That commits it, and all entries before it: no committed entry was lost. Writes continue, ${duration(committedMs - election.fromMs)} after ${cause === "leader-lost" ? `${previous} was lost` : "the election began"}.`,
@@ -84,7 +84,7 @@ function explainElection(history: History, moment: Moment, election: Election): 
     if (candidates.length > 1) {
       return at(
         2,
-        `${namesOf(candidates)} are candidates at the same time. Each votes for itself, and a node votes once per term: perhaps neither gets a majority.`,
+        `${listIds(candidates)} are candidates at the same time. Each votes for itself, and a node votes once per term: perhaps neither gets a majority.`,
       );
     }
     const votes = votesFor(history, candidate, atMs).length;
@@ -98,7 +98,7 @@ function explainElection(history: History, moment: Moment, election: Election): 
   if (asking.length > 0) {
     return at(
       1,
-      `The random wait of ${namesOf(asking)} has ended. ${verb(asking.length, "It asks", "They ask")}: would you vote for me? This changes nothing yet, so a node that was only cut off does not disturb the others.`,
+      `The random wait of ${listIds(asking)} has ended. ${verb(asking.length, "It asks", "They ask")}: would you vote for me? This changes nothing yet, so a node that was only cut off does not disturb the others.`,
     );
   }
   const [failed] = [...election.failed].findLast(([, fromMs]) => fromMs <= atMs) ?? [];

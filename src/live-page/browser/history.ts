@@ -62,14 +62,14 @@ export interface Outage {
   readonly noticedMs: number;
 }
 
-export interface Member {
+export interface ShownMember {
   readonly id: string;
   readonly url: string;
   readonly role: string;
 }
 
 export interface MembersAt extends Timed {
-  readonly members: readonly Member[];
+  readonly members: readonly ShownMember[];
 }
 
 export class NodeHistory {
@@ -268,7 +268,7 @@ export class History {
     const index = event["index"] as number;
     if (event.type === "configuration-changed" && index >= this.#configurationIndex) {
       this.#configurationIndex = index;
-      const { members } = event["configuration"] as { readonly members: readonly Member[] };
+      const { members } = event["configuration"] as { readonly members: readonly ShownMember[] };
       this.#addMembers({ atMs, members: members.map(({ id, url, role }) => ({ id, url, role })) });
     }
   }

@@ -2,7 +2,7 @@
 
 import { type History, lastBefore, type NodeHistory, type Outage } from "./history.ts";
 
-export interface Leadership {
+export interface LeaderSpan {
   readonly node: string;
   readonly term: number;
   readonly fromMs: number;
@@ -13,7 +13,7 @@ export interface Leadership {
 interface Facts {
   readonly version: number;
   readonly outages: ReadonlyMap<NodeHistory, readonly Outage[]>;
-  readonly leaderships: readonly Leadership[];
+  readonly leaderships: readonly LeaderSpan[];
 }
 
 /** Caches the facts, because every frame needs them, and they change only with the history. */
@@ -49,9 +49,9 @@ const findOutages = (history: History, node: NodeHistory): readonly Outage[] =>
   });
 
 /** Returns all known leaderships, oldest first. */
-export const leadershipsOf = (history: History): readonly Leadership[] => factsOf(history).leaderships;
+export const leadershipsOf = (history: History): readonly LeaderSpan[] => factsOf(history).leaderships;
 
-function findLeaderships(history: History, outages: Facts["outages"]): readonly Leadership[] {
+function findLeaderships(history: History, outages: Facts["outages"]): readonly LeaderSpan[] {
   const leaders = [...history.leaders].sort(([a], [b]) => a - b);
   return leaders.map(([term, { node, fromMs }], i) => {
     const next = leaders[i + 1]?.[1].fromMs ?? Number.POSITIVE_INFINITY;
@@ -71,5 +71,5 @@ function stepDownMs({ events }: History, term: number, fromMs: number, untilMs: 
   return null;
 }
 
-export const leadershipAt = (history: History, atMs: number): Leadership | null =>
+export const leadershipAt = (history: History, atMs: number): LeaderSpan | null =>
   leadershipsOf(history).findLast(({ fromMs, toMs }) => fromMs <= atMs && (toMs === null || atMs < toMs)) ?? null;

@@ -1,7 +1,7 @@
 /** Draws the listings of queues, locks and actors. The server describes their tables, as it does for the REPL. */
 
-import type { Button, Cell, CommandWords, Listing, Table } from "../protocol.ts";
-import { addressOf, parseAddress } from "./controls.ts";
+import type { Button, Cell, CommandWords, Listing, ViewTable } from "../protocol.ts";
+import { pageAddressOf, parsePageAddress } from "./controls.ts";
 import { element, setText } from "./dom.ts";
 import type { Server } from "./server.ts";
 import { html, keyed, nothing, render, type TemplateResult } from "./template.ts";
@@ -50,7 +50,7 @@ export function connectListing(
   };
   const load = async (): Promise<void> => {
     const request = ++requests;
-    const { command } = parseAddress(location.hash);
+    const { command } = parsePageAddress(location.hash);
     const startMs = performance.now();
     clearTimeout(timer);
     if (isActive() && command !== null) {
@@ -65,10 +65,11 @@ export function connectListing(
   };
   element("search").addEventListener("submit", (event) => {
     event.preventDefault();
-    if (search !== undefined) location.hash = addressOf(search.command.map((word) => word ?? field.value));
+    if (search !== undefined) location.hash = pageAddressOf(search.command.map((word) => word ?? field.value));
   });
   addEventListener("hashchange", ({ oldURL }) => {
-    if (parseAddress(new URL(oldURL).hash).tab !== parseAddress(location.hash).tab) element("search").hidden = true;
+    if (parsePageAddress(new URL(oldURL).hash).tab !== parsePageAddress(location.hash).tab)
+      element("search").hidden = true;
     // The buttons of the previous listing must not appear to belong to the new listing.
     render(nothing, element("tables"));
     setText("listing-result", "");
@@ -85,7 +86,7 @@ export const drawButtons = (all: readonly Button[] | undefined, press: (button: 
     return keyed(JSON.stringify(one.command), button);
   });
 
-export function drawTable(described: Table, press: (button: Button) => void): TemplateResult {
+export function drawTable(described: ViewTable, press: (button: Button) => void): TemplateResult {
   const { title, columns, rows, buttons, note, next } = described;
   const body = rows.map(({ cells: [first, ...others], buttons }) => {
     return html`<tr>
@@ -111,4 +112,4 @@ export function drawCell({ text, link, isBad, hasLines, branch = "" }: Cell): Te
 }
 
 export const drawLink = (text: string, command: CommandWords): TemplateResult =>
-  html`<a href="${addressOf(command)}">${text}</a>`;
+  html`<a href="${pageAddressOf(command)}">${text}</a>`;

@@ -2,7 +2,7 @@
 
 import { colourOfTerm, element, setText } from "./dom.ts";
 import type { History } from "./history.ts";
-import { commitsPerSecond, isUp, type Moment, type NodeView, roleText, termOfEntry } from "./moment.ts";
+import { type ClusterMoment, commitsPerSecond, isUp, type NodeView, roleText, termOfEntry } from "./moment.ts";
 import { html, nothing, render } from "./template.ts";
 
 /** Above this rate, one cell stands for 10, 100 or more entries. */
@@ -17,7 +17,7 @@ let firstCell = 0;
 const entriesPerCell = (rate: number): number =>
   rate <= MAX_CELLS_PER_SECOND ? 1 : 10 ** Math.ceil(Math.log10(rate / MAX_CELLS_PER_SECOND));
 
-export function drawLog(history: History, moment: Moment, selected: string | null): void {
+export function drawLog(history: History, moment: ClusterMoment, selected: string | null): void {
   const table = element("log");
   const isWide = table.clientWidth > 500;
   const count = isWide ? 16 : 8;
@@ -64,7 +64,7 @@ export function drawLog(history: History, moment: Moment, selected: string | nul
   setText("log-scale", scaleText);
 }
 
-function drawCells(history: History, moment: Moment, node: NodeView, count: number, scale: number) {
+function drawCells(history: History, moment: ClusterMoment, node: NodeView, count: number, scale: number) {
   const { state } = node;
   if (state === null) return html`<u>not recorded</u>`;
   const written = state.durableIndex;

@@ -1,6 +1,6 @@
 /** Connects the recordings with the views, and draws them. */
 
-import { type Address, connectControls, parseAddress, VIEWS, type View } from "./controls.ts";
+import { connectControls, type PageAddress, parsePageAddress, VIEWS, type View } from "./controls.ts";
 import { connectData } from "./data.ts";
 import { drawDetails } from "./details.ts";
 import { connectDialog } from "./dialog.ts";
@@ -13,7 +13,7 @@ import { drawLegend } from "./legend.ts";
 import { connectListing } from "./listing.ts";
 import { drawLog } from "./log.ts";
 import { drawMembers, drawProcesses } from "./members.ts";
-import { type Moment, momentAt } from "./moment.ts";
+import { type ClusterMoment, momentAt } from "./moment.ts";
 import { Application } from "./overview.ts";
 import { Playback } from "./playback.ts";
 import { Recordings } from "./recordings.ts";
@@ -23,7 +23,7 @@ import { Server } from "./server.ts";
 import { connectionVerdict, DATA_ONLY, drawQuotas, drawVerdict } from "./status.ts";
 import { html, nothing, render } from "./template.ts";
 import { clock, duration, milliseconds } from "./text.ts";
-import { drawTimeline, type Range } from "./timeline.ts";
+import { drawTimeline, type TimeRange } from "./timeline.ts";
 import { type Verdict, verdictOf, withApplication, withQuotas } from "./verdict.ts";
 
 /** The live view is this far behind the present, so that the records of all nodes have arrived. */
@@ -47,7 +47,7 @@ const ask = connectDialog(server, () => momentAt(history, newest()));
 const application = new Application(server, ask);
 const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 
-const address = parseAddress(location.hash);
+const address = parsePageAddress(location.hash);
 let view: View = address.view;
 /** The moment that the address names. It is shown as soon as the history has arrived, and then becomes null. */
 let requestedMs = address.atMs;
@@ -57,7 +57,7 @@ let selected: string | null = null;
 /** A replay begins this long before the final loss of a leader in the recording. */
 const LEAD_IN_MS = 2_000;
 let rangeMs = 60_000;
-let range: Range = { fromMs: 0, toMs: 1 };
+let range: TimeRange = { fromMs: 0, toMs: 1 };
 let elections = findElections(history);
 let sentences = describe(history, elections);
 /**
@@ -140,14 +140,14 @@ function chooseHome(): void {
   const isSingle = history.members.at(-1)?.members.length === 1 && server.access?.processes === null;
   document.body.classList.toggle("single", isSingle);
   home = isSingle ? "#overview" : "#cluster";
-  showView(parseAddress(location.hash));
+  showView(parsePageAddress(location.hash));
 }
 
 function showDataOnly(): void {
   document.body.className = "data-only has-data";
   drawVerdict(DATA_ONLY);
   setText("access", "");
-  showView(parseAddress(location.hash));
+  showView(parsePageAddress(location.hash));
 }
 
 function showRequested(): void {
@@ -157,7 +157,7 @@ function showRequested(): void {
 }
 
 /** Returns the range of the timeline: the newest period, or the period around `atMs` if that moment is older. */
-function rangeAt(atMs: number, newestMs: number): Range {
+function rangeAt(atMs: number, newestMs: number): TimeRange {
   const wholeMs = (newestMs - history.oldestMs) * 1.02;
   // A short replay fills the timeline.
   const lengthMs = isReplay() && (rangeMs === HISTORY_MS || rangeMs > wholeMs) ? wholeMs : rangeMs;
@@ -166,7 +166,7 @@ function rangeAt(atMs: number, newestMs: number): Range {
   return { fromMs: atMs - lengthMs / 2, toMs: atMs + lengthMs / 2 };
 }
 
-function drawCurrentVerdict(moment: Moment, newestMs: number): void {
+function drawCurrentVerdict(moment: ClusterMoment, newestMs: number): void {
   const isPast = !playback.isPresent(newestMs);
   const past = isPast ? { newest: presentVerdict(momentAt(history, newestMs)), agoMs: newestMs - moment.atMs } : null;
   drawVerdict(isPast ? verdictOf(moment, server.access?.processes) : presentVerdict(moment), past, isReplay());
@@ -174,14 +174,14 @@ function drawCurrentVerdict(moment: Moment, newestMs: number): void {
 }
 
 /** Returns the numbers of the leader, because a follower can be behind. */
-const quotasOf = ({ leader }: Moment) => (leader === null ? null : history.node(leader.id).quotas);
+const quotasOf = ({ leader }: ClusterMoment) => (leader === null ? null : history.node(leader.id).quotas);
 
-function presentVerdict(moment: Moment): Verdict {
+function presentVerdict(moment: ClusterMoment): Verdict {
   const cluster = withQuotas(verdictOf(moment, server.access?.processes), quotasOf(moment));
   return server.access === null ? cluster : withApplication(cluster, application.state);
 }
 
-function drawText(moment: Moment, newestMs: number): void {
+function drawText(moment: ClusterMoment, newestMs: number): void {
   const { atMs } = moment;
   const { isPlaying, rate } = playback;
   const agoMs = newestMs - atMs;
@@ -215,7 +215,7 @@ function drawText(moment: Moment, newestMs: number): void {
   plot.setAttribute("aria-valuetext", `${clock(atMs)}, ${element("title").textContent}`);
 }
 
-function drawCluster(moment: Moment, isAtNewest: boolean): void {
+function drawCluster(moment: ClusterMoment, isAtNewest: boolean): void {
   const election = electionAt(elections, moment.atMs);
   const { steps, step, text } = explain(history, moment, election);
   const showStep = (i: number): void => {
@@ -236,14 +236,14 @@ function drawCluster(moment: Moment, isAtNewest: boolean): void {
 }
 
 /** Replaces an address that names no view, or a view that this page can't show. */
-function resolve(next: Address): Address {
-  if (isDataOnly()) return next.view === "cluster" || next.view === "members" ? parseAddress("#data") : next;
+function resolve(next: PageAddress): PageAddress {
+  if (isDataOnly()) return next.view === "cluster" || next.view === "members" ? parsePageAddress("#data") : next;
   const isUnnamed = next.view === "cluster" && !location.hash.startsWith("#cluster");
   const isMissing = next.view === "overview" && server.access === null;
-  return home !== null && (isUnnamed || isMissing) ? parseAddress(home) : next;
+  return home !== null && (isUnnamed || isMissing) ? parsePageAddress(home) : next;
 }
 
-function showView(next: Address): void {
+function showView(next: PageAddress): void {
   const shown = resolve(next);
   view = shown.view;
   textMs = 0;
@@ -259,7 +259,7 @@ function showView(next: Address): void {
 function showMoment(): void {
   const hash = `#cluster${!playback.isLive && !playback.isPlaying ? `@${Math.round(playback.atMs)}` : ""}`;
   globalThis.history[view === "cluster" ? "replaceState" : "pushState"](null, "", hash);
-  showView(parseAddress(hash));
+  showView(parsePageAddress(hash));
 }
 
 connectControls({

@@ -114,7 +114,7 @@ const bars = (meaning: string, colour: string, opacity: number) =>
     "M-11 9h6v-10h-6zM-3 9h6v-18h-6zM5 9h6v-13h-6z",
   );
 
-export const JOBS = part("Chart of a queue", {
+export const QUEUE_CHART = part("Chart of a queue", {
   completed: bars("Above the axis: completed jobs", "var(--term2)", 1),
   failed: bars("Below the axis: jobs that have failed for good", "var(--bad)", 1),
   retried: bars("Below the failed jobs: failed attempts whose jobs were retried", "var(--warn)", 0.6),

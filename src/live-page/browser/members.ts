@@ -5,21 +5,21 @@
 
 import { onOneLine } from "../../base/codec/escape.ts";
 import type { SharedNodeStatus } from "../../transport/protocol/shared-node.ts";
-import type { Access } from "../protocol.ts";
+import type { AccessResponse } from "../protocol.ts";
 import { LABELS, processActions, whyReadOnly } from "./actions.ts";
 import { element, setText } from "./dom.ts";
 import type { History } from "./history.ts";
-import { isUp, type Moment, roleText } from "./moment.ts";
+import { type ClusterMoment, isUp, roleText } from "./moment.ts";
 import type { Sentence } from "./sentences.ts";
 import { html, keyed, render, type TemplateResult } from "./template.ts";
 import { clock, duration, shellWord, verb } from "./text.ts";
 
 export interface MembersOptions {
   readonly changes: readonly Sentence[];
-  readonly access: Access | null;
+  readonly access: AccessResponse | null;
 }
 
-export function drawMembers(history: History, moment: Moment, { changes, access }: MembersOptions): void {
+export function drawMembers(history: History, moment: ClusterMoment, { changes, access }: MembersOptions): void {
   const { nodes, voters, majority, commitIndex, atMs, leader } = moment;
   // If processes take turns to run a single node, there are no members to change.
   for (const id of ["member-list", "add-member"]) element(id).hidden = moment.sharedNode !== null;

@@ -4,13 +4,13 @@ import {
   type EventAt,
   type History,
   lastBefore,
-  type Member,
   type NodeHistory,
   type Outage,
+  type ShownMember,
   type StateAt,
 } from "./history.ts";
-import { type Leadership, leadershipAt, outagesOf } from "./leaders.ts";
-import { list } from "./text.ts";
+import { type LeaderSpan, leadershipAt, outagesOf } from "./leaders.ts";
+import { listNames } from "./text.ts";
 
 /**
  * The page's contact with a node. `up`: the node takes part. `down`: its process has ended. `silent`: its host does not
@@ -33,7 +33,7 @@ export interface NodeView {
   readonly sinceMs: number;
 }
 
-export interface Moment {
+export interface ClusterMoment {
   readonly atMs: number;
   readonly nodes: readonly NodeView[];
   readonly voters: readonly NodeView[];
@@ -62,10 +62,10 @@ const CONTACT_LABELS = { up: "", down: "down", silent: "no response", unknown: "
 /** Returns the role of a node, or why it is not known. */
 export const roleText = (node: NodeView): string => roleOf(node) ?? CONTACT_LABELS[node.contact];
 
-export const namesOf = (nodes: readonly NodeView[]): string => list(nodes.map(({ id }) => id));
+export const listIds = (nodes: readonly NodeView[]): string => listNames(nodes.map(({ id }) => id));
 
 /** Returns the members at a moment. */
-function membersAt(history: History, atMs: number): readonly Member[] {
+function membersAt(history: History, atMs: number): readonly ShownMember[] {
   const { members } = history;
   return (members[lastBefore(members, atMs)] ?? members[0])?.members ?? [];
 }
@@ -76,7 +76,7 @@ export function removedMs({ members }: History, id: string): number | null {
   return members[last + 1]?.atMs ?? null;
 }
 
-export function momentAt(history: History, atMs: number): Moment {
+export function momentAt(history: History, atMs: number): ClusterMoment {
   const leadership = leadershipAt(history, atMs);
   const known = membersAt(history, atMs).map((member) => viewOf(history, member, atMs));
   const nodes = known.map((node) => (node.id === leadership?.node ? withLeadership(node, leadership, known) : node));
@@ -103,7 +103,7 @@ export function momentAt(history: History, atMs: number): Moment {
   };
 }
 
-function viewOf(history: History, { id, url, role }: Member, atMs: number): NodeView {
+function viewOf(history: History, { id, url, role }: ShownMember, atMs: number): NodeView {
   const node = history.nodes.get(id);
   const state = node?.states[lastBefore(node.states, atMs)] ?? null;
   const outage = node === undefined ? undefined : outageAt(history, node, atMs);
@@ -144,7 +144,7 @@ const outageAt = (history: History, node: NodeHistory, atMs: number): Outage | u
 /**
  * Shows a node as the leader if its followers have recorded that. Its own records are lost if its process has ended.
  */
-function withLeadership(node: NodeView, { term, fromMs }: Leadership, others: readonly NodeView[]): NodeView {
+function withLeadership(node: NodeView, { term, fromMs }: LeaderSpan, others: readonly NodeView[]): NodeView {
   const state = others.find(
     (other) => isUp(other) && other.state?.term === term && other.state.leader === node.id,
   )?.state;

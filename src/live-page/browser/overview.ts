@@ -1,9 +1,9 @@
 /** Draws the overview of the application: its queues, and then its locks and actors. */
 
-import type { Button, Chart, CommandWords, Listing, Overview, QueueRow, Table } from "../protocol.ts";
+import type { Button, Chart, CommandWords, Listing, Overview, OverviewRow, ViewTable } from "../protocol.ts";
 import { element, setText } from "./dom.ts";
 import { drawButtons, drawCell, drawLink, drawTable, pauseAfter } from "./listing.ts";
-import { JOBS } from "./marks.ts";
+import { QUEUE_CHART } from "./marks.ts";
 import type { Server } from "./server.ts";
 import { html, keyed, nothing, render, type TemplateResult } from "./template.ts";
 
@@ -66,7 +66,7 @@ async function poll(isActive: () => boolean, load: () => Promise<void>): Promise
   }
 }
 
-function drawShortTable(table: Table, all: CommandWords, press: (button: Button) => void): TemplateResult {
+function drawShortTable(table: ViewTable, all: CommandWords, press: (button: Button) => void): TemplateResult {
   const hasMore = table.next !== undefined || table.rows.length > MAX_ROWS;
   return html`${drawTable({ ...table, rows: table.rows.slice(0, MAX_ROWS), next: undefined }, press)}
     ${hasMore ? html`<p class="more">${drawLink("Show all", all)}</p>` : nothing}`;
@@ -85,7 +85,7 @@ function drawQueues({ queues, queueCount, others, period }: Overview, press: (bu
     ${queueCount > queues.length ? html`<p class="more">${all}</p>` : nothing}`;
 }
 
-function drawQueue(queue: QueueRow, period: string, press: (button: Button) => void): TemplateResult {
+function drawQueue(queue: OverviewRow, period: string, press: (button: Button) => void): TemplateResult {
   const { name, status, figures, chart, failures, buttons } = queue;
   const drawn = figures.map(({ label, cell }) => {
     const isNone = cell.text === "0" || cell.text === "–";
@@ -100,7 +100,7 @@ function drawQueue(queue: QueueRow, period: string, press: (button: Button) => v
   </li>`;
 }
 
-const drawFailures = ({ reasons, sample }: NonNullable<QueueRow["failures"]>): TemplateResult =>
+const drawFailures = ({ reasons, sample }: NonNullable<OverviewRow["failures"]>): TemplateResult =>
   html`<div class="failures minor">
     ${reasons.map(({ count, reason, ago }) => html`<p class="reason">${count} × ${drawCell(reason)} (most recently ${ago})</p>`)}
     ${sample === null ? nothing : html`<p>${sample}</p>`}
@@ -131,10 +131,10 @@ function drawChart(chart: Chart, period: string): TemplateResult {
   const shown = totals.filter(({ name, count }) => name !== "retried" || count > 0);
   const textOf = ({ name, count }: (typeof totals)[number]): string => `${count.toLocaleString("en")} ${name}`;
   const shapes = [
-    JOBS.completed(bars(([count]) => [axis - GAP, -heightOf(count)])),
-    JOBS.failed(bars(([, count]) => [axis + GAP, heightOf(count)])),
-    JOBS.retried(bars(([, failed, count]) => [axis + GAP + heightOf(failed), heightOf(count)])),
-    JOBS.axis(0, axis, chart.length),
+    QUEUE_CHART.completed(bars(([count]) => [axis - GAP, -heightOf(count)])),
+    QUEUE_CHART.failed(bars(([, count]) => [axis + GAP, heightOf(count)])),
+    QUEUE_CHART.retried(bars(([, failed, count]) => [axis + GAP + heightOf(failed), heightOf(count)])),
+    QUEUE_CHART.axis(0, axis, chart.length),
   ];
   return html`<figure class="jobs">
     <svg viewBox="0 0 ${chart.length} ${HEIGHT}" preserveAspectRatio="none" role="img"

@@ -15,7 +15,7 @@ const SILENT_POLLS = 5;
 const RECORD_AGE_MS = 1_200;
 const CONNECTION_LOST_MS = 3_000;
 
-export type Connection = "connecting" | "connected" | "lost";
+export type SourceStatus = "connecting" | "connected" | "lost";
 
 interface Source {
   /** Null until the first response, which can come from any node. */
@@ -87,7 +87,7 @@ export class Recordings {
     return this.#sources.size > 0 && [...this.#sources.values()].every(({ isTried }) => isTried);
   }
 
-  connection(nowMs: number): Connection {
+  connection(nowMs: number): SourceStatus {
     if (this.#respondedMs === 0) return "connecting";
     if (this.endMs !== null) return "connected";
     if (this.#respondedMs < this.#resumedMs && nowMs - this.#resumedMs <= CONNECTION_LOST_MS) return "connecting";

@@ -3,7 +3,7 @@
 import { colourOfTerm, element, setText } from "./dom.ts";
 import { type History, lastBefore, type MessageAt } from "./history.ts";
 import { ELECTION, MESSAGES, NODES, type Point, RADII } from "./marks.ts";
-import { isUp, type Moment, type NodeView, roleOf, roleText, votesFor } from "./moment.ts";
+import { type ClusterMoment, isUp, type NodeView, roleOf, roleText, votesFor } from "./moment.ts";
 import { nothing, render, svg, type TemplateResult } from "./template.ts";
 
 const CENTRE = { x: 210, y: 158 };
@@ -23,7 +23,7 @@ const placeOf = (position: number, count: number): Point => {
  */
 export function drawRing(
   history: History,
-  moment: Moment,
+  moment: ClusterMoment,
   selected: string | null,
   rate: number,
   isStill: boolean,
@@ -39,7 +39,7 @@ export function drawRing(
   setText("ring-title", `${leader} ${roles}.`);
 }
 
-function drawLinks({ nodes, leader }: Moment, places: ReadonlyMap<string, Point>): TemplateResult[] {
+function drawLinks({ nodes, leader }: ClusterMoment, places: ReadonlyMap<string, Point>): TemplateResult[] {
   const running = nodes.filter(isUp);
   return running.flatMap((from, i) =>
     running.slice(i + 1).flatMap((to) => {
@@ -52,7 +52,7 @@ function drawLinks({ nodes, leader }: Moment, places: ReadonlyMap<string, Point>
 
 function drawNode(
   node: NodeView,
-  moment: Moment,
+  moment: ClusterMoment,
   places: ReadonlyMap<string, Point>,
   selected: string | null,
 ): TemplateResult {
@@ -89,7 +89,7 @@ function drawNode(
   </g>`;
 }
 
-function drawHub(history: History, moment: Moment): TemplateResult {
+function drawHub(history: History, moment: ClusterMoment): TemplateResult {
   const { leader, voters, majority, atMs } = moment;
   const candidate = moment.candidates.find((node) => roleOf(node) === "candidate") ?? moment.candidates[0];
   const { x, y } = CENTRE;
@@ -113,7 +113,7 @@ function drawHub(history: History, moment: Moment): TemplateResult {
 
 function drawMessages(
   { messages }: History,
-  { atMs }: Moment,
+  { atMs }: ClusterMoment,
   places: ReadonlyMap<string, Point>,
   rate: number,
   isStill: boolean,

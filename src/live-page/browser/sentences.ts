@@ -1,9 +1,9 @@
 /** The sentences of "What happened": the events that matter to an operator. */
 
 import type { Election } from "./elections.ts";
-import type { EventAt, History, Member, Outage } from "./history.ts";
+import type { EventAt, History, Outage, ShownMember } from "./history.ts";
 import { outagesOf } from "./leaders.ts";
-import { duration, list, verb } from "./text.ts";
+import { duration, listNames, verb } from "./text.ts";
 
 export interface Sentence {
   readonly atMs: number;
@@ -50,7 +50,7 @@ function describeElection(election: Election): Sentence[] {
   const details =
     cause === "transfer"
       ? `${previous ?? "The leader"} handed over to it, in ${took}.`
-      : `Elected by ${list(votes)}${cause === "leader-lost" ? `, ${took} after ${previous} was lost` : ""}.`;
+      : `Elected by ${listNames(votes)}${cause === "leader-lost" ? `, ${took} after ${previous} was lost` : ""}.`;
   const where = failed.size === 1 ? `term ${[...failed.keys()].join()}` : `${failed.size} terms before`;
   const attempts = failed.size === 0 ? "" : ` No candidate got a majority in ${where}.`;
   return [{ ...sentence(wonMs, "leader", `${winner} leads term ${term}.`, details + attempts), election }];
@@ -156,7 +156,7 @@ function describeOutages(history: History): Sentence[] {
     const [first] = group;
     if (first === undefined) return [];
     const names = [...new Set(group.map(({ node }) => node))].sort();
-    return [sentence(first.atMs, first.kind, `${list(names)} ${verb(names.length, ...first.verbs)}.`)];
+    return [sentence(first.atMs, first.kind, `${listNames(names)} ${verb(names.length, ...first.verbs)}.`)];
   });
 }
 
@@ -176,8 +176,9 @@ function describeMembers({ members }: History): Sentence[] {
   return members.flatMap(({ atMs, members: now }, i) => {
     const before = members[i - 1]?.members;
     if (before === undefined) return [];
-    const find = (list: readonly Member[], id: string): Member | undefined => list.find((member) => member.id === id);
-    const all = `${now.length} members: ${list(now.map(({ id }) => id))}.`;
+    const find = (list: readonly ShownMember[], id: string): ShownMember | undefined =>
+      list.find((member) => member.id === id);
+    const all = `${now.length} members: ${listNames(now.map(({ id }) => id))}.`;
     const changed = now.flatMap(({ id, role }) => {
       const old = find(before, id);
       if (old?.role === role) return [];

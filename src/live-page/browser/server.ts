@@ -1,13 +1,13 @@
 /** Requests to the server of the page. The replay of a simulation has no data and no actions. */
 
-import type { Access, CommandWords, Listing, LiveData, Overview, PageAction } from "../protocol.ts";
+import type { AccessResponse, CommandWords, Listing, LiveData, Overview, PageAction } from "../protocol.ts";
 
 const POLL_MS = 1_000;
 
 export class Server {
   readonly #pageUrl: string;
   /** Null in a replay, and until the first response. */
-  access: Access | null = null;
+  access: AccessResponse | null = null;
   /** True once the first request for `access` has ended. */
   isKnown = false;
 

@@ -4,7 +4,7 @@ import type { Quotas } from "../../transport/protocol/recording.ts";
 import { element, setText } from "./dom.ts";
 import { drawLink } from "./listing.ts";
 import { HEADLINE } from "./marks.ts";
-import type { Connection } from "./recordings.ts";
+import type { SourceStatus } from "./recordings.ts";
 import { html, nothing, render, type TemplateResult } from "./template.ts";
 import { clock, duration } from "./text.ts";
 import type { Verdict } from "./verdict.ts";
@@ -54,7 +54,7 @@ export const DATA_ONLY: Verdict = {
 };
 
 /** Returns the verdict while the page cannot see the cluster, or null if it can. */
-export function connectionVerdict(connection: Connection, respondedMs: number): Verdict | null {
+export function connectionVerdict(connection: SourceStatus, respondedMs: number): Verdict | null {
   switch (connection) {
     case "connected":
       return null;

@@ -3,7 +3,7 @@
 export { duration } from "../../base/units.ts";
 
 /** Returns `n1, n2 and n3`. */
-export const list = (names: readonly string[]): string =>
+export const listNames = (names: readonly string[]): string =>
   names.length < 2 ? names.join("") : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
 
 const two = (value: number): string => String(value).padStart(2, "0");

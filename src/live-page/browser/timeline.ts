@@ -2,13 +2,13 @@
 
 import { colourOfTerm, element } from "./dom.ts";
 import type { History, NodeHistory, Outage } from "./history.ts";
-import { type Leadership, leadershipsOf, outagesOf } from "./leaders.ts";
+import { type LeaderSpan, leadershipsOf, outagesOf } from "./leaders.ts";
 import { type Pen, TIMELINE } from "./marks.ts";
-import { commitsPerSecond, type Moment, removedMs, slowest } from "./moment.ts";
+import { type ClusterMoment, commitsPerSecond, removedMs, slowest } from "./moment.ts";
 import { html, render } from "./template.ts";
 import { clock, duration } from "./text.ts";
 
-export interface Range {
+export interface TimeRange {
   readonly fromMs: number;
   readonly toMs: number;
 }
@@ -50,9 +50,9 @@ class Chart implements Pen {
   readonly #context: CanvasRenderingContext2D;
   readonly #style = getComputedStyle(document.documentElement);
   readonly width: number;
-  readonly #range: Range;
+  readonly #range: TimeRange;
 
-  constructor(canvas: HTMLCanvasElement, height: number, range: Range) {
+  constructor(canvas: HTMLCanvasElement, height: number, range: TimeRange) {
     const context = canvas.getContext("2d");
     if (context === null) throw new Error("The browser cannot draw on a canvas.");
     this.#context = context;
@@ -101,7 +101,7 @@ class Chart implements Pen {
 }
 
 /** Draws the charts and their labels. `moment` gives the values next to the labels. */
-export function drawTimeline(history: History, moment: Moment, range: Range, newestMs: number): void {
+export function drawTimeline(history: History, moment: ClusterMoment, range: TimeRange, newestMs: number): void {
   const isNarrow = innerWidth <= 760;
   const rowHeight = isNarrow ? 11 : 15;
   const ids = [...new Set([...moment.nodes.map(({ id }) => id), ...history.nodes.keys()])]
@@ -174,8 +174,8 @@ function drawNode(
 }
 
 /** Returns the parts of a range in which the node responded. */
-const withoutOutages = (range: Range, outages: readonly Outage[]): readonly Range[] =>
-  outages.reduce<readonly Range[]>(
+const withoutOutages = (range: TimeRange, outages: readonly Outage[]): readonly TimeRange[] =>
+  outages.reduce<readonly TimeRange[]>(
     (parts, { fromMs, toMs }) =>
       parts.flatMap((part) =>
         [
@@ -186,7 +186,7 @@ const withoutOutages = (range: Range, outages: readonly Outage[]): readonly Rang
     [range],
   );
 
-function drawLeadership(chart: Chart, leadership: Leadership, top: number, height: number, newestMs: number): void {
+function drawLeadership(chart: Chart, leadership: LeaderSpan, top: number, height: number, newestMs: number): void {
   const { term, fromMs, toMs } = leadership;
   const x = chart.x(fromMs);
   const width = chart.x(toMs ?? newestMs) - x;
@@ -197,7 +197,7 @@ function drawLeadership(chart: Chart, leadership: Leadership, top: number, heigh
 
 function drawGaps(
   chart: Chart,
-  leaderships: readonly Leadership[],
+  leaderships: readonly LeaderSpan[],
   newestMs: number,
   height: number,
   textY: number | null,
@@ -216,7 +216,7 @@ function drawSeries(
   chart: Chart,
   { valueAt, isLogarithmic }: Series,
   top: number,
-  range: Range,
+  range: TimeRange,
   newestMs: number,
 ): void {
   const stepMs = Math.max(500, (range.toMs - range.fromMs) / 300);
@@ -234,7 +234,7 @@ function drawSeries(
   TIMELINE.series(chart, 0, bottom, chart.width, points);
 }
 
-function drawTicks(chart: Chart, { fromMs, toMs }: Range, y: number): void {
+function drawTicks(chart: Chart, { fromMs, toMs }: TimeRange, y: number): void {
   const stepMs = TICKS_MS.find((each) => (toMs - fromMs) / each <= chart.width / 90) ?? 120_000;
   for (let atMs = Math.ceil(fromMs / stepMs) * stepMs; atMs < toMs; atMs += stepMs) {
     const x = chart.x(atMs) - 24;

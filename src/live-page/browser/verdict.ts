@@ -2,8 +2,8 @@
 
 import { onOneLine } from "../../base/codec/escape.ts";
 import type { Quotas } from "../../transport/protocol/recording.ts";
-import type { Access, Overview, Trouble } from "../protocol.ts";
-import { isLost, isUp, type Moment, type NodeView, namesOf } from "./moment.ts";
+import type { AccessResponse, Overview, Trouble } from "../protocol.ts";
+import { type ClusterMoment, isLost, isUp, listIds, type NodeView } from "./moment.ts";
 import { duration, shellWord, verb } from "./text.ts";
 
 export interface Verdict {
@@ -30,7 +30,7 @@ const MAX_ELECTION_MS = 5_000;
 const STATUS_COMMAND = "npx --no-install conclave client status";
 
 /** @param processes the processes of the nodes, if `conclave start` serves the page */
-export function verdictOf(moment: Moment, processes: Access["processes"] = null): Verdict {
+export function verdictOf(moment: ClusterMoment, processes: AccessResponse["processes"] = null): Verdict {
   const found = ofCluster(moment);
   const nodes = found.advice?.nodes ?? [];
   if (processes === null || !nodes.some(({ id }) => Object.hasOwn(processes, id))) return found;
@@ -80,7 +80,7 @@ export function withApplication(cluster: Verdict, application: Overview | string
 /**
  * Returns the command that undoes an experiment of the demo. Returns null if none is needed, as while a node restarts.
  */
-function demoAdvice(nodes: readonly NodeView[], processes: NonNullable<Access["processes"]>): Advice | null {
+function demoAdvice(nodes: readonly NodeView[], processes: NonNullable<AccessResponse["processes"]>): Advice | null {
   for (const { id } of nodes) {
     const { isRunning = true, isPaused, isIsolated } = processes[id] ?? {};
     const name = !isRunning ? "restart" : isPaused ? "resume" : isIsolated ? "reconnect" : null;
@@ -90,7 +90,7 @@ function demoAdvice(nodes: readonly NodeView[], processes: NonNullable<Access["p
   return null;
 }
 
-function ofCluster(moment: Moment): Verdict {
+function ofCluster(moment: ClusterMoment): Verdict {
   const { voters, majority, leader } = moment;
   if (moment.sharedNode !== null) return ofSharedNode(moment, moment.sharedNode);
   if (voters.length === 0) return verdict("warn", "The members are not known yet.", "No node has reported them.");
@@ -107,8 +107,8 @@ function ofCluster(moment: Moment): Verdict {
  * It does not mention the node's id, term or majority, because these mean nothing to an operator.
  */
 function ofSharedNode(
-  { leader, atMs }: Moment,
-  { storage, holder, sinceMs }: NonNullable<Moment["sharedNode"]>,
+  { leader, atMs }: ClusterMoment,
+  { storage, holder, sinceMs }: NonNullable<ClusterMoment["sharedNode"]>,
 ): Verdict {
   const data = `The data is in ${storage}.`;
   if (leader === null) return verdict("warn", "No process runs the node. Calls wait.", data);
@@ -122,7 +122,7 @@ function ofSharedNode(
 }
 
 /** Whether a node is the leader, or has contact with the leader. */
-const isFollowing = ({ atMs }: Moment, { id, sinceMs }: NodeView, node: NodeView): boolean =>
+const isFollowing = ({ atMs }: ClusterMoment, { id, sinceMs }: NodeView, node: NodeView): boolean =>
   isUp(node) && (node.state?.leader === id || atMs - sinceMs < NEW_LEADER_MS);
 
 const verdict = (
@@ -133,7 +133,7 @@ const verdict = (
 ): Verdict => ({ level, title, details, advice });
 
 /** Whether a voter has lost its data. Such a node votes again only after a leader has sent it a copy. */
-const isEmpty = ({ commitIndex }: Moment, node: NodeView): boolean =>
+const isEmpty = ({ commitIndex }: ClusterMoment, node: NodeView): boolean =>
   isUp(node) && node.state?.role === "joining" && commitIndex > 0;
 
 /** The user has to fill in the folder, because with a wrong folder the node would start without its data. */
@@ -142,14 +142,14 @@ const startCommand = ({ id }: NodeView): string =>
 
 const lasting = (ms: number): string => (ms < 1_000 ? "since a moment ago" : `for ${duration(ms)}`);
 
-function withoutMajority(moment: Moment): Verdict {
+function withoutMajority(moment: ClusterMoment): Verdict {
   const { voters, majority } = moment;
   const silent = voters.filter(isLost);
   const empty = voters.filter((node) => isEmpty(moment, node));
   const left = voters.length - silent.length - empty.length;
   const reasons = [
-    silent.length === 0 ? [] : `${namesOf(silent)} ${verb(silent.length, "does", "do")} not respond.`,
-    empty.length === 0 ? [] : `${namesOf(empty)} ${verb(empty.length, "runs", "run")} without the data it had.`,
+    silent.length === 0 ? [] : `${listIds(silent)} ${verb(silent.length, "does", "do")} not respond.`,
+    empty.length === 0 ? [] : `${listIds(empty)} ${verb(empty.length, "runs", "run")} without the data it had.`,
     `${majority} of ${voters.length} nodes are needed, ${left} ${verb(left, "is", "are")} left. Acknowledged writes are safe.`,
   ];
   const [first, ...others] = [...silent, ...empty];
@@ -168,15 +168,15 @@ function withoutMajority(moment: Moment): Verdict {
 }
 
 /** Returns the verdict if the page can't read from some nodes, although other nodes have links to them. */
-function withUnreadable({ nodes, leader }: Moment): Verdict {
+function withUnreadable({ nodes, leader }: ClusterMoment): Verdict {
   const unknown = nodes.filter(({ contact }) => contact === "unknown");
   const title = `${leader === null ? "The leader is not known." : `${leader.id} leads.`} This page cannot see all nodes.`;
-  const details = `It has no records of ${namesOf(unknown)}. A firewall may be the reason.`;
+  const details = `It has no records of ${listIds(unknown)}. A firewall may be the reason.`;
   const advice = { text: "On a host that reaches all nodes, run", command: "npx --no-install conclave ui" };
   return verdict("warn", title, details, advice);
 }
 
-function withoutLeader({ candidates, voters, atMs, leaderlessMs, commitIndex }: Moment): Verdict {
+function withoutLeader({ candidates, voters, atMs, leaderlessMs, commitIndex }: ClusterMoment): Verdict {
   if (atMs - leaderlessMs > MAX_ELECTION_MS) {
     const missing = voters.find((node) => !isUp(node));
     const title = `No leader for ${duration(atMs - leaderlessMs)}. Nothing can be written.`;
@@ -190,11 +190,11 @@ function withoutLeader({ candidates, voters, atMs, leaderlessMs, commitIndex }: 
   const title =
     candidates.length === 0
       ? `No leader${commitIndex === 0 ? " yet" : ""}.`
-      : `No leader. ${namesOf(candidates)} ${verb(candidates.length, "asks", "ask")} for votes.`;
+      : `No leader. ${listIds(candidates)} ${verb(candidates.length, "asks", "ask")} for votes.`;
   return verdict("warn", title, "Writes wait until one is elected. This usually takes less than a second.");
 }
 
-function withLeader(moment: Moment, leader: NodeView): Verdict {
+function withLeader(moment: ClusterMoment, leader: NodeView): Verdict {
   const { nodes, voters, majority, atMs, commitIndex } = moment;
   const term = `Term ${leader.state?.term ?? 0}, ${lasting(atMs - leader.sinceMs)}.`;
   const leads = `${leader.id} leads term ${leader.state?.term ?? 0}, ${lasting(atMs - leader.sinceMs)}.`;
@@ -214,7 +214,7 @@ function withLeader(moment: Moment, leader: NodeView): Verdict {
   const [firstFull] = full;
   if (firstFull !== undefined) {
     const missed = Math.max(0, commitIndex - (firstFull.state?.durableIndex ?? 0));
-    const title = `${writing.length < majority ? "Writes wait" : "It works"}, but the ${verb(full.length, "disk", "disks")} of ${namesOf(full)} ${verb(full.length, "is", "are")} full.`;
+    const title = `${writing.length < majority ? "Writes wait" : "It works"}, but the ${verb(full.length, "disk", "disks")} of ${listIds(full)} ${verb(full.length, "is", "are")} full.`;
     const details = `${leads} ${firstFull.id} has missed ${missed} entries. ${margin}`;
     const advice = {
       text: `Free space on ${firstFull.id}: it continues by itself`,
@@ -232,7 +232,7 @@ function withLeader(moment: Moment, leader: NodeView): Verdict {
       : verb(lost.length, "does not respond", "do not respond");
     return verdict(
       "warn",
-      `It works, but ${namesOf(lost)} ${state}.`,
+      `It works, but ${listIds(lost)} ${state}.`,
       `${leads} ${following.length} of ${voters.length} voters take part. ${margin}`,
       {
         text: `${isDown ? "" : `Check the host of ${firstLost.id}. `}Start ${firstLost.id} again: it catches up by itself`,
@@ -245,7 +245,7 @@ function withLeader(moment: Moment, leader: NodeView): Verdict {
   const isolated = nodes.filter((node) => isUp(node) && !isFollowing(moment, leader, node));
   const [firstIsolated] = isolated;
   if (firstIsolated !== undefined) {
-    const title = `It works, but ${namesOf(isolated)} ${verb(isolated.length, "has", "have")} no contact with the leader.`;
+    const title = `It works, but ${listIds(isolated)} ${verb(isolated.length, "has", "have")} no contact with the leader.`;
     const details = `${leads} ${following.length} of ${voters.length} voters take part. ${margin}`;
     const text = `Check the network between ${firstIsolated.id} and ${leader.id}`;
     return verdict("warn", title, details, { text, command: STATUS_COMMAND, nodes: isolated });
@@ -253,7 +253,7 @@ function withLeader(moment: Moment, leader: NodeView): Verdict {
 
   const unknown = nodes.filter(({ contact }) => contact === "unknown");
   const title = `Healthy. ${leader.id} leads.`;
-  if (unknown.length > 0) return verdict("ok", title, `${term} The page has no records of ${namesOf(unknown)}.`);
+  if (unknown.length > 0) return verdict("ok", title, `${term} The page has no records of ${listIds(unknown)}.`);
   if (voters.length === 1) return verdict("ok", title, `${term} It is the only voter.`);
   const all = nodes.length === 2 ? "Both nodes" : `All ${nodes.length} nodes`;
   const failures = spare === 0 ? "none may fail" : `any ${spare === 1 ? "one" : spare} may fail`;

@@ -11,7 +11,7 @@ import { warn } from "../../base/warning.ts";
 import { admit, type Channel, needsTls } from "../../security/admission.ts";
 import type { ServerCertificate } from "../../security/encryption.ts";
 import { getTlsGroups } from "./client-hello.ts";
-import { ONLY_PAGES } from "./connect-failure.ts";
+import { ONLY_BROWSERS } from "./connect-failure.ts";
 import { channelOf, isReset } from "./exposure.ts";
 import { REJECTION_STATUS } from "./http-guard.ts";
 import { limitInput } from "./input-limits.ts";
@@ -28,15 +28,15 @@ import {
 } from "./requests.ts";
 import { acceptTls, NO_CERTIFICATE, TLS_PROTOCOL } from "./tls-upgrade.ts";
 import { UnauthenticatedConnections } from "./unauthenticated.ts";
-import { attach, LINK_PROTOCOL, SOCKET_OPTIONS, wrap } from "./web-socket.ts";
+import { attach, LINK_PROTOCOL, SOCKET_OPTIONS, wrapWebSocket } from "./web-socket.ts";
 
 /** The default of `ListenOptions.upgradeTimeoutMs`. */
 const UPGRADE_TIMEOUT_MS = 10_000;
 
 export type UpgradeListener = (request: IncomingMessage, socket: Duplex, head: Buffer) => void;
 
-/** Takes one kind of WebSockets: those of pages, or the links of programs. */
-export interface Receiver extends Pick<ListenOptions, "maxMessageBytes" | "maxHandshakeBytes"> {
+/** Takes one kind of WebSockets: those of browsers, or the links of programs. */
+export interface SocketReceiver extends Pick<ListenOptions, "maxMessageBytes" | "maxHandshakeBytes"> {
   accept(socket: AcceptedSocket): void;
 }
 
@@ -45,7 +45,7 @@ type Rejection = readonly [status: number, reason: string];
 /** The parts of an `Acceptor` on the server of a program. */
 export interface SharedServer {
   isClosing(): boolean;
-  readonly pages: Receiver;
+  readonly browsers: SocketReceiver;
   /** Called if other code of the program ends a connection that has become a WebSocket. */
   onTaken(): void;
 }
@@ -53,8 +53,8 @@ export interface SharedServer {
 export class Acceptor {
   readonly unauthenticated: UnauthenticatedConnections;
   readonly #options: ListenOptions;
-  /** Null if only pages can connect. */
-  readonly #links: Receiver | null;
+  /** Null if only browsers can connect. */
+  readonly #links: SocketReceiver | null;
   readonly #shared: SharedServer | undefined;
   readonly #server: WebSocketServer;
   /** Reads the request that follows an upgrade to TLS. */
@@ -64,7 +64,7 @@ export class Acceptor {
   readonly #contexts = new WeakMap<ServerCertificate, SecureContext>();
   #authenticatedCount = 0;
 
-  constructor(options: ListenOptions, accept: Receiver["accept"] | null, shared?: SharedServer) {
+  constructor(options: ListenOptions, accept: SocketReceiver["accept"] | null, shared?: SharedServer) {
     this.unauthenticated = new UnauthenticatedConnections(options.upgradeTimeoutMs ?? UPGRADE_TIMEOUT_MS);
     this.#options = options;
     this.#links = accept && ownFields({ ...options, accept });
@@ -95,9 +95,9 @@ export class Acceptor {
     this.unauthenticated.add(connection);
     const channel = this.#channels.get(connection) ?? channelOf(request, this.#options.security);
     const isLink = headerOf(request, "sec-websocket-protocol") === LINK_PROTOCOL || upgradeOf(request) === TLS_PROTOCOL;
-    const receiver = isLink || this.#shared === undefined ? this.#links : this.#shared.pages;
+    const receiver = isLink || this.#shared === undefined ? this.#links : this.#shared.browsers;
     if (receiver === null) {
-      rejectUpgrade(stream, ONLY_PAGES, "this server serves only pages");
+      rejectUpgrade(stream, ONLY_BROWSERS, "this server serves only pages");
       return;
     }
     const rejection = this.#findRejection(request, channel, receiver !== this.#links);
@@ -113,7 +113,7 @@ export class Acceptor {
 
   /** Starts the closing handshake on every WebSocket. */
   closeSockets(code: number, reason: string): void {
-    for (const socket of this.#server.clients) wrap(socket).close(code, reason);
+    for (const socket of this.#server.clients) wrapWebSocket(socket).close(code, reason);
   }
 
   /** Breaks all connections. */
@@ -127,16 +127,16 @@ export class Acceptor {
     await Promise.all(all);
   }
 
-  #findRejection(request: IncomingMessage, channel: Channel, isPage: boolean): Rejection | null {
+  #findRejection(request: IncomingMessage, channel: Channel, isBrowser: boolean): Rejection | null {
     if (request.method !== "GET") return [405, "use GET"];
-    const denial = isPage ? this.#findPageDenial(request, channel) : this.#findLinkDenial(request, channel);
+    const denial = isBrowser ? this.#findBrowserDenial(request, channel) : this.#findLinkDenial(request, channel);
     if (denial !== null) return denial;
     if (this.#authenticatedCount >= this.#options.maxConnections) return [503, "too many connections"];
     return this.#shared?.isClosing() ? [503, "the server is closing"] : null;
   }
 
-  /** A browser tells the page no reason, so only the warnings show it. The gateway checks the token later. */
-  #findPageDenial(request: IncomingMessage, channel: Channel): Rejection | null {
+  /** A browser tells its scripts no reason, so only the warnings show it. The gateway checks the token later. */
+  #findBrowserDenial(request: IncomingMessage, channel: Channel): Rejection | null {
     const origin = headerOf(request, "origin");
     if (origin !== null && !isAllowedOrigin(origin, request, this.#options)) {
       warnOfOrigin(origin, request);
@@ -151,7 +151,7 @@ export class Acceptor {
     const { security } = this.#options;
     // A link can have all rights without a secret, so no web page may open one.
     if (headerOf(request, "origin") !== null) {
-      warn("page-at-node", PAGES_NEED_GATEWAY);
+      warn("page-at-node", BROWSERS_NEED_GATEWAY);
       return [403, "pages can't connect to a node"];
     }
     const admission = admit(security, channel);
@@ -179,7 +179,7 @@ export class Acceptor {
     this.#withinTls.emit("connection", secure);
   }
 
-  #open(socket: WebSocket, connection: Socket, channel: Channel, receiver: Receiver): AcceptedSocket {
+  #open(socket: WebSocket, connection: Socket, channel: Channel, receiver: SocketReceiver): AcceptedSocket {
     this.unauthenticated.cancelTimeout(connection);
     upgraded.add(connection);
     const liftLimit = limitInput(connection, socket, receiver);
@@ -197,7 +197,12 @@ export class Acceptor {
       this.#authenticatedCount++;
       socket.once("close", () => this.#authenticatedCount--);
     };
-    return Object.assign(wrap(socket), { handle, endHandshake, certificate: fingerprintOf(connection), channel });
+    return Object.assign(wrapWebSocket(socket), {
+      handle,
+      endHandshake,
+      certificate: fingerprintOf(connection),
+      channel,
+    });
   }
 }
 
@@ -206,7 +211,7 @@ const describePlainText = ({ address }: Channel): string =>
   "that decrypts connections, pass its IP address or its range in the option `proxies`. Otherwise use an HTTPS " +
   "server, or pass `insecure: true` if the network is secure by other means.";
 
-const PAGES_NEED_GATEWAY =
+const BROWSERS_NEED_GATEWAY =
   'A page was rejected, because it has connected to a node or a directory. Use "conclave/browser" with the URL of your ' +
   "own server, and pass that server to `join` or `createGateway` as `server`.";
 

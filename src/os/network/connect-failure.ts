@@ -4,8 +4,8 @@ import { NOTHING_LISTENS } from "../../base/environment.ts";
 import { REJECTION_CODES } from "../../security/security.ts";
 import { NO_CERTIFICATE } from "./tls-upgrade.ts";
 
-/** The HTTP status with which a gateway that serves only pages rejects a link. */
-export const ONLY_PAGES = 421;
+/** The HTTP status with which a gateway that serves only browsers rejects a link. */
+export const ONLY_BROWSERS = 421;
 
 /** Matches errors of a TLS client whose server has responded in plain text. */
 const IS_PLAIN_TEXT = /wrong.version.number|HPE_/i;
@@ -71,8 +71,8 @@ const REJECTED_HOST =
   "the server rejects this host (HTTP status 403). A node without a secret only accepts its own host, and only by an IP " +
   "address, localhost, or the name in its URL";
 
-const SERVES_ONLY_PAGES =
-  `the server serves only pages (HTTP status ${ONLY_PAGES}), as \`createGateway\` does. Connect to a node, or to a server ` +
+const SERVES_ONLY_BROWSERS =
+  `the server serves only pages (HTTP status ${ONLY_BROWSERS}), as \`createGateway\` does. Connect to a node, or to a server ` +
   "that was passed to `join`";
 
 const textOf = (error: Error): string => `${"code" in error ? error.code : ""} ${error.message}`;
@@ -86,7 +86,7 @@ function reasonOf(error: Error, url: string): string {
   if (status === "503") return "the server is stopping or has too many connections (HTTP status 503)";
   if (status === "502" || status === "504") return `a proxy can't reach the server (HTTP status ${status})`;
   if (status === "403") return REJECTED_HOST;
-  if (status === `${ONLY_PAGES}`) return SERVES_ONLY_PAGES;
+  if (status === `${ONLY_BROWSERS}`) return SERVES_ONLY_BROWSERS;
   if (status !== undefined) return `no WebSocket is served there (HTTP status ${status}). Check the port and the path`;
   if (isSecure && /wrong.version.number/i.test(message)) return "the server does not use TLS. Write ws:// for wss://";
   if (!isSecure && /^(ECONNRESET|HPE_)/.test(code)) {

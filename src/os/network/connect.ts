@@ -12,7 +12,7 @@ import type { Security } from "../../security/security.ts";
 import { getTlsGroups } from "./client-hello.ts";
 import { connectFailure, isUntrusted, mayBePlainText } from "./connect-failure.ts";
 import { requestTls } from "./tls-upgrade.ts";
-import { attach, LINK_PROTOCOL, SOCKET_OPTIONS, wrap } from "./web-socket.ts";
+import { attach, LINK_PROTOCOL, SOCKET_OPTIONS, wrapWebSocket } from "./web-socket.ts";
 
 /**
  * Whether WebSocket frames can be sent with a zero mask, which saves both sides a pass over every byte. Masking only
@@ -63,7 +63,7 @@ export function toTlsUrl(url: string): string {
 type Dial = (options: unknown, done: (error: Error | null, connection?: Duplex) => void) => void;
 
 /** @param dial opens a connection that does not leave this host, in place of one to the URL. It needs no TLS */
-export function connect(url: string, options: SocketOptions, handlers: SocketHandlers, dial?: Dial): Socket {
+export function connectWebSocket(url: string, options: SocketOptions, handlers: SocketHandlers, dial?: Dial): Socket {
   const { security, maxMessageBytes } = ownFields(options);
   const encryption = security?.encryption;
   const left = dial ? [] : [...protectionsOf(url, security)];
@@ -111,7 +111,7 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
       hasOpened = true;
       handlers.onOpen();
     });
-    current = wrap(socket);
+    current = wrapWebSocket(socket);
   };
   open(left.shift() ?? "none", false);
 

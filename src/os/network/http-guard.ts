@@ -1,8 +1,8 @@
-/** Serves requests for pages, if the process that sent them has the right that the page requires. */
+/** Passes an HTTP request to its handler, if the process that sent it has the right that the handler requires. */
 
 import type { IncomingMessage } from "node:http";
 import { text } from "node:stream/consumers";
-import type { ListenOptions, Page, PageContent, PageRequest } from "../../base/environment.ts";
+import type { HandlerRequest, HandlerResponse, HttpHandler, ListenOptions } from "../../base/environment.ts";
 import { messageOf } from "../../base/errors.ts";
 import { ownFields } from "../../base/own-fields.ts";
 import { admit } from "../../security/admission.ts";
@@ -16,43 +16,47 @@ import type { UnauthenticatedConnections } from "./unauthenticated.ts";
 /** The HTTP status for a connection that is not admitted. */
 export const REJECTION_STATUS = { forbidden: 403, "plain-text": 426 } as const;
 
-export type PageHandler = (request: IncomingMessage) => Promise<PageContent>;
+export type GuardedHandler = (request: IncomingMessage) => Promise<HandlerResponse>;
 
-/** Returns the pages of a listener, by path. Each checks the right of a request first. */
-export function guardPages(
+/** Returns the handlers of a listener, by path. Each checks the right of a request first. */
+export function guardHandlers(
   options: ListenOptions,
   unauthenticated: UnauthenticatedConnections,
-): Record<string, PageHandler> {
+): Record<string, GuardedHandler> {
   const guard =
-    (page: Page): PageHandler =>
+    (handler: HttpHandler): GuardedHandler =>
     (request) => {
       unauthenticated.add(request.socket);
-      return respond(ownFields(page), request, options);
+      return respond(ownFields(handler), request, options);
     };
-  return Object.fromEntries(Object.entries(options.pages ?? {}).map(([path, page]) => [path, guard(page)]));
+  return Object.fromEntries(Object.entries(options.handlers ?? {}).map(([path, handler]) => [path, guard(handler)]));
 }
 
-async function respond(page: Page, request: IncomingMessage, options: ListenOptions): Promise<PageContent> {
-  const { method = "GET", right, respond } = page;
+async function respond(
+  handler: HttpHandler,
+  request: IncomingMessage,
+  options: ListenOptions,
+): Promise<HandlerResponse> {
+  const { method = "GET", right, respond } = handler;
   const allowed = method === "GET" ? ["GET", "HEAD"] : [method];
   if (!allowed.includes(request.method ?? "")) {
     return { status: 405, headers: { allow: allowed.join(", ") }, body: `Use ${method}.\n` };
   }
   const admission = admit(options.security, channelOf(request, options.security));
   const isAdmitted = admission.type === "admitted";
-  // A page that needs no right can be requested without TLS, because the request contains no secret.
+  // A handler that needs no right can be requested without TLS, because the request contains no secret.
   if (!isAdmitted && (admission.type === "forbidden" || right !== "none")) {
     return { status: REJECTION_STATUS[admission.type], body: `Access denied: ${admission.reason}.\n` };
   }
-  const hostDenial = page.allowsAnyHost ? null : findHostDenial(request, options);
+  const hostDenial = handler.allowsAnyHost ? null : findHostDenial(request, options);
   if (hostDenial !== null) return { status: 403, body: `Access denied: ${hostDenial}.\n` };
   const authorization = headerOf(request, "authorization") ?? "";
-  const denial = isAdmitted ? findPageDenial(admission.verifier, right, authorization) : null;
+  const denial = isAdmitted ? findRightDenial(admission.verifier, right, authorization) : null;
   if (denial === null) {
     const host = headerOf(request, "host") ?? "";
     const origin = headerOf(request, "origin");
-    const withBody = (body: string): PageRequest => ({
-      // A query can be slow to parse, and the pages that need no right have no use for it.
+    const withBody = (body: string): HandlerRequest => ({
+      // A query can be slow to parse, and the handlers that need no right have no use for it.
       get query() {
         return new URLSearchParams(request.url?.split("?").at(1));
       },
@@ -75,7 +79,7 @@ async function respond(page: Page, request: IncomingMessage, options: ListenOpti
   };
 }
 
-interface PageDenial {
+interface HandlerDenial {
   /** 401 without a valid secret, 403 if the secret lacks the right. */
   readonly status: 401 | 403;
   readonly reason: string;
@@ -86,7 +90,7 @@ interface PageDenial {
  *
  * @param authorization the header `Authorization`, with a derived secret: `Bearer conclave-access-…`
  */
-export function findPageDenial(verifier: Verifier, required: Right, authorization = ""): PageDenial | null {
+export function findRightDenial(verifier: Verifier, required: Right, authorization = ""): HandlerDenial | null {
   if (required === "none") return null;
   try {
     const identity = verifier.identifyBearer(/^Bearer +(\S+)$/i.exec(authorization)?.[1] ?? null);

@@ -8,9 +8,9 @@ import { ownFields } from "../../base/own-fields.ts";
 import { mayHaveSecret, REDACTED } from "../../base/redact.ts";
 import { GlobalMap } from "../process/global-map.ts";
 import { Acceptor } from "./acceptor.ts";
-import { connect } from "./connect.ts";
+import { connectWebSocket } from "./connect.ts";
 import { findExposure, localConnections } from "./exposure.ts";
-import { guardPages } from "./http-guard.ts";
+import { guardHandlers } from "./http-guard.ts";
 import { createHttpServer } from "./requests.ts";
 import { Router } from "./router.ts";
 import { withTls } from "./tls-front.ts";
@@ -32,7 +32,7 @@ export async function listen(given: ListenOptions, accept: (socket: AcceptedSock
   const isShared = thisProcess.isWorker && "Bun" in globalThis && options.port !== 0;
   if (isShared) throw new ConclaveError("ADDRESS_IN_USE", PORTS_ARE_SHARED);
   const sockets = new Acceptor(options, accept);
-  const router = new Router("/", guardPages(options, sockets.unauthenticated));
+  const router = new Router("/", guardHandlers(options, sockets.unauthenticated));
   const http = createHttpServer((request, response) => void router.respond(request, response));
   http.on("upgrade", (request, stream, head) => {
     if (request.url?.startsWith("/")) sockets.onUpgrade(request, stream, head);
@@ -125,4 +125,4 @@ function listenError(error: Error, { host, port }: ListenOptions): ConclaveError
 
 const OTHER_HOST = "Set `host` to the address on which to listen, such as 0.0.0.0 for all.";
 
-export const network: Network = { connect, listen };
+export const network: Network = { connect: connectWebSocket, listen };

@@ -14,7 +14,7 @@ const MAX_HEADERS = 100;
  */
 const PARSED_HEADERS = ["host", "origin", "sec-websocket-protocol"];
 const MAX_PARSED_HEADER_LENGTH = 512;
-/** The longest text that a page accepts. */
+/** The longest body that an HTTP handler accepts. */
 export const MAX_BODY_BYTES = 64 * 1024;
 /** Includes space for the headers. */
 const MAX_REQUEST_BYTES = MAX_BODY_BYTES + 16 * 1024;

@@ -1,25 +1,25 @@
-/** Routes HTTP requests by path to the pages of a node or directory. */
+/** Routes HTTP requests by path to the handlers of a node or directory. */
 
 import type { IncomingMessage, ServerResponse } from "node:http";
-import type { PageContent } from "../../base/environment.ts";
+import type { HandlerResponse } from "../../base/environment.ts";
 import { ownFields } from "../../base/own-fields.ts";
-import type { PageHandler } from "./http-guard.ts";
+import type { GuardedHandler } from "./http-guard.ts";
 import { admitRequest, warnOfFailedRequest } from "./requests.ts";
 
 export class Router {
   readonly #webSocketPath: string;
-  readonly #pages: ReadonlyMap<string, PageHandler>;
+  readonly #handlers: ReadonlyMap<string, GuardedHandler>;
 
-  /** @param pages by path */
-  constructor(webSocketPath: string, pages: Readonly<Record<string, PageHandler>>) {
+  /** @param handlers by path */
+  constructor(webSocketPath: string, handlers: Readonly<Record<string, GuardedHandler>>) {
     this.#webSocketPath = withoutSlash(webSocketPath);
-    this.#pages = new Map(Object.entries(pages).map(([path, page]) => [withoutSlash(path), page]));
+    this.#handlers = new Map(Object.entries(handlers).map(([path, handler]) => [withoutSlash(path), handler]));
   }
 
-  /** True if the request is for a page, or for the path of the WebSocket. */
+  /** True if the request is for a handler, or for the path of the WebSocket. */
   hasRoute(request: IncomingMessage): boolean {
     const path = pathOf(request);
-    return path === this.#webSocketPath || this.#pages.has(path);
+    return path === this.#webSocketPath || this.#handlers.has(path);
   }
 
   /** Handles a request without an upgrade. Never rejects, because that would end the program. */
@@ -32,23 +32,23 @@ export class Router {
     }
   }
 
-  /** An error of a page results in status 500, and has no other effect. */
-  async #getContent(request: IncomingMessage): Promise<PageContent> {
+  /** An error of a handler results in status 500, and has no other effect. */
+  async #getContent(request: IncomingMessage): Promise<HandlerResponse> {
     const path = pathOf(request);
-    const page = this.#pages.get(path);
-    if (!page) return path === this.#webSocketPath ? WEB_SOCKETS_ONLY : { status: 404, body: "Not found.\n" };
+    const handler = this.#handlers.get(path);
+    if (!handler) return path === this.#webSocketPath ? WEB_SOCKETS_ONLY : { status: 404, body: "Not found.\n" };
     try {
-      return await page(request);
+      return await handler(request);
     } catch {
       return { status: 500, body: "This page has failed.\n" };
     }
   }
 }
 
-const WEB_SOCKETS_ONLY: PageContent = { status: 426, body: "This path accepts WebSockets only.\n" };
+const WEB_SOCKETS_ONLY: HandlerResponse = { status: 426, body: "This path accepts WebSockets only.\n" };
 
 /** Closes the connection after the response, because a connection can send only one request. */
-function send({ httpVersionMajor }: IncomingMessage, response: ServerResponse, content: PageContent): void {
+function send({ httpVersionMajor }: IncomingMessage, response: ServerResponse, content: HandlerResponse): void {
   if (response.headersSent) return; // The program has responded first, for example at its own timeout.
   const { status = 200, headers, body } = ownFields(content);
   // HTTP/2 forbids the headers of a connection (RFC 9113, section 8.2.2).

@@ -9,9 +9,9 @@ import type { AcceptedSocket, Listener, ListenOptions, Network, Timer } from "..
 import { ConclaveError } from "../../base/errors.ts";
 import { ownFields } from "../../base/own-fields.ts";
 import { warn } from "../../base/warning.ts";
-import { Acceptor, type Receiver, type UpgradeListener } from "./acceptor.ts";
-import { connect } from "./connect.ts";
-import { guardPages } from "./http-guard.ts";
+import { Acceptor, type SocketReceiver, type UpgradeListener } from "./acceptor.ts";
+import { connectWebSocket } from "./connect.ts";
+import { guardHandlers } from "./http-guard.ts";
 import { addressOf } from "./network.ts";
 import { rejectUpgrade } from "./requests.ts";
 import { pathOf, Router, withoutSlash } from "./router.ts";
@@ -21,21 +21,21 @@ const GOING_AWAY = 1001;
 const CLOSE_CHECK_MS = 100;
 
 export interface SharedNetwork extends Network {
-  /** @param accept takes the links of programs. With null, the server accepts only pages */
+  /** @param accept takes the links of programs. With null, the server accepts only browsers */
   listen(options: ListenOptions, accept: ((socket: AcceptedSocket) => void) | null): Promise<Listener>;
-  /** Handles a request for one of the gateway's HTTP pages. Returns false for all other requests. */
+  /** Handles a request for one of the gateway's HTTP handlers. Returns false for all other requests. */
   handleRequest(request: IncomingMessage, response: ServerResponse): boolean;
 }
 
-/** Returns a network that accepts WebSockets at `path`, and has its HTTP pages below that path. */
-export function acceptOn(server: Server, path: string, pages: Receiver): SharedNetwork {
+/** Returns a network that accepts WebSockets at `path`, and has its HTTP handlers below that path. */
+export function acceptOn(server: Server, path: string, browsers: SocketReceiver): SharedNetwork {
   let router: Router | null = null;
   const onTaken = (): void => {
     if (!listUpgradePaths(server).includes(undefined)) return;
     warn("upgrade-taken", `Conclave can't accept connections at ${path}. ${UPGRADE_IS_TAKEN}`);
   };
   return {
-    connect,
+    connect: connectWebSocket,
     handleRequest: (request, response) => {
       if (upgrades.has(request)) return true;
       if (!router?.hasRoute(request)) return false;
@@ -47,9 +47,9 @@ export function acceptOn(server: Server, path: string, pages: Receiver): SharedN
       const obstacle = findObstacle(server, path, options);
       if (obstacle !== null) throw obstacle;
       const closing = watchClosing(server, () => sockets.closeSockets(GOING_AWAY, "the server is closing"));
-      const sockets = new Acceptor(options, accept, { isClosing: closing.isClosing, pages, onTaken });
-      const routes = Object.entries(guardPages(options, sockets.unauthenticated));
-      router = new Router(path, Object.fromEntries(routes.map(([at, page]) => [path + at, page])));
+      const sockets = new Acceptor(options, accept, { isClosing: closing.isClosing, browsers, onTaken });
+      const routes = Object.entries(guardHandlers(options, sockets.unauthenticated));
+      router = new Router(path, Object.fromEntries(routes.map(([at, handler]) => [path + at, handler])));
       const stopUpgrades = listenForUpgrades(server, path, sockets.onUpgrade, onTaken);
       return {
         port: addressOf(server).port ?? options.port,

@@ -11,24 +11,24 @@ import { standardClock } from "../../base/async/clock.ts";
 import type { Network } from "../../base/environment.ts";
 import { createSocket, withSocketAddress } from "../disk/socket-file.ts";
 import { exists } from "../process/host.ts";
-import { connect } from "./connect.ts";
+import { connectWebSocket } from "./connect.ts";
 import { listen } from "./network.ts";
 
 const SCHEME = "unix:";
 /** The interval at which a listener checks that the file of its socket exists. */
 const CHECK_MS = 1_000;
 
-export const toSocketUrl = (file: string): string => SCHEME + file;
+export const toUnixSocketUrl = (file: string): string => SCHEME + file;
 
-/** Like `Network.connect`, but also takes the result of `toSocketUrl`. */
+/** Like `Network.connect`, but also takes the result of `toUnixSocketUrl`. */
 export const connectToPortOrSocket: Network["connect"] = (url, options, handlers) => {
-  if (!url.startsWith(SCHEME)) return connect(url, options, handlers);
+  if (!url.startsWith(SCHEME)) return connectWebSocket(url, options, handlers);
   const { dir, base } = path.parse(url.slice(SCHEME.length));
   const open = (address: string): Promise<net.Socket> =>
     new Promise((resolve, reject) => {
       const connection = net.connect({ path: address }, () => resolve(connection)).on("error", reject);
     });
-  return connect("ws://localhost", options, handlers, (_options, done) => {
+  return connectWebSocket("ws://localhost", options, handlers, (_options, done) => {
     withSocketAddress(dir, base, open).then((connection) => done(null, connection), done);
   });
 };

@@ -14,7 +14,7 @@ export const SOCKET_OPTIONS = {
   autoPong: false,
 } as const;
 
-/** The WebSocket subprotocol of links. On the server of a program, it tells them from pages, which state none. */
+/** The WebSocket subprotocol of links. On the server of a program, it tells them from browsers, which state none. */
 export const LINK_PROTOCOL = "conclave";
 
 /** The time limit for the other side to complete a WebSocket closing handshake. After it, the connection is broken. */
@@ -66,7 +66,7 @@ function shortened(reason: string): string {
   return bytes.length <= MAX_REASON_BYTES ? reason : new TextDecoder().decode(bytes.subarray(0, MAX_REASON_BYTES - 3));
 }
 
-export function wrap(socket: WebSocket): Socket {
+export function wrapWebSocket(socket: WebSocket): Socket {
   socket.on("error", () => {}); // `close` follows. Without a listener, an error would end the process.
   let closing: Timer | undefined;
   socket.once("close", () => closing?.cancel());

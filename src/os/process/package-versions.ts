@@ -29,7 +29,7 @@ export const unsupportedVersion = (name: string, lowest: string, found = "lacks 
  *
  * @throws ConclaveError `NOT_SUPPORTED` if all copies are older than `lowest`
  */
-export function checkVersion(name: string, lowest: string): string[] {
+export function checkPackageVersion(name: string, lowest: string): string[] {
   const versions = findVersions(name);
   const suitable = versions.filter((version) => isAtLeast(version, lowest));
   if (suitable.length === 0 && versions.length > 0) throw unsupportedVersion(name, lowest, `is ${versions[0]}`);

@@ -3,7 +3,7 @@
 import { type Clock, NOTHING_LISTENS, type Resolver } from "../../base/environment.ts";
 import { invalidArgument, messageOf } from "../../base/errors.ts";
 import { redact } from "../../base/redact.ts";
-import { isUrl, normalUrl } from "../../transport/actor-system/index.ts";
+import { isUrl, normalizeUrl } from "../../transport/actor-system/index.ts";
 import type { ReplicaDescription } from "../../transport/protocol/discovery.ts";
 import type { SingleRequests } from "../membership/single-requests.ts";
 
@@ -12,7 +12,7 @@ const MAX_ADDRESSES = 256;
 const MAX_LOOKUP_MS = 12_000;
 
 /** The response at an address, or why there was none. */
-export type Finding = { readonly address: string } & (
+export type ProbeResult = { readonly address: string } & (
   | { readonly replica: ReplicaDescription }
   | { readonly replica: null; readonly failure: string }
 );
@@ -25,7 +25,7 @@ export type Finding = { readonly address: string } & (
 export function parseDiscover(discover: string | readonly string[]): [string, ...string[]] {
   const [first, ...others] = [discover].flat().map((text) => {
     const url = text.includes("://") ? text : `ws://${text}`;
-    if (/:[1-9]\d*(\/|$)/.test(url) && isUrl(url)) return normalUrl(url);
+    if (/:[1-9]\d*(\/|$)/.test(url) && isUrl(url)) return normalizeUrl(url);
     throw invalidArgument(`"${redact(text)}" in "discover" is not a host name with a port, such as app.internal:7101.`);
   });
   if (first === undefined) throw invalidArgument('"discover" is empty. Pass a name such as app.internal:7101.');
@@ -50,7 +50,7 @@ export const isLocalAddress = (address: string): boolean => /^(127\.|169\.254\.|
 export function withHost(url: string, host: string): string {
   const changed = new URL(url);
   changed.hostname = ipVersionOf(host) === 6 ? `[${host}]` : host;
-  return normalUrl(changed.href);
+  return normalizeUrl(changed.href);
 }
 
 /** Returns a URL for each address of each name. If the name service fails for a name, `failure` says why. */
@@ -91,7 +91,7 @@ export async function describeReplicaAt(
   requests: Pick<SingleRequests, "ask">,
   address: string,
   member: string | null = null,
-): Promise<Finding> {
+): Promise<ProbeResult> {
   try {
     const response = await requests.ask(address, { type: "describe", member });
     if (response.type === "description") return { address, replica: response };
@@ -102,14 +102,14 @@ export async function describeReplicaAt(
 }
 
 /** Whether the host of the address has refused the connection, because no process listens there. */
-export const isVacant = (finding: Finding): boolean =>
+export const isVacant = (finding: ProbeResult): boolean =>
   finding.replica === null && finding.failure.includes(NOTHING_LISTENS);
 
 /** The maximum number of addresses that an error message lists. */
 const MAX_LISTED = 5;
 
 /** Lists the addresses that have not responded, with the reasons. */
-export function describeFailures(findings: readonly Finding[]): string {
+export function describeFailures(findings: readonly ProbeResult[]): string {
   const failures = findings.flatMap((one) => (one.replica === null ? [`${one.address} (${one.failure})`] : []));
   const rest = failures.length > MAX_LISTED ? ` and ${failures.length - MAX_LISTED} more` : "";
   return failures.slice(0, MAX_LISTED).join(", ") + rest;

@@ -8,7 +8,7 @@
 
 import { hasCode } from "../../base/errors.ts";
 import { findMember, getConfiguration, type Member } from "../../raft/index.ts";
-import { normalUrl, type Peer } from "../../transport/actor-system/index.ts";
+import { normalizeUrl, type Peer } from "../../transport/actor-system/index.ts";
 import { leaderUrlIn } from "../../transport/protocol/leader.ts";
 import { MAX_PEERS, NODE_ACTOR, type NodeMessage, nodeProtocol } from "../../transport/protocol/node.ts";
 import type { Announcer } from "../announcer.ts";
@@ -45,7 +45,7 @@ export class Addresses {
   /** Keeps links to these members, and releases all others. */
   keepLinks(members: readonly Member[]): void {
     const { raft, peers, actor } = this.#context;
-    const wanted = new Set(members.flatMap(({ id, url }) => (id === raft.config.id ? [] : normalUrl(url))));
+    const wanted = new Set(members.flatMap(({ id, url }) => (id === raft.config.id ? [] : normalizeUrl(url))));
     wanted.delete(this.#context.url); // This node may have the URL of a former member, and must not dial itself.
     for (const [url, release] of this.#links) {
       if (wanted.has(url)) continue;
@@ -103,7 +103,9 @@ export class Addresses {
   #nextCandidate(): string | undefined {
     const { url: own, joinUrls } = this.#context;
     const led = this.#discovered.filter(({ hasLeader }) => hasLeader);
-    const found = [...(led.length > 0 ? led : this.#discovered), ...this.#connected].map(({ url }) => normalUrl(url));
+    const found = [...(led.length > 0 ? led : this.#discovered), ...this.#connected].map(({ url }) =>
+      normalizeUrl(url),
+    );
     const urls = [...joinUrls, ...found, ...this.#announcer.getKnownUrls()].filter((url) => url !== own);
     return urls[this.#attempts++ % urls.length];
   }

@@ -16,7 +16,7 @@ import { createClusterId } from "../../transport/protocol/cluster-id.ts";
 import { isFounder } from "../context.ts";
 import type { NewClusterEvent } from "../events.ts";
 import { getInitialMembers, type NodeOptions } from "../options.ts";
-import { lockFolder } from "../start.ts";
+import { createAndLockFolder } from "../start.ts";
 import { checkForceNewCluster, type ForceOptions, forceNewCluster } from "./force-new-cluster.ts";
 import type { GenerationOptions } from "./generation.ts";
 import { removedError } from "./membership.ts";
@@ -42,7 +42,7 @@ export async function bootstrapNode(options: BootstrapNodeOptions): Promise<void
     const known = members.map((member) => member.id).join(", ");
     throw new ConclaveError("CONFIG_INVALID", `No node "${id}" is configured, only ${known}. Bootstrap one of these.`);
   }
-  const lock = await lockFolder(disk, folder);
+  const lock = await createAndLockFolder(disk, folder);
   try {
     const identity = await IdentityFile.open(environment, folder, cluster, id, getInitialMembers(options));
     const { state } = await inspect(disk, folder);
@@ -69,7 +69,7 @@ export async function forceStoppedNode(
   confirmation: string,
 ): Promise<NewClusterEvent> {
   const { environment, cluster, id, url, dataDir: folder } = options;
-  const lock = await lockFolder(environment.disk, folder);
+  const lock = await createAndLockFolder(environment.disk, folder);
   try {
     await checkForceNewCluster(environment.disk, folder, id, confirmation);
     const identity = await IdentityFile.open(environment, folder, cluster, id, getInitialMembers(options), url);

@@ -15,7 +15,7 @@ import {
   type Raft,
 } from "../../raft/index.ts";
 import { REJOIN_ADVICE } from "../../storage/index.ts";
-import { normalUrl, type Peer } from "../../transport/actor-system/index.ts";
+import { normalizeUrl, type Peer } from "../../transport/actor-system/index.ts";
 import type { Hello } from "../../transport/link/index.ts";
 import { isForced, isRestored, isSuccessor } from "../../transport/protocol/cluster-id.ts";
 import { type Conflict, NODE_ACTOR, type NodeMessage, nodeProtocol } from "../../transport/protocol/node.ts";
@@ -59,7 +59,7 @@ export class Conflicts {
     const { clusterId } = identity;
     // Skips members without an incarnation. They were never reached, so they may have been added with a wrong URL.
     const members = getConfigurationAt(raft, raft.commitIndex).members.filter((one) => one.incarnation !== null);
-    const isMember = members.some((member) => member.id === hello.name && normalUrl(member.url) === url);
+    const isMember = members.some((member) => member.id === hello.name && normalizeUrl(member.url) === url);
     const other = hello.clusterId ?? "";
     if (clusterId === null || !isMember || peers.isLinked(hello.name)) return;
     const isLater = isSuccessor(other, clusterId);
@@ -140,7 +140,7 @@ export class Conflicts {
 
   #getRecordedUrl(id: string): string | null {
     const member = findMember(getConfiguration(this.#context.raft), id);
-    return member === undefined ? null : normalUrl(member.url);
+    return member === undefined ? null : normalizeUrl(member.url);
   }
 
   /**

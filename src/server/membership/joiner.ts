@@ -3,7 +3,7 @@
  * log contains the change.
  */
 
-import { Backoff, isRetryable } from "../../base/async/retry.ts";
+import { isRetryable, RetryBackoff } from "../../base/async/retry.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
 import { getRetryTimeouts } from "../../raft/index.ts";
 import type { NodeContext } from "../context.ts";
@@ -22,7 +22,7 @@ export class Joiner {
    * Delays the request after a redirect. Two nodes can each name the other as the leader, which would cause a busy
    * loop.
    */
-  readonly #backoff: Backoff;
+  readonly #backoff: RetryBackoff;
   /** True during a request, and during the pause after it. */
   #isBusy = false;
   /** The events that were already emitted, as JSON, so that retries do not repeat them. */
@@ -32,7 +32,7 @@ export class Joiner {
     this.#context = context;
     this.#membership = membership;
     this.#addresses = addresses;
-    this.#backoff = new Backoff(context);
+    this.#backoff = new RetryBackoff(context);
   }
 
   /** Asks the next node, unless a request is in progress or this node does not have to join. */

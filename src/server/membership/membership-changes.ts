@@ -19,7 +19,7 @@ import {
   type ProposalRejection,
 } from "../../raft/index.ts";
 import { REJOIN_ADVICE } from "../../storage/index.ts";
-import { normalUrl, type Peer, type Responder } from "../../transport/actor-system/index.ts";
+import { normalizeUrl, type Peer, type Responder } from "../../transport/actor-system/index.ts";
 import type { MembershipChange, NodeMessage, NodeResponse } from "../../transport/protocol/node.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
 import { type Admission, notLeader } from "../requests/admission.ts";
@@ -72,7 +72,8 @@ export class MembershipChanges {
     }
     const known = member.incarnation ?? identity.incarnationOf(id);
     if (known !== null && known !== incarnation) this.#checkReplaceable(member, isInOwnLog);
-    if (member.incarnation === incarnation && normalUrl(member.url) === normalUrl(url)) responder.ok({ type: "done" });
+    if (member.incarnation === incarnation && normalizeUrl(member.url) === normalizeUrl(url))
+      responder.ok({ type: "done" });
     else this.#change([{ type: "update-instance", id, url, incarnation }], responder);
   }
 
@@ -99,7 +100,7 @@ export class MembershipChanges {
       // connected before it became a member.
       const registered = identity.incarnationOf(id) ?? peers.get(id)?.hello.incarnation ?? null;
       const incarnation = isSelf ? config.incarnation : registered;
-      const isRecorded = normalUrl(recordedUrl) === normalUrl(url) && (recorded !== null || incarnation === null);
+      const isRecorded = normalizeUrl(recordedUrl) === normalizeUrl(url) && (recorded !== null || incarnation === null);
       return isRecorded ? [] : [{ type: "update-instance" as const, id, url, incarnation }];
     });
     if (changes.length > 0) this.submit(changes);

@@ -17,7 +17,7 @@ import {
   type Member,
 } from "../../raft/index.ts";
 import { REJOIN_ADVICE } from "../../storage/index.ts";
-import { normalUrl, type Peer } from "../../transport/actor-system/index.ts";
+import { normalizeUrl, type Peer } from "../../transport/actor-system/index.ts";
 import { DEFAULT_BACKOFF, type RedialDelays } from "../../transport/link/index.ts";
 import { createClusterId } from "../../transport/protocol/cluster-id.ts";
 import type { MemberView } from "../../transport/protocol/node.ts";
@@ -282,7 +282,7 @@ export class Membership {
       // A node with `discover` that hears from no leader may have been removed while it was away, so it joins again.
       const isLost =
         getLeader(raft) === null && raft.nowMs - this.#leaderLostMs >= raft.config.heartbeatMs * LOST_HEARTBEATS;
-      return own === undefined || normalUrl(own.url) !== url || isLost;
+      return own === undefined || normalizeUrl(own.url) !== url || isLost;
     }
     const isNew = !this.joinRequest.wasMember;
     if (own === undefined) return isNew;
@@ -294,10 +294,10 @@ export class Membership {
     if (own.incarnation !== null && own.incarnation !== raft.config.incarnation) return true;
     // In response to the request, the leader either accepts this node as it is, or says that its data is too old.
     if (this.#isProbablyReplaced && !hasLeader) return true;
-    if (normalUrl(own.url) !== url) return true;
+    if (normalizeUrl(own.url) !== url) return true;
     // Keeps asking while the entry with the new URL is uncommitted, because the next leader may lack that entry.
     const committed = findMember(getConfigurationAt(raft, raft.commitIndex), raft.config.id);
-    return committed !== undefined && normalUrl(committed.url) !== url && !hasLeader;
+    return committed !== undefined && normalizeUrl(committed.url) !== url && !hasLeader;
   }
 
   /**

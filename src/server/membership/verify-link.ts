@@ -7,7 +7,7 @@
  */
 
 import { findMember, getConfiguration } from "../../raft/index.ts";
-import { normalUrl } from "../../transport/actor-system/index.ts";
+import { normalizeUrl } from "../../transport/actor-system/index.ts";
 import { CloseCode, type Hello, type LinkRejection } from "../../transport/link/index.ts";
 import { isBootstrapped, isFoundedBy } from "../../transport/protocol/cluster-id.ts";
 import { canLeaveFirstStart, type NodeContext } from "../context.ts";
@@ -41,7 +41,7 @@ export async function verifyLink(
   if (clusterId !== null && clusterId !== identity.clusterId) {
     return handleOtherCluster(context, conflicts, { ...hello, clusterId }, dialedUrl);
   }
-  const conflict = await conflicts.findInData(hello, normalUrl(dialedUrl ?? url));
+  const conflict = await conflicts.findInData(hello, normalizeUrl(dialedUrl ?? url));
   if (conflict !== null) return { code: CloseCode.wrongIdentity, reason: conflict };
   const isUnrecorded = findMember(getConfiguration(raft), name)?.incarnation === null;
   if (isUnrecorded && identity.clusterId !== null) await identity.registerMember(name, incarnation);
@@ -78,7 +78,7 @@ async function handleOtherCluster(
     system.joinExisting(clusterId);
     return { code: CloseCode.goingAway, reason: `${id} restarts to join the cluster of ${name}` };
   }
-  conflicts.handleOtherCluster(hello, normalUrl(dialedUrl ?? url ?? ""));
+  conflicts.handleOtherCluster(hello, normalizeUrl(dialedUrl ?? url ?? ""));
   return { code: CloseCode.wrongCluster, reason: DIFFERENT_CLUSTERS };
 }
 

@@ -11,7 +11,7 @@ import { Alarm } from "../../base/async/alarm.ts";
 import { hasCode } from "../../base/errors.ts";
 import { findMember, getConfiguration, getLeader, logIndex, type Message, type Raft } from "../../raft/index.ts";
 import type { ObservedMember } from "../../storage/index.ts";
-import { normalUrl, type Peer } from "../../transport/actor-system/index.ts";
+import { normalizeUrl, type Peer } from "../../transport/actor-system/index.ts";
 import type { Hello, Watermark } from "../../transport/link/index.ts";
 import type { NodeContext } from "../context.ts";
 
@@ -98,7 +98,7 @@ export class Watermarks {
       const { raft, identity } = this.#context;
       const member = findMember(getConfiguration(raft), id);
       if (member === undefined || (member.incarnation ?? identity.incarnationOf(id)) !== incarnation) return;
-      if (normalUrl(member.url) !== url) return;
+      if (normalizeUrl(member.url) !== url) return;
     }
     this.#observed.set(id, { id, incarnation, process, watermark });
     this.#isWritten = false;

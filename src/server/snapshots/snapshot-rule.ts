@@ -44,7 +44,7 @@ const MAX_RETRY_MS = 8_000;
 const Steps = { snapshot: 1, reject: 2, pause: 3 } as const;
 
 /** The counters of a node at the moment of a snapshot. */
-export interface Mark {
+export interface SnapshotMark {
   readonly workMs: number;
   readonly addedPayloadBytes: number;
   readonly payloadBytes: number;
@@ -62,9 +62,9 @@ export class SnapshotRule {
   #workMs = 0;
   #workedMs = 0;
   /** The counters of the snapshot that the replicated state has most recently written or loaded. */
-  #last: Mark;
+  #last: SnapshotMark;
   /** The counters and the sizes at that snapshot, or at a later count. */
-  #counted: Mark & Omit<SnapshotSizes, "liveBytes">;
+  #counted: SnapshotMark & Omit<SnapshotSizes, "liveBytes">;
   #countedMs = Number.NEGATIVE_INFINITY;
   #endedMs = Number.NEGATIVE_INFINITY;
   #encodingMs = 0;
@@ -117,13 +117,13 @@ export class SnapshotRule {
     this.#workedMs = endMs;
   }
 
-  mark(): Mark {
+  mark(): SnapshotMark {
     const { addedPayloadBytes, payloadBytes, totalBytes } = this.#context.replicated;
     return { workMs: this.#workMs, addedPayloadBytes, payloadBytes, totalBytes };
   }
 
   /** Records that the state of `mark` is in a snapshot. @param encodingMs how long the snapshot has taken to encode */
-  handleStored(mark: Mark, encodingMs = 0): void {
+  handleStored(mark: SnapshotMark, encodingMs = 0): void {
     this.#last = mark;
     this.#counted = this.#withStoredSizes(mark);
     this.#endedMs = this.#context.clock.nowMs();
@@ -137,7 +137,7 @@ export class SnapshotRule {
   }
 
   /** Corrects the estimates, which do not know whether deleted payloads were in memory or in files. */
-  handleCounted(mark: Mark, { snapshotBytes, unwrittenBytes }: Omit<SnapshotSizes, "liveBytes">): void {
+  handleCounted(mark: SnapshotMark, { snapshotBytes, unwrittenBytes }: Omit<SnapshotSizes, "liveBytes">): void {
     this.#counted = { ...mark, snapshotBytes, unwrittenBytes };
     this.#countedMs = this.#context.clock.nowMs();
   }
@@ -281,7 +281,7 @@ export class SnapshotRule {
     return (this.#context.store.latest?.bytes ?? 0) - 2 * this.snapshotBytes;
   }
 
-  #withStoredSizes(mark: Mark): Mark & Omit<SnapshotSizes, "liveBytes"> {
+  #withStoredSizes(mark: SnapshotMark): SnapshotMark & Omit<SnapshotSizes, "liveBytes"> {
     return { ...mark, snapshotBytes: this.#context.store.latest?.bytes ?? 0, unwrittenBytes: 0 };
   }
 }

@@ -3,7 +3,7 @@
 import { readdir, stat } from "node:fs/promises";
 import * as path from "node:path";
 import type { Command } from "commander";
-import { limitProgress, type OnProgress } from "../../base/async/progress.ts";
+import { type OnProgress, throttleProgress } from "../../base/async/progress.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../base/errors.ts";
 import { byteSize } from "../../base/units.ts";
 import { checkSnapshotVersion } from "../../machine/state-snapshot.ts";
@@ -37,7 +37,7 @@ const MAX_LISTED_FILES = 20;
 
 /** Prints to standard error, so that standard output has only the report. */
 const printProgress = (target: string): OnProgress =>
-  limitProgress(clock, (bytes, total) =>
+  throttleProgress(clock, (bytes, total) =>
     console.error(`checked ${byteSize(bytes)} of ${byteSize(total)} in ${target}`),
   );
 

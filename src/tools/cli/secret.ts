@@ -8,7 +8,7 @@ import { invalidArgument } from "../../base/errors.ts";
 import type { SecretGrant } from "../../security/rights.ts";
 import { createSecret, deriveSecret, idOfSecret, parseSecret } from "../../security/secret.ts";
 import { readOwnSecret } from "../../security/secret-variables.ts";
-import { integer } from "./processes/command.ts";
+import { integerOption } from "./processes/command.ts";
 
 const DAY_MS = 86_400_000;
 const MAX_DAYS = 36_500;
@@ -25,7 +25,7 @@ export const define = (command: Command) =>
     .addOption(new Option("--read", "may only read").conflicts("admin"))
     .option("--admin", "may also change the members, and save backups")
     .option("--subject <name>", "the name of its program, for logs and as `caller`; its tokens can't have another one")
-    .option("--days <n>", "the secret expires after N days; by default never", integer(1, MAX_DAYS));
+    .option("--days <n>", "the secret expires after N days; by default never", integerOption(1, MAX_DAYS));
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();

@@ -5,7 +5,7 @@ import type { Command } from "commander";
 import { type Config, readConfig } from "../../config/index.ts";
 import { DemoLog } from "./demo/events.ts";
 import { Remedies } from "./demo/remedies.ts";
-import type { Session } from "./demo/session.ts";
+import type { DemoSession } from "./demo/session.ts";
 import { widthOfStream, wrap, wrapError } from "./output/layout.ts";
 import { type LogEntry, logEntry } from "./output/log.ts";
 import { DEMO_CONFIG, precompileNode, prepareDataDirs, writeDemoConfig } from "./prepare.ts";
@@ -34,7 +34,7 @@ export const define = (command: Command) =>
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
-  let session: Session | null = null;
+  let session: DemoSession | null = null;
   const write = (text: string): void => {
     if (session?.repl) session.repl.print(text);
     else process.stdout.write(`${text}\n`);

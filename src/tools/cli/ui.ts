@@ -2,7 +2,7 @@
 
 import type { Command } from "commander";
 import { serveLivePage } from "./page/server.ts";
-import { exitCodeOf, integer, onStop } from "./processes/command.ts";
+import { exitCodeOf, integerOption, onStop } from "./processes/command.ts";
 import { connectByOptions, withClusterOptions } from "./processes/connect.ts";
 
 export const define = (command: Command) =>
@@ -11,7 +11,7 @@ export const define = (command: Command) =>
       "Serves a page on this computer that shows the cluster live: its leader, elections, log, members, " +
         "keys, jobs, locks and actors. It can change jobs and members if the secret in CONCLAVE_SECRET allows that.",
     )
-    .option("--port <port>", "the port of the page; 0 for a free one", integer(0, 65_535), 0);
+    .option("--port <port>", "the port of the page; 0 for a free one", integerOption(0, 65_535), 0);
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();

@@ -61,7 +61,7 @@ export interface Peer {
   ref<M, A>(name: string, protocol: Protocol<M, A>): ActorRef<M, A>;
 }
 
-export interface Sender {
+export interface MessageSender {
   /** The name of the sending actor; "" if the message was not sent by an actor. */
   readonly name: string;
   /** The process of the sender; null if it is this one. */
@@ -69,7 +69,12 @@ export interface Sender {
 }
 
 export type Delivery<M, A, I = never> =
-  | { readonly type: "message"; readonly message: M; readonly sender: Sender; readonly responder: Responder<A> | null }
+  | {
+      readonly type: "message";
+      readonly message: M;
+      readonly sender: MessageSender;
+      readonly responder: Responder<A> | null;
+    }
   /** A watched link was opened or lost. All messages received over the link are delivered before its loss. */
   | { readonly type: "link"; readonly up: boolean; readonly url: string | null; readonly peer: Peer }
   /** An event that the actor's own process has posted. */
@@ -81,7 +86,7 @@ export type Delivery<M, A, I = never> =
  */
 export type Behaviour<M, A, I = never> = (batch: readonly Delivery<M, A, I>[]) => void | Promise<void>;
 
-export interface ActorContext<I = never> {
+export interface MailboxContext<I = never> {
   /** An actor by its address, `ws://host:port/name`. */
   ref<M, A>(address: string, protocol: Protocol<M, A>): ActorRef<M, A>;
   /**

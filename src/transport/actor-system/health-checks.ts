@@ -1,23 +1,23 @@
-/** The HTTP pages on the port of each process. */
+/** The health checks and the metrics, which each process serves over HTTP on its port. */
 
 import { METRICS_CONTENT_TYPE } from "../../base/codec/prometheus.ts";
-import type { Page, PageContent } from "../../base/environment.ts";
+import type { HandlerResponse, HttpHandler } from "../../base/environment.ts";
 
-export interface PageSources {
+export interface HealthSources {
   /** Returns why the process is not ready to serve, or null if it is. Default: it is ready. */
   readonly whyNotReady?: () => string | null | Promise<string | null>;
-  /** Returns the metrics as text for Prometheus. With null, the process has no such page. Default: an empty page. */
+  /** Returns the metrics as text for Prometheus. With null, the process serves no metrics. Default: an empty text. */
   readonly getMetrics?: (() => string) | null;
 }
 
-const toReadiness = (reason: string | null): PageContent =>
+const toReadiness = (reason: string | null): HandlerResponse =>
   reason === null ? { body: "ok\n" } : { status: 503, body: `not ready: ${reason}\n` };
 
 /**
  * `/livez` and `/readyz` require no right, so that Kubernetes can probe them. They must therefore reveal nothing but
  * the health.
  */
-export const createPages = ({ whyNotReady = () => null, getMetrics = () => "" }: PageSources) =>
+export const createHealthChecks = ({ whyNotReady = () => null, getMetrics = () => "" }: HealthSources) =>
   ({
     "/livez": { right: "none", allowsAnyHost: true, respond: () => ({ body: "ok\n" }) },
     "/readyz": {
@@ -34,4 +34,4 @@ export const createPages = ({ whyNotReady = () => null, getMetrics = () => "" }:
         respond: () => ({ headers: { "content-type": METRICS_CONTENT_TYPE }, body: getMetrics() }),
       },
     }),
-  }) satisfies Record<string, Page>;
+  }) satisfies Record<string, HttpHandler>;

@@ -3,6 +3,6 @@
 export type * from "./actor.ts";
 export { unreachable } from "./asks.ts";
 export { routeTo } from "./links.ts";
-export { type Codec, isUrl, NO_RESPONSE, normalUrl, type Protocol, packed, variants } from "./protocol.ts";
+export { type Codec, isUrl, NO_RESPONSE, normalizeUrl, type Protocol, packed, variants } from "./protocol.ts";
 export { encodeTell } from "./remote.ts";
-export { type ActorEvent, ActorSystem, harmless, type SystemOptions } from "./system.ts";
+export { type ActorEvent, ActorSystem, ignoreErrors, type SystemOptions } from "./system.ts";

@@ -27,8 +27,8 @@ import {
 } from "../link/index.ts";
 import type { Peer } from "./actor.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
-import { createPages, type PageSources } from "./health-checks.ts";
-import { normalUrl } from "./protocol.ts";
+import { createHealthChecks, type HealthSources } from "./health-checks.ts";
+import { normalizeUrl } from "./protocol.ts";
 
 export type LinkEvent =
   | { readonly type: "link-up"; readonly peer: string }
@@ -71,7 +71,7 @@ export interface LinksOptions {
   onEvent(event: LinkEvent): void;
 }
 
-export interface ListenAt extends PageSources {
+export interface ListenAt extends HealthSources {
   readonly host: string;
   /** 0 lets the system choose. */
   readonly port: number;
@@ -162,7 +162,7 @@ export class Links {
       security: ownField(environment, "security"),
       isSecure: link.hello.url?.startsWith("wss:") === true,
       url: link.hello.url ?? undefined,
-      pages: createPages(at),
+      handlers: createHealthChecks(at),
     };
     this.#listener = await environment.network.listen(options, (socket) => this.#accept(socket));
     if (this.#isClosed) {
@@ -209,7 +209,7 @@ export class Links {
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */
   #endpoint(text: string): Endpoint {
-    const url = normalUrl(text);
+    const url = normalizeUrl(text);
     const known = this.#endpoints.get(url);
     if (known !== undefined) return known;
     const owner = this.#owner(url, () => endpoint);
@@ -301,7 +301,7 @@ export class Links {
     if (url === null) return null;
     let normal: string;
     try {
-      normal = normalUrl(url);
+      normal = normalizeUrl(url);
     } catch (error) {
       return { code: CloseCode.protocolError, reason: messageOf(error) };
     }

@@ -60,7 +60,7 @@ export function variants<M extends { readonly type: string }>(
 ): Codec<M> & Pick<Protocol<M, never>, "rightOf"> {
   const readType = (reader: ByteReader): M["type"] => {
     checkSize("message", reader.remaining, MAX_VARIANT_BYTES);
-    const type = reader.knownText();
+    const type = reader.internedText();
     if (!Object.hasOwn(rights, type)) throw new RangeError("the type of the message is unknown");
     return type;
   };
@@ -132,7 +132,7 @@ export interface Address {
 }
 
 /** Returns the canonical form of a process's URL. @throws ConclaveError `INVALID_ARGUMENT` */
-export function normalUrl(text: string): string {
+export function normalizeUrl(text: string): string {
   const url = urlOf(text);
   if (url !== null) return url;
   throw invalidArgument(`"${redact(text)}" is not a WebSocket URL such as ws://127.0.0.1:7101`);
@@ -142,7 +142,7 @@ export const isUrl = (text: string): boolean => urlOf(text) !== null;
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function parseAddress(text: string): Address {
-  const whole = normalUrl(text);
+  const whole = normalizeUrl(text);
   const end = whole.lastIndexOf("/");
   const name = end < whole.indexOf("//") + 2 ? "" : decodeName(whole.slice(end + 1));
   if (name === "" || name.includes("/")) {
@@ -195,8 +195,8 @@ export function writeEnvelope(writer: ByteWriter, { to, from }: Envelope): void 
 
 /** Reads an envelope; the content follows. @throws RangeError, TypeError if the bytes are not valid */
 export function readEnvelope(reader: ByteReader): Envelope {
-  const to = reader.knownText();
-  const from = reader.knownText();
+  const to = reader.internedText();
+  const from = reader.internedText();
   if (Math.max(to.length, from.length) > MAX_ACTOR_NAME_LENGTH) throw new RangeError("a name is too long");
   return { to, from };
 }

@@ -25,12 +25,12 @@ import {
   type Routes,
   TrafficClass,
 } from "../link/index.ts";
-import type { ActorContext, ActorRef, Behaviour, Delivery, Peer, Responder, Sender } from "./actor.ts";
+import type { ActorRef, Behaviour, Delivery, MailboxContext, MessageSender, Peer, Responder } from "./actor.ts";
 import { Asks, unreachable } from "./asks.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
 import { type FindRelay, type LinkEvent, Links, type ListenAt, STOPPING } from "./links.ts";
 import { Mailbox } from "./mailbox.ts";
-import { type Envelope, normalUrl, type Protocol, parseAddress, readEnvelope } from "./protocol.ts";
+import { type Envelope, normalizeUrl, type Protocol, parseAddress, readEnvelope } from "./protocol.ts";
 import { Kind, LinkPeer, RemoteRef, type Route, responderOver, sendError } from "./remote.ts";
 
 export type ActorEvent =
@@ -103,9 +103,9 @@ const MAX_PROCESS_NAME_LENGTH = 200;
 /** Delivers to an actor, whatever its protocol. */
 interface Inbox extends LinkWatcher {
   /** Decodes and delivers a message from another process. */
-  remote(content: Uint8Array, sender: Sender & { readonly peer: Peer }, link: Link, frame: Frame): void;
+  remote(content: Uint8Array, sender: MessageSender & { readonly peer: Peer }, link: Link, frame: Frame): void;
   /** Delivers a message from this process. */
-  local(message: unknown, sender: Sender, responder: Responder<unknown> | null): boolean;
+  local(message: unknown, sender: MessageSender, responder: Responder<unknown> | null): boolean;
   close(): void;
 }
 
@@ -134,8 +134,8 @@ export class ActorSystem {
       const names = JSON.stringify([cluster, name]);
       throw invalidArgument(`One of the names ${names} contains half of a surrogate pair.`);
     }
-    this.#options = { ...options, onEvent: harmless(options.onEvent ?? (() => {})) };
-    this.#url = options.url === undefined ? null : normalUrl(options.url);
+    this.#options = { ...options, onEvent: ignoreErrors(options.onEvent ?? (() => {})) };
+    this.#url = options.url === undefined ? null : normalizeUrl(options.url);
     this.#asks = new Asks(environment.clock);
     const limits = { ...DEFAULT_LINK_LIMITS, ...options.linkLimits };
     this.#routes = { asks: this.#asks, maxMessageBytes: limits.maxMessageBytes };
@@ -193,7 +193,7 @@ export class ActorSystem {
   spawn<M, A, I = never>(
     name: string,
     protocol: Protocol<M, A>,
-    create: (context: ActorContext<I>) => Behaviour<M, A, I>,
+    create: (context: MailboxContext<I>) => Behaviour<M, A, I>,
   ): ActorRef<M, A> {
     if (this.#actors.has(name)) {
       throw invalidArgument(`This process already has an actor named "${name}".`);
@@ -284,7 +284,7 @@ export class ActorSystem {
 
   #inbox<M, A, I>(name: string, protocol: Protocol<M, A>, mailbox: Mailbox<Delivery<M, A, I>>): Inbox {
     let rejected = 0;
-    const put = (message: M, sender: Sender, responder: Responder<A> | null): boolean => {
+    const put = (message: M, sender: MessageSender, responder: Responder<A> | null): boolean => {
       if (mailbox.put({ type: "message", message, sender, responder }, sender.peer)) return true;
       if (rejected++ % REJECTIONS_PER_EVENT === 0) this.#emit({ type: "mailbox-full", actor: name, rejected });
       responder?.fail(busy(`The mailbox of "${name}" is full.`, MAILBOX_RETRY_MS));
@@ -356,7 +356,7 @@ export class ActorSystem {
   }
 
   #localRef<M, A>(from: string, name: string): ActorRef<M, A> {
-    const sender: Sender = { name: from, peer: null };
+    const sender: MessageSender = { name: from, peer: null };
     return {
       tell: (message) => this.#actors.get(name)?.local(message, sender, null) ?? false,
       ask: (message, options) =>
@@ -417,7 +417,7 @@ export class ActorSystem {
  * Wraps an event listener so that it never throws. Peers can trigger events, and a listener that fails must not end the
  * process.
  */
-export function harmless<Event>(onEvent: (event: Event) => void): (event: Event) => void {
+export function ignoreErrors<Event>(onEvent: (event: Event) => void): (event: Event) => void {
   return (event) => {
     try {
       onEvent(event);

@@ -9,7 +9,7 @@
  * The rest of the bytes is the call, if the command has one.
  */
 
-import { ByteReader, ByteWriter } from "../../base/codec/bytes.ts";
+import { ByteReader, ByteWriter, NO_BYTES } from "../../base/codec/bytes.ts";
 
 /** The range of a time to live. */
 export const MIN_TTL_MS = 10;
@@ -54,7 +54,7 @@ export function encodeLeaseCommand(command: LeaseCommand): Uint8Array {
 export function decodeLeaseCommand(bytes: Uint8Array): LeaseCommand {
   const reader = new ByteReader(bytes);
   const type = TYPES[reader.u8() - FIRST_KIND];
-  const id = reader.knownText();
+  const id = reader.internedText();
   if (type === undefined || !LEASE_ID.test(id)) throw new RangeError("the command of a lease is invalid");
   if (type === "end" || type === "token") return { type, id };
   const number = reader.u53();
@@ -90,8 +90,6 @@ export interface LeaseResult {
   /** The result of the call, or the token. */
   readonly result: Uint8Array;
 }
-
-const NO_BYTES = new Uint8Array();
 
 export const encodeLeaseResult = (status: LeaseResult["status"], result: Uint8Array = NO_BYTES): Uint8Array =>
   new ByteWriter(1 + result.byteLength).u8(STATUSES.indexOf(status)).raw(result).finish();

@@ -7,7 +7,7 @@ const name = v.pipe(v.string(), v.minLength(1), v.maxLength(64));
 const priority = v.pipe(v.number(), v.safeInteger());
 
 /** A node with its address. */
-export interface Member {
+export interface MemberAddress {
   readonly id: string;
   readonly url: string;
 }

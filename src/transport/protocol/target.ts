@@ -42,8 +42,8 @@ export function readTarget(reader: ByteReader): Target {
   const kind = reader.u8();
   const type = TYPES[kind];
   if (type === undefined) throw new RangeError(`unknown type of call: ${kind}`);
-  const machine = reader.knownText();
-  const name = reader.knownText();
+  const machine = reader.internedText();
+  const name = reader.internedText();
   const count = reader.count();
   // A shortcut for the common case of one key.
   if (count === 1) return { type, machine, name, keys: [reader.shortText()] };
@@ -62,7 +62,7 @@ export const targetOf = (call: Uint8Array): Target => readTarget(new ByteReader(
 export function machineNameOf(call: Uint8Array): string {
   const reader = new ByteReader(call);
   reader.skip(1);
-  return reader.knownText();
+  return reader.internedText();
 }
 
 /** Describes a command or query for tracing. Returns empty fields if its target is not valid. */

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { PageGateway } from "../../../src/gateway/gateway.ts";
+import { BrowserGateway } from "../../../src/gateway/gateway.ts";
 import { createSecret, saveBackup } from "../../../src/index.ts";
 import { connectTo } from "../../support/browsers.ts";
 import { codeOf, eventually } from "../../support/network.ts";
@@ -21,7 +21,7 @@ export const tokens: Feature = {
       async ([a, b], { killLeader }) => {
         await a.put("news/1", "hello");
         const allow = { keys: ["news/"] };
-        const gateway = new PageGateway(b);
+        const gateway = new BrowserGateway(b);
         const logIn = (subject: string) => {
           const accessToken = a.accessToken({ subject, id: `user/${subject}`, allow, expiresInMs: 600_000 });
           return connectTo(gateway, { accessToken, timeoutMs: 60_000 });

@@ -6,7 +6,7 @@
 // @own-process: it hides process warnings.
 
 import * as assert from "uvu/assert";
-import type { Connection } from "../../../src/backends/postgres/connection.ts";
+import type { DatabaseConnection } from "../../../src/backends/postgres/connection.ts";
 import { Mover } from "../../../src/backends/postgres/mover.ts";
 import { OutboxTable } from "../../../src/backends/postgres/outbox.ts";
 import { standardClock, standardRandom } from "../../../src/base/async/clock.ts";
@@ -50,7 +50,7 @@ function startMover(
   signal: AbortSignal,
   around: <T>(execute: () => Promise<T>, text: string) => Promise<T>,
 ): Mover {
-  const run: Connection["run"] = (_, use) =>
+  const run: DatabaseConnection["run"] = (_, use) =>
     use((text, values = []) => around(() => database.execute(text, values), text), false);
   const mover = new Mover(new OutboxTable({ connection: { run }, schema: "s" }), standardClock);
   void mover.run(client, signal);

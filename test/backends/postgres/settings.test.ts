@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import pg from "pg";
 import * as assert from "uvu/assert";
-import { Connection } from "../../../src/backends/postgres/connection.ts";
+import { DatabaseConnection } from "../../../src/backends/postgres/connection.ts";
 import { openDriver } from "../../../src/backends/postgres/driver.ts";
 import { postgres } from "../../../src/backends/postgres/index.ts";
 import { messageOf } from "../../../src/base/errors.ts";
@@ -36,7 +36,7 @@ test("a session that is ended in the moment in which it starts does not end the 
   }).listen(0, "127.0.0.1");
   await once(server, "listening");
   const driver = await openDriver(`postgres://ann@127.0.0.1:${(server.address() as AddressInfo).port}/shop`);
-  const connection = new Connection(driver, "conclave", realEnvironment);
+  const connection = new DatabaseConnection(driver, "conclave", realEnvironment);
   assert.is(await codeOf(connection.run(stop.signal, (query) => query("SELECT 1"))), "ABORTED");
   await connection.close();
   server.close();

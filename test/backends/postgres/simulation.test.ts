@@ -9,11 +9,11 @@
 import * as assert from "uvu/assert";
 import type { Network } from "../../../src/base/environment.ts";
 import { messageOf } from "../../../src/base/errors.ts";
-import { PageGateway } from "../../../src/gateway/gateway.ts";
-import type { FromPage } from "../../../src/gateway/protocol.ts";
+import { BrowserGateway } from "../../../src/gateway/gateway.ts";
+import type { FromBrowser } from "../../../src/gateway/protocol.ts";
 import { type ClusterNode, connect, createSecret, defineActor, saveBackup } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/os/real-environment.ts";
-import { CALL, RawPage } from "../../gateway/raw-browser.ts";
+import { CALL, RawBrowser } from "../../gateway/raw-browser.ts";
 import { Prng } from "../../simulator/engine/prng.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -167,7 +167,7 @@ test("no request that a page's token or limits do not allow reaches the database
   const options = { secret: createSecret(), actors: [defineActor({ name: "room", state: () => ({}), methods: {} })] };
   await start(options);
   const [{ client }] = await start({ secret: options.secret });
-  const gateway = new PageGateway(client);
+  const gateway = new BrowserGateway(client);
   const token = client.accessToken({
     subject: "eve",
     allow: { keys: ["a"], actors: ["room/1"] },
@@ -176,9 +176,9 @@ test("no request that a page's token or limits do not allow reaches the database
   const name = "room/2";
   const value = new Uint8Array(500_000);
   /** Sends 20 MB a second for 2 s. Returns the bytes that the database has received. */
-  const flood = async (createRequest: (id: number) => FromPage): Promise<number> => {
+  const flood = async (createRequest: (id: number) => FromBrowser): Promise<number> => {
     await sleep(10_000); // Renews the user's rate.
-    const page = await RawPage.open(gateway, token);
+    const page = await RawBrowser.open(gateway, token);
     const before = database.receivedBytes;
     for (let id = 1; id <= 80; id++) {
       page.send(createRequest(id));
@@ -189,7 +189,7 @@ test("no request that a page's token or limits do not allow reaches the database
     return database.receivedBytes - before;
   };
   const text = "b".repeat(value.length);
-  const forbidden: ((id: number) => FromPage)[] = [
+  const forbidden: ((id: number) => FromBrowser)[] = [
     (id) => ({ ...CALL, id, name, value }),
     (id) => ({ type: "get", id, key: text }),
     (id) => ({ type: "list", id, prefix: "", after: text, limit: 1 }),

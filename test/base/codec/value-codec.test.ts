@@ -84,7 +84,7 @@ test("each string has only one encoding of its characters", () => {
 
 test("a name outside of a value can't have a lone surrogate, even after a value with the same bytes was decoded", () => {
   assert.is(decodeValue(encodeValue("\ud83d")), "\ud83d");
-  assertInvalid((bytes) => new ByteReader(bytes).knownText(), Buffer.from("03eda0bd", "hex"));
+  assertInvalid((bytes) => new ByteReader(bytes).internedText(), Buffer.from("03eda0bd", "hex"));
 });
 
 test("numbers at the limits of each encoding are decoded as they were encoded", () => {

@@ -52,7 +52,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
   );
   const redlock = new Redlock(client);
   const lock = await redlock.acquire(["a"], 60_000);
-  const page = await cluster.connectPage({ accessToken: client.accessToken({ expiresInMs: 60_000 }) });
+  const page = await cluster.connectBrowser({ accessToken: client.accessToken({ expiresInMs: 60_000 }) });
   const run = (): undefined => {};
   const rejecting: Calls = {
     "join(options)": conclave.join,
@@ -64,14 +64,14 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "TestCluster.connect(options)": cluster.connect,
     "TestCluster.advanceTime(options)": (o) => cluster.advanceTime(1, o),
     "TestCluster.restart(options)": (o) => cluster.restart("n1", o),
-    "TestCluster.connectPage(options)": cluster.connectPage,
+    "TestCluster.connectBrowser(options)": cluster.connectBrowser,
     "createGateway(options)": (o) => conclave.createGateway(client, o),
-    "PageClient.get(options)": (o) => page.get("a", o),
-    "PageClient.list(options)": (o) => page.list("a", o),
-    "PageClient.watch(options)": (o) => page.watch("a", o).next(),
-    "PageClient.watchPrefix(options)": (o) => page.watchPrefix("a", o).next(),
-    "PageClient.subscribe(options)": (o) => page.subscribe("a", run, o),
-    "PageActor.subscribe(options)": (o) => page.actor<typeof relay>(relay.name, "a").subscribe(run, o),
+    "BrowserClient.get(options)": (o) => page.get("a", o),
+    "BrowserClient.list(options)": (o) => page.list("a", o),
+    "BrowserClient.watch(options)": (o) => page.watch("a", o).next(),
+    "BrowserClient.watchPrefix(options)": (o) => page.watchPrefix("a", o).next(),
+    "BrowserClient.subscribe(options)": (o) => page.subscribe("a", run, o),
+    "BrowserActor.subscribe(options)": (o) => page.actor<typeof relay>(relay.name, "a").subscribe(run, o),
     "Client.get(options)": (o) => client.get("a", o),
     "Client.put(options)": (o) => client.put("a", "1", o),
     "Client.delete(options)": (o) => client.delete("a", o),
@@ -175,7 +175,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Client.watchElection(options)": (o) => client.watchElection("a", o),
     "Client.accessToken(options)": (o) => client.accessToken(o),
     "Client.actor(options)": (o) => client.actor(relay, "a", o),
-    "PageClient.actor(options)": (o) => page.actor<typeof relay>(relay.name, "a", o),
+    "BrowserClient.actor(options)": (o) => page.actor<typeof relay>(relay.name, "a", o),
     "Client.queue(options)": (o) => client.queue("a", o),
     "Client.rateLimiter(limit)": (o) => client.rateLimiter("a", o),
     "ClusterAdmin.backup(options)": (o) => client.cluster.backup(o),
@@ -198,7 +198,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
 const NOT_OPTIONS = [
   // Conclave calls these functions, or uses them only internally.
   /^(\w+Options|Authenticator|Verifier|Security|Network|Timers|\w*Machines?)\./,
-  /^(Client|PageClient|ClusterAdmin|etcd\.EtcdClient|KeyvStore|ConclaveError)\(/,
+  /^(Client|BrowserClient|ClusterAdmin|etcd\.EtcdClient|KeyvStore|ConclaveError)\(/,
   // Other packages call these functions, or define them.
   /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|recordSpans)/,
   // Implementations of interfaces, results of other functions.
@@ -295,13 +295,13 @@ for (const state of ["up", "down"]) {
     await using cluster = await startCluster();
     const { rejecting, throwing } = await createCalls(cluster);
     const { client } = cluster;
-    const page = await cluster.connectPage({ accessToken: client.accessToken({ expiresInMs: 60_000 }) });
+    const page = await cluster.connectBrowser({ accessToken: client.accessToken({ expiresInMs: 60_000 }) });
     const leadership = await client.elect("leader");
     const calls: Calls = {
       ...rejecting,
       ...throwing,
       "Client.actor(options)": (o) => client.actor(relay, "a", o).list(undefined as never),
-      "PageClient.actor(options)": (o) => page.actor(relay.name, "a", o)["list"]?.(),
+      "BrowserClient.actor(options)": (o) => page.actor(relay.name, "a", o)["list"]?.(),
       "Leadership.proclaim(options)": (o) => leadership.proclaim(1, o),
       "ClusterAdmin.change(options)": (o) => client.cluster.change([{ type: "promote", id: "n1" }], o),
       "Queue.setLimits(options)": (o) => client.queue("a").setLimits({ concurrency: 1 }, o),

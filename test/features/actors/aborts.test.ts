@@ -128,10 +128,10 @@ test("an operator aborts the methods of an actor", () =>
   }));
 
 test("a user can cancel a method only until it calls another actor", () =>
-  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectBrowser }) => {
     const { stuck, reasons } = createStuck({ maxRunMs: 1_000 });
     await start("n1", { actors: [stuck] });
-    const eve = await connectPage(tokenFor("eve", { actors: ["stuck/"] }));
+    const eve = await connectBrowser(tokenFor("eve", { actors: ["stuck/"] }));
     await eve.actor<typeof stuck>("stuck", "1").add();
     for (const method of ["hang", "payAndHang"] as const) {
       const controller = new AbortController();

@@ -26,7 +26,7 @@ const counter = defineActor({
 
 test("a page and a program call and stream by name, also with destructured methods", async () => {
   await using site = await startSite([counter]);
-  for (const [id, client] of Object.entries({ page: (await site.open()).page, program: site.client })) {
+  for (const [id, client] of Object.entries({ browser: (await site.open()).browser, program: site.client })) {
     const { add, list } = client.actor<typeof counter>("counter", id);
     assert.equal(await Promise.all([add(1), add(2)]), [1, 3]);
     assert.equal(await Array.fromAsync(list()), [3]);
@@ -75,12 +75,12 @@ test("defineActor needs a finite leaveAfterMs of at least 0", () => {
 
 test("the error for a wrong type of actors shows the right form", async () => {
   await using site = await startSite([counter]);
-  const { page } = await site.open();
+  const { browser } = await site.open();
   const form = /client\.actor\("room", id\)/;
   for (const type of [undefined, { name: "counter" }, { name: "counter", methods: { add: null } }]) {
-    for (const client of [page, site.client]) assert.throws(() => client.actor(type as never, "a"), form);
+    for (const client of [browser, site.client]) assert.throws(() => client.actor(type as never, "a"), form);
   }
-  assert.throws(() => page.actor(counter as never, "a"), form);
+  assert.throws(() => browser.actor(counter as never, "a"), form);
   assert.throws(() => site.client.actor("counter/a", "b"), /needs a name that starts with a letter/);
 });
 

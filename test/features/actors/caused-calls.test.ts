@@ -3,7 +3,7 @@
 // @slow
 
 import * as assert from "uvu/assert";
-import type { PageClient } from "../../../src/browser.ts";
+import type { BrowserClient } from "../../../src/browser.ts";
 import { CausedMemory } from "../../../src/features/actors/machine/caused-memory.ts";
 import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
 import { type Client, defineActor } from "../../../src/index.ts";
@@ -99,14 +99,14 @@ const hall = defineActor({
   },
 });
 
-const roomOf = (page: PageClient, id = "lobby") => page.actor<typeof room>("room", id, { timeoutMs: 120_000 });
+const roomOf = (browser: BrowserClient, id = "lobby") => browser.actor<typeof room>("room", id, { timeoutMs: 120_000 });
 type Room = ReturnType<typeof roomOf>;
 
 interface Scene {
   readonly program: Client;
   /** The page of the user who attacks. */
-  readonly eve: PageClient;
-  readonly ann: PageClient;
+  readonly eve: BrowserClient;
+  readonly ann: BrowserClient;
   readonly warnings: readonly string[];
   restart(): Promise<unknown>;
   /** Returns by how much the state of the cluster has grown. */
@@ -118,14 +118,14 @@ interface Scene {
 /** @param isSpread whether each type of actors runs in a process of its own */
 const withScene = (isSpread: boolean, body: (scene: Scene) => Promise<void>): Promise<void> =>
   withNodes({ nodes: 1, secret: SECRET }, async (hosts) => {
-    const { start, connect, connectPage } = hosts;
+    const { start, connect, connectBrowser } = hosts;
     const warnings = collectWarningsStartingWith("");
     const node = await start("n1", {
       quotaBytes: QUOTA_BYTES,
       actors: isSpread ? [room, hall] : [room, hall, relay, inbox],
     });
     if (isSpread) for (const type of [relay, inbox]) await connect({ secret: SECRET, actors: [type] });
-    const [eve, ann] = [await connectPage(tokenFor("eve", ALL)), await connectPage(tokenFor("ann", ALL))];
+    const [eve, ann] = [await connectBrowser(tokenFor("eve", ALL)), await connectBrowser(tokenFor("ann", ALL))];
     await roomOf(ann).nested("ann", 0);
     const before = node.status().stateBytes;
     Object.assign(counts, { adds: 0, failures: 0 });
@@ -287,7 +287,7 @@ test(
   "a user above the limit joins no further actor until the results expire, while other users join",
   () =>
     withScene(false, async ({ eve, ann, getGrowth, warnings }) => {
-      const join = (page: PageClient, id: string) => page.actor<typeof hall>("hall", id).subscribe(() => {});
+      const join = (browser: BrowserClient, id: string) => browser.actor<typeof hall>("hall", id).subscribe(() => {});
       for (const i of numbers(60)) await Promise.all([join(eve, `busy ${i}`), sleep(100)]);
       const { adds } = counts;
       assert.ok(adds < 50 * 50 && getGrowth() < 1.5 * LIMIT_BYTES, `${adds} calls, ${getGrowth()} bytes`);

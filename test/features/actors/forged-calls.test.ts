@@ -19,7 +19,7 @@ import {
 import { type Client, defineActor } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/os/client-environment.ts";
 import { realEnvironment } from "../../../src/os/real-environment.ts";
-import { ALL, CALL, type RawCall, RawPage, withGateway } from "../../gateway/raw-browser.ts";
+import { ALL, CALL, RawBrowser, type RawCall, withGateway } from "../../gateway/raw-browser.ts";
 import { eventually } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";
 import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";
@@ -63,7 +63,7 @@ interface Scene {
   /** The names of the commands and queries that the executor has sent. */
   readonly requests: string[];
   /** Sends a call of the user on a new connection. By default, it is `visit(0)` of room/eve. */
-  send(fields: Partial<RawCall>): Promise<RawPage>;
+  send(fields: Partial<RawCall>): Promise<RawBrowser>;
   /** Sends a call to the executor of room/eve, as one of many gateways does. */
   forward(fields: Partial<CallMessage>): Promise<void>;
 }
@@ -95,7 +95,7 @@ const withForger = (allowed: string[], body: (scene: Scene) => Promise<void>): P
     const reading = outcomeOf(read());
     const slots = decodeSlots(await server.machine(actors).placement({ name: "room/" }));
     const send: Scene["send"] = async (fields) => {
-      const eve = await RawPage.open(await getGateway(), tokenFor("eve", { actors: allowed }));
+      const eve = await RawBrowser.open(await getGateway(), tokenFor("eve", { actors: allowed }));
       eve.call({ name: "room/eve", method: "visit", value: encodeValue([0]), ...fields });
       await sleep(50); // Also keeps the connections within the user's rate.
       return eve;
@@ -147,9 +147,9 @@ test("no extreme value in a field of a call or of a stream disturbs an actor out
           const first = await send({ ...call, [field]: value });
           if (field === "consumed") first.send({ type: "consumed", id: 1, consumed: Number(value) });
           const second = await send({ ...call, repetition: 1, isStreaming: method === "follow", [field]: value });
-          for (const page of [first, second]) page.send({ type: "end", id: 1 });
+          for (const browser of [first, second]) browser.send({ type: "end", id: 1 });
           await sleep(10);
-          for (const page of [first, second]) page.close();
+          for (const browser of [first, second]) browser.close();
         }
       }
     }
@@ -167,8 +167,8 @@ test("the highest number of a repetition does not make an executor repeat the ca
 
 test("a user who gives the calls of two methods one id does not change the order of other users' calls", () =>
   withGateway(
-    async ({ server, open, connectPage }) => {
-      const ann = (await connectPage(tokenFor("ann", ALL))).actor<typeof room>("room", "ann");
+    async ({ server, open, connectBrowser }) => {
+      const ann = (await connectBrowser(tokenFor("ann", ALL))).actor<typeof room>("room", "ann");
       await ann.add(0);
       const token = tokenFor("eve", { actors: ["room/eve"] });
       const [first, second] = [await open(token), await open(token)];
@@ -210,11 +210,12 @@ test(
     async ({ server, open }) => {
       const token = tokenFor("e".repeat(200), ALL);
       const call = async (name: string, method: string): Promise<void> => {
-        const page = await open(token);
-        page.call({ name, method, conversation: "c".repeat(64), timeoutMs: 10 * GENERATION_MS });
-        for (; page.outcomeOf(1) === null; await sleep(1_000)) page.send({ type: "heartbeat", needsResponse: false });
-        assert.is(page.outcomeOf(1), "done");
-        page.close();
+        const browser = await open(token);
+        browser.call({ name, method, conversation: "c".repeat(64), timeoutMs: 10 * GENERATION_MS });
+        for (; browser.outcomeOf(1) === null; await sleep(1_000))
+          browser.send({ type: "heartbeat", needsResponse: false });
+        assert.is(browser.outcomeOf(1), "done");
+        browser.close();
       };
       await call(`${shop.name}/1`, "buy");
       await call("wallet/1", "wait");
@@ -248,20 +249,20 @@ const kiosk = defineActor({
 });
 
 /** Lets a user send the same call on three connections. Fails if the user gets more vouchers than they pay for. */
-const repeatPurchase = (method: string, prepare?: (page: RawPage) => Promise<void>) =>
+const repeatPurchase = (method: string, prepare?: (browser: RawBrowser) => Promise<void>) =>
   withGateway(
     async ({ server, open }) => {
       vouchers = 0;
       const token = tokenFor("eve", ALL);
       await prepare?.(await open(token));
       for (let repetition = 1; repetition <= 3; repetition++) {
-        const page = await open(token);
-        page.call({ name: "kiosk/1", method, repetition: prepare ? repetition : 0 });
-        await eventually("the response", () => page.outcomeOf(1) !== null);
+        const browser = await open(token);
+        browser.call({ name: "kiosk/1", method, repetition: prepare ? repetition : 0 });
+        await eventually("the response", () => browser.outcomeOf(1) !== null);
         await sleep(100);
-        page.send({ type: "end", id: 1 });
+        browser.send({ type: "end", id: 1 });
         await sleep(100);
-        page.close();
+        browser.close();
         await sleep(45_000); // The executor forgets its recent responses.
       }
       assert.is(vouchers, (await server.actor(wallet, "1").pay()) - 1);
@@ -276,11 +277,11 @@ test(
 
 test(
   "a user can't repeat a method without its payment by giving it the id of an overtaken call",
-  repeatPurchase("buy", async (page) => {
-    page.call({ name: "kiosk/1", method: "list" });
-    page.call({ name: "kiosk/1", method: "visit", id: 2, conversation: "b" });
-    await eventually("the later call", () => page.outcomeOf(2) === "done");
-    page.close();
+  repeatPurchase("buy", async (browser) => {
+    browser.call({ name: "kiosk/1", method: "list" });
+    browser.call({ name: "kiosk/1", method: "visit", id: 2, conversation: "b" });
+    await eventually("the later call", () => browser.outcomeOf(2) === "done");
+    browser.close();
     await sleep(45_000);
   }),
 );
@@ -310,8 +311,8 @@ test(
       };
       await eventually("the second process", async () => (await findOther()) !== undefined);
       const call = async (name: string, method: string): Promise<void> => {
-        const page = await RawPage.open(await getGateway(), tokenFor("eve", ALL));
-        page.call({ name, method, conversation: "same" });
+        const browser = await RawBrowser.open(await getGateway(), tokenFor("eve", ALL));
+        browser.call({ name, method, conversation: "same" });
         await sleep(500);
       };
       /** Saves calls, because only a save begins a generation on time. */

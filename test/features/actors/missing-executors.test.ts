@@ -61,7 +61,7 @@ test("a user with a token gets the warning, also for a stream", () =>
   withNodes({ nodes: 1, secret: SECRET }, async (cluster) => {
     const [agent, warnings] = [define("agent"), collect()];
     await cluster.start("n1");
-    const user = await cluster.connectPage(tokenFor("ann", { actors: ["agent/ann"] }));
+    const user = await cluster.connectBrowser(tokenFor("ann", { actors: ["agent/ann"] }));
     const first = user
       .actor<typeof agent>(agent.name, "ann")
       .list()

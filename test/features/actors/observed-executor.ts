@@ -3,7 +3,7 @@
  */
 
 import { encodeValue } from "../../../src/base/codec/value-codec.ts";
-import type { PageClient } from "../../../src/browser.ts";
+import type { BrowserClient } from "../../../src/browser.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { actors, type SaveRequest } from "../../../src/features/actors/machine/machine.ts";
@@ -35,7 +35,7 @@ export interface ObservedExecutor {
   beforeSave(request: SaveRequest): unknown;
   /** The executor asks for the pages of an actor from the key `start` on only after this function has finished. */
   beforePages(start: string): unknown;
-  connectUser(subject: string): Promise<PageClient>;
+  connectUser(subject: string): Promise<BrowserClient>;
   /** Passes one attempt of a user's call to an actor, as a gateway and the leader do. The default `id` is "1". */
   call(user: string, method: string, fields?: Partial<CallMessage>, id?: string): Promise<ActorResponse>;
 }
@@ -45,7 +45,7 @@ export const withObservedExecutor = (
   body: (executor: ObservedExecutor) => Promise<void>,
   quotaBytes = QUOTA_BYTES,
 ): Promise<void> =>
-  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectBrowser }) => {
     const { client: program } = await start("n1", { quotaBytes });
     const machine = program.machine(actors);
     const replies = new Map<string, (response: ActorResponse) => void>();
@@ -57,7 +57,7 @@ export const withObservedExecutor = (
       warnings: new Set(),
       beforeSave: () => {},
       beforePages: () => {},
-      connectUser: (subject) => connectPage(tokenFor(subject, { actors: [""] })),
+      connectUser: (subject) => connectBrowser(tokenFor(subject, { actors: [""] })),
       call: (user, method, fields, id = "1") =>
         new Promise((resolve) => {
           const conversation = `conversation-${replies.size}`;

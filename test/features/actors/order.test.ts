@@ -98,9 +98,9 @@ test("a call that has changed nothing keeps its outcome, if its response is lost
 });
 
 test("the calls of a user keep their order beyond its share, and none waits for a method that interleaves", () =>
-  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectBrowser }) => {
     await start("n1", { actors: [list] });
-    const ann = await connectPage(tokenFor("ann", { actors: ["list/"] }));
+    const ann = await connectBrowser(tokenFor("ann", { actors: ["list/"] }));
     const all = ["1", "2"].map((id) => ann.actor<typeof list>("list", id));
     let hasWaited = false;
     const waiting = all[0]?.wait().then(() => {

@@ -42,7 +42,7 @@ test.virtual.slow("a receiver can run the one-way calls that have filled the sha
 );
 
 test("calls that a token causes leave the remaining capacity of a type to the program", () =>
-  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectBrowser }) => {
     const note = defineActor({
       name: "note",
       state: () => ({ count: 0, padding: new Uint8Array(0) }),
@@ -56,7 +56,7 @@ test("calls that a token causes leave the remaining capacity of a type to the pr
     let id = 0;
     for (const bytes of [200_000, 10_000])
       while ((await outcomeOf(client.actor(note, `${id++}`).pad(bytes))) === "done");
-    const user = await connectPage(client.accessToken({ allow: { actors: ["note/a"] }, expiresInMs: 60_000 }));
+    const user = await connectBrowser(client.accessToken({ allow: { actors: ["note/a"] }, expiresInMs: 60_000 }));
     assert.is(await outcomeOf(user.actor<typeof note>("note", "a").count()), "QUOTA_EXCEEDED");
     assert.is(await outcomeOf(client.actor(note, "a").count()), "done");
   }));

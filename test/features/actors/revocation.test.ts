@@ -1,7 +1,7 @@
 /** The calls of actors that wait or run when their secret is revoked. */
 
 import * as assert from "uvu/assert";
-import type { PageClient } from "../../../src/browser.ts";
+import type { BrowserClient } from "../../../src/browser.ts";
 import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";
 import { deriveSecret, parseSecret } from "../../../src/security/secret.ts";
 import { eventually } from "../../support/network.ts";
@@ -57,21 +57,21 @@ const SECRETS = {
   "a derived secret": secretFor({ right: "write", id: "eve" }),
 };
 
-interface Scene extends Pick<Nodes, "connectPage"> {
+interface Scene extends Pick<Nodes, "connectBrowser"> {
   readonly admin: Client;
-  readonly eve: Client | PageClient;
-  readonly other: PageClient;
+  readonly eve: Client | BrowserClient;
+  readonly other: BrowserClient;
 }
 
 /** The actors run in a process that is not a node. `other` has another token of the same user. */
 const withExecutor = (nodes: number, secret: string, body: (scene: Scene) => Promise<void>): Promise<void> =>
-  withNodes({ nodes, secret: SECRET }, async ({ peers, start, connect, connectPage }) => {
+  withNodes({ nodes, secret: SECRET }, async ({ peers, start, connect, connectBrowser }) => {
     await Promise.all(Object.keys(peers).map((id) => start(id)));
     await connect({ secret: SECRET, actors: [room] });
-    const other = await connectPage(tokenFor("eve", ALLOW, { id: "other" }));
+    const other = await connectBrowser(tokenFor("eve", ALLOW, { id: "other" }));
     steps = 0;
-    const eve = await (secret === SECRETS["a derived secret"] ? connect({ secret }) : connectPage(secret));
-    await body({ admin: await connect({ secret: SECRET }), eve, other, connectPage });
+    const eve = await (secret === SECRETS["a derived secret"] ? connect({ secret }) : connectBrowser(secret));
+    await body({ admin: await connect({ secret: SECRET }), eve, other, connectBrowser });
   });
 
 for (const [kind, secret] of Object.entries(SECRETS)) {
@@ -112,7 +112,7 @@ test("the streams of a revoked token end before their next item", () =>
   }));
 
 test("an executor learns a revocation after earlier ones were removed, and runs calls again after its end", () =>
-  withExecutor(1, SECRETS["a token"], async ({ admin, eve, other, connectPage }) => {
+  withExecutor(1, SECRETS["a token"], async ({ admin, eve, other, connectBrowser }) => {
     const ids = Array.from({ length: 1_100 }, (_, i) => `session/${i}`);
     await Promise.all(ids.map((id) => admin.cluster.revokeSecret(id, { expiresInMs: 1_000 })));
     await eve.actor<typeof room>("room", "1").add();
@@ -124,7 +124,7 @@ test("an executor learns a revocation after earlier ones were removed, and runs 
     const before = steps;
     assert.equal([await behind, steps], [2, before]);
     await sleep(5_000);
-    const later = await connectPage(SECRETS["a token"]);
+    const later = await connectBrowser(SECRETS["a token"]);
     assert.is(await later.actor<typeof room>("room", "1").add(), 3);
   }));
 

@@ -177,10 +177,10 @@ test("a stream ends when its caller is gone", async () => {
 });
 
 test("a user reads streams, but gets no internal errors, and only a share", () =>
-  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectBrowser }) => {
     const { agent } = createAgent();
     const { client } = await start("n1", { actors: [agent] });
-    const one = (await connectPage(tokenFor("ann", { actors: ["agent/"] }))).actor<typeof agent>("agent", "1");
+    const one = (await connectBrowser(tokenFor("ann", { actors: ["agent/"] }))).actor<typeof agent>("agent", "1");
     assert.equal(await collect(one.watch(3, 0)), range(3));
     const failing = one.fail(false)[Symbol.asyncIterator]();
     await failing.next();

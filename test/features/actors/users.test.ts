@@ -3,16 +3,16 @@
 import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { decodeValue, encodeValue } from "../../../src/base/codec/value-codec.ts";
-import type { PageClient } from "../../../src/browser.ts";
+import type { BrowserClient } from "../../../src/browser.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import type { CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
 import { RESPONSES, REVOCATIONS } from "../../../src/features/topics/protocol.ts";
-import { PageGateway } from "../../../src/gateway/gateway.ts";
+import { BrowserGateway } from "../../../src/gateway/gateway.ts";
 import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/os/client-environment.ts";
 import { HARMLESS_VALUES, POLLUTING_VALUES } from "../../base/codec/prototype-keys.ts";
-import { type RawCall, RawPage } from "../../gateway/raw-browser.ts";
+import { RawBrowser, type RawCall } from "../../gateway/raw-browser.ts";
 import { connectTo } from "../../support/browsers.ts";
 import { eventually } from "../../support/network.ts";
 import { type Nodes, withNodes } from "../../support/nodes.ts";
@@ -67,9 +67,9 @@ interface Scene {
   readonly cluster: Nodes;
   readonly server: Client;
   /** Connects a user who may call and subscribe to these actors. */
-  user(subject: string, ...names: string[]): Promise<PageClient>;
+  user(subject: string, ...names: string[]): Promise<BrowserClient>;
   /** Sends one call of a user who may call all rooms, on a new connection. Resolves 1 s later. */
-  forge(subject: string, call: Partial<RawCall>, ...args: unknown[]): Promise<RawPage>;
+  forge(subject: string, call: Partial<RawCall>, ...args: unknown[]): Promise<RawBrowser>;
 }
 
 const withRooms = (body: (scene: Scene) => Promise<void>): Promise<void> =>
@@ -79,12 +79,12 @@ const withRooms = (body: (scene: Scene) => Promise<void>): Promise<void> =>
     await body({
       cluster,
       server,
-      user: (subject, ...names) => cluster.connectPage(tokenFor(subject, { actors: names })),
+      user: (subject, ...names) => cluster.connectBrowser(tokenFor(subject, { actors: names })),
       forge: async (subject, call, ...args) => {
-        const page = await RawPage.open(await cluster.getGateway(), tokenFor(subject, { actors: ["room/"] }));
-        page.call({ ...call, value: encodeValue(args) });
+        const browser = await RawBrowser.open(await cluster.getGateway(), tokenFor(subject, { actors: ["room/"] }));
+        browser.call({ ...call, value: encodeValue(args) });
         await sleep(1_000);
-        return page;
+        return browser;
       },
     });
   });
@@ -142,7 +142,7 @@ test("a gateway whose secret has a subject calls no actor for another user that 
   withRooms(async ({ cluster, server }) => {
     const client = await cluster.connect({ secret: secretFor({ right: "write", subject: "shop" }) });
     const authenticate = async (subject: string) => ({ subject, allow: { actors: ["room/"] } });
-    const gateway = new PageGateway(client, { authenticate });
+    const gateway = new BrowserGateway(client, { authenticate });
     await using ann = await connectTo(gateway, { accessToken: "ann" });
     assert.is(await outcomeOf(ann.actor<typeof room>("room", "1").say("hello")), "FORBIDDEN");
     assert.equal((await server.actor(room, "1").read()).lines, []);
@@ -150,7 +150,7 @@ test("a gateway whose secret has a subject calls no actor for another user that 
 
 test("a user gets neither the calls nor the responses of another one, and no topic reaches an actor's subscribers", () =>
   withRooms(async ({ cluster, server, user }) => {
-    const eve = await RawPage.open(await cluster.getGateway(), tokenFor("eve", { actors: [""], topics: [""] }));
+    const eve = await RawBrowser.open(await cluster.getGateway(), tokenFor("eve", { actors: [""], topics: [""] }));
     const names = [RESPONSES, REVOCATIONS, "programs", "room", "room/"];
     for (const [i, name] of names.entries()) {
       eve.send({ type: "subscribe", id: 2 * i + 1, name, isActor: false });
@@ -189,8 +189,8 @@ test("a user who knows the name of another one's call gets neither its result, n
   }));
 
 /** Connects a page whose tokens expire after 40 seconds. */
-const connectPage = ({ cluster, server }: Scene, getUser: () => { subject?: string }): Promise<PageClient> =>
-  cluster.connectPage(() => server.accessToken({ ...getUser(), allow: { actors: ["room/"] }, expiresInMs: 40_000 }));
+const connectBrowser = ({ cluster, server }: Scene, getUser: () => { subject?: string }): Promise<BrowserClient> =>
+  cluster.connectBrowser(() => server.accessToken({ ...getUser(), allow: { actors: ["room/"] }, expiresInMs: 40_000 }));
 
 const RENEWALS = [
   ["the same subject", () => ({ subject: "ann" }), []],
@@ -201,30 +201,30 @@ const RENEWALS = [
 for (const [title, getUser, expectedCodes] of RENEWALS) {
   test(`a call that is open while its page gets a new token with ${title} takes effect once`, () =>
     withRooms(async (scene) => {
-      const page = (await connectPage(scene, getUser)).actor<typeof room>("room", "1");
+      const browser = (await connectBrowser(scene, getUser)).actor<typeof room>("room", "1");
       const lines = Array.from({ length: 20 }, (_, i) => String(i));
       const codes: string[] = [];
-      for (const line of lines) await page.saySlowly(line).catch(({ code }) => codes.push(code));
-      assert.equal([(await page.read()).lines, [...new Set(codes)]], [lines, expectedCodes]);
+      for (const line of lines) await browser.saySlowly(line).catch(({ code }) => codes.push(code));
+      assert.equal([(await browser.read()).lines, [...new Set(codes)]], [lines, expectedCodes]);
     }));
 }
 
 test("the first read of a page that fetches its tokens needs no write", ({ disk }) =>
   withRooms(async (scene) => {
-    const page = await connectPage(scene, () => ({ subject: "ann" }));
+    const browser = await connectBrowser(scene, () => ({ subject: "ann" }));
     const flush = disk.hold("sync");
-    await page.actor<typeof room>("room", "first", { timeoutMs: 500 }).read().finally(flush.release);
+    await browser.actor<typeof room>("room", "first", { timeoutMs: 500 }).read().finally(flush.release);
   }));
 
 test("the calls that a page makes after it has become another user succeed, in their order", () =>
   withRooms(async (scene) => {
     let subject = "visitor";
-    const page = (await connectPage(scene, () => ({ subject }))).actor<typeof room>("room", "1");
-    await Promise.all([page.say("1"), page.say("2")]);
+    const browser = (await connectBrowser(scene, () => ({ subject }))).actor<typeof room>("room", "1");
+    await Promise.all([browser.say("1"), browser.say("2")]);
     subject = "ann";
     await sleep(50_000);
-    await Promise.all([page.say("3"), page.say("4"), page.say("5")]);
-    assert.equal((await page.read()).lines, ["visitor: 1", "visitor: 2", "ann: 3", "ann: 4", "ann: 5"]);
+    await Promise.all([browser.say("3"), browser.say("4"), browser.say("5")]);
+    assert.equal((await browser.read()).lines, ["visitor: 1", "visitor: 2", "ann: 3", "ann: 4", "ann: 5"]);
   }));
 
 test("a user who repeats a call, or does not wait for it, can't make its method skip a call of another actor", () =>
@@ -265,7 +265,7 @@ test("a method gets the output of its schema, and does not run if the arguments 
   }));
 
 test("no method or stream starts with a user's arguments that could change a prototype, but a program can pass them", () =>
-  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect, connectPage }) => {
+  withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect, connectBrowser }) => {
     let runs = 0;
     const form = defineActor({
       name: "form",
@@ -278,9 +278,9 @@ test("no method or stream starts with a user's arguments that could change a pro
       },
     });
     await start("n1", { actors: [form] });
-    const user = await connectPage(tokenFor("eve", { actors: ["form/"] }));
+    const user = await connectBrowser(tokenFor("eve", { actors: ["form/"] }));
     const program = await connect({ secret: secretFor({ right: "write", subject: "shop" }) });
-    const send = async (client: Client | PageClient, value: unknown): Promise<unknown[]> => {
+    const send = async (client: Client | BrowserClient, value: unknown): Promise<unknown[]> => {
       runs = 0;
       const one = client.actor<typeof form>("form", "1");
       const read = async (): Promise<void> => {

@@ -139,7 +139,7 @@ test("commands fail until every node has the option, and until then a deployment
       return hosts.start(id, { peers: peersOf(...ids), machine, onEvent });
     };
     const untilReady = (id: string) =>
-      eventually(`${id} to be ready`, async () => (await hosts.page(id, "/readyz")) === "ok");
+      eventually(`${id} to be ready`, async () => (await hosts.fetchText(id, "/readyz")) === "ok");
     await Promise.all(ids.map((id) => start(id)));
     await Promise.all(ids.map(untilReady));
     const client = await hosts.connectTo(...ids);

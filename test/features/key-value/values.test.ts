@@ -38,9 +38,9 @@ for (const [kind, encoded] of Object.entries(FORGED)) {
   test(`a key with ${kind} throws when its value is read, and affects no other key`, async () => {
     await using site = await startSite();
     const { client } = site;
-    const { page } = await site.open();
+    const { browser } = await site.open();
     await client.put("news/first", { n: 1 });
-    const watches = [client.watchPrefix("news/", { fromRevision: 1 }), page.watchPrefix("news/")];
+    const watches = [client.watchPrefix("news/", { fromRevision: 1 }), browser.watchPrefix("news/")];
     for (const watch of watches) await nextOf(watch);
     await forge(client, "news/forged", encoded);
     await client.put("news/last", { n: 2 });
@@ -48,7 +48,7 @@ for (const [kind, encoded] of Object.entries(FORGED)) {
       assertUnreadable(await nextOf(watch));
       assert.equal(await nextOf(watch), { type: "put", key: "news/last", value: { n: 2 }, revision: 3 });
     }
-    for (const reader of [client, page]) {
+    for (const reader of [client, browser]) {
       assertUnreadable(await reader.get("news/forged"));
       const [first, forged, last] = (await reader.list("news/")).entries;
       assertUnreadable(forged);
@@ -56,18 +56,18 @@ for (const [kind, encoded] of Object.entries(FORGED)) {
     }
     const { results } = await client.transaction({ then: [{ get: "news/forged" }, { put: "news/forged", value: 1 }] });
     assertUnreadable(results[0]);
-    assert.is((await page.get("news/forged"))?.value, 1);
+    assert.is((await browser.get("news/forged"))?.value, 1);
   });
 }
 
 test("readers of one value get objects of their own, and an object with the field `encoded` stays an object", async () => {
   await using site = await startSite();
   const { client } = site;
-  const { page } = await site.open();
+  const { browser } = await site.open();
   const value = { encoded: Uint8Array.of(1) };
   await client.put("news/a", value);
   (await client.get<typeof value>("news/a"))?.value.encoded.fill(0);
-  assert.equal([(await client.get("news/a"))?.value, (await page.get("news/a"))?.value], [value, value]);
+  assert.equal([(await client.get("news/a"))?.value, (await browser.get("news/a"))?.value], [value, value]);
 });
 
 test.run();

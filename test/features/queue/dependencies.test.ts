@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { toEntries } from "../../../src/features/queue/caller/batches.ts";
-import type { Entry } from "../../../src/features/queue/machine/producers.ts";
+import type { PushEntry } from "../../../src/features/queue/machine/producers.ts";
 import type { DependencyRule } from "../../../src/features/queue/records.ts";
 import { suite } from "../../support/suite.ts";
 import { LIMITS, TestQueues } from "./test-queues.ts";
@@ -17,7 +17,7 @@ const childOf = (parent: string, id: string, onFailure: DependencyRule = "wait")
   id,
   parent: { ...of(parent), onFailure },
 });
-const add = (machine: TestQueues, ...jobs: Partial<Entry>[]) =>
+const add = (machine: TestQueues, ...jobs: Partial<PushEntry>[]) =>
   machine.command("push", {
     queue: "q",
     ...LIMITS,

@@ -26,8 +26,8 @@ test("only the leader counts a job, with the duration of its last run, also if t
       return job;
     };
     const sum = async (rest: string) =>
-      (await Promise.all(hosts.map((host) => cluster.page(host, "/metrics"))))
-        .flatMap((page) => valuesOf(page, rest))
+      (await Promise.all(hosts.map((host) => cluster.fetchText(host, "/metrics"))))
+        .flatMap((text) => valuesOf(text, rest))
         .reduce((a, b) => a + b);
     await mails.push(null, { removeOnComplete: true });
     await (await runFor(9_000)).nack({ delayMs: 0 });

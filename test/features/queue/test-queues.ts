@@ -1,7 +1,7 @@
 /** The machine of queues without a cluster. */
 
 import type { Pushed } from "../../../src/features/queue/machine/deduplication.ts";
-import type { Cursor } from "../../../src/features/queue/machine/job-list.ts";
+import type { JobCursor } from "../../../src/features/queue/machine/job-list.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { OperationStatus, RemovalScope } from "../../../src/features/queue/machine/operation-records.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
@@ -191,9 +191,14 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
   /** Lists the jobs in a state, in pages of this size. */
   ids(state: JobState, limit = 1_000, queue = "q"): string[] {
     const ids: string[] = [];
-    let cursor: Cursor | null = null;
+    let cursor: JobCursor | null = null;
     do {
-      const page: { jobs: { id: string }[]; next: Cursor | null } = this.query("jobs", { queue, state, cursor, limit });
+      const page: { jobs: { id: string }[]; next: JobCursor | null } = this.query("jobs", {
+        queue,
+        state,
+        cursor,
+        limit,
+      });
       ids.push(...page.jobs.map(({ id }) => id));
       cursor = page.next;
     } while (cursor !== null);

@@ -3,7 +3,7 @@
 // @deno-in-full @bun-in-full
 
 import * as assert from "uvu/assert";
-import { MAX_JOBS } from "../../../src/features/schedule/last-runs.ts";
+import { MAX_LAST_RUNS } from "../../../src/features/schedule/last-runs.ts";
 import { schedules } from "../../../src/features/schedule/machine.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
@@ -82,7 +82,7 @@ test.slow(
   () => {
     const { machine, claim } = createMachine();
     claim(1_000, "a");
-    for (let i = 0; i < MAX_JOBS; i++) claim(1_000, null, true, `job ${i}`);
+    for (let i = 0; i < MAX_LAST_RUNS; i++) claim(1_000, null, true, `job ${i}`);
     assert.equal(machine.query("list", { name: "report", after: "", limit: 1 }).items, []);
     assert.equal(claim(1_000, "b"), { type: "done" });
     assert.equal(claim(3_000, "b"), { type: "due", doneMs: 1_000 });

@@ -80,7 +80,7 @@ test("a page misses no message while the nodes behind its gateway restart", () =
     await Promise.all(nodes.ids.map((id) => nodes.start(id)));
     const publisher = await nodes.connect({ secret: SECRET });
     const token = publisher.accessToken({ subject: "ann", allow: { topics: ["news", "quiet"] }, expiresInMs: 600_000 });
-    await checkSeamless(publisher, await nodes.connectPage(token), async () => {
+    await checkSeamless(publisher, await nodes.connectBrowser(token), async () => {
       const [leader] = await nodes.byRole();
       await nodes.stop(leader);
       await nodes.restart(leader);

@@ -1,11 +1,11 @@
 /** The leader's part of publish/subscribe and presence, with clients that read slowly or ask for too much. */
 
 import * as assert from "uvu/assert";
-import { ByteReader } from "../../../src/base/codec/bytes.ts";
+import { ByteReader, NO_BYTES } from "../../../src/base/codec/bytes.ts";
 import type { ConclaveError } from "../../../src/base/errors.ts";
 import { DEFAULT_LIMITS } from "../../../src/base/limits.ts";
-import { Topics } from "../../../src/features/topics/leader.ts";
-import { formatStamp, NO_VALUE, subscriberProtocol, type TopicRequest } from "../../../src/features/topics/protocol.ts";
+import { LeaderTopics } from "../../../src/features/topics/leader.ts";
+import { formatStamp, subscriberProtocol, type TopicRequest } from "../../../src/features/topics/protocol.ts";
 import { UNRESTRICTED } from "../../../src/security/rights.ts";
 import type { Peer } from "../../../src/transport/actor-system/index.ts";
 import { readEnvelope } from "../../../src/transport/actor-system/protocol.ts";
@@ -34,7 +34,7 @@ function createHub() {
   const state = { term: 1 as number | null, revoked: new Set<string>() };
   const watched = new Set<Peer>();
   const context = { watch: (peer: Peer) => void watched.add(peer), post: () => {} };
-  const topics = new Topics(context, {
+  const topics = new LeaderTopics(context, {
     clock,
     timers: clock,
     maxTurnMs: 5,
@@ -70,7 +70,7 @@ function createHub() {
       ask: (type, topic, fields = {}) =>
         new Promise((resolve) => {
           const responder = { ok: resolve, fail: ({ code }: ConclaveError) => resolve(code) };
-          const message = { type, topic, id: "", value: NO_VALUE, ...fields };
+          const message = { type, topic, id: "", value: NO_BYTES, ...fields };
           void topics.behaviour([{ type: "message", message, sender: { name: "", peer: client.peer }, responder }]);
         }),
       leave: async () => topics.behaviour([{ type: "link", up: false, url: null, peer: client.peer }]),
@@ -83,7 +83,7 @@ function createHub() {
 function format(encoded: Uint8Array): string {
   const [frame] = parseFrames(encoded);
   assert.is(frame?.traffic, TrafficClass.bulk, "responses to calls do not wait for broadcasts");
-  const reader = new ByteReader(frame?.body ?? NO_VALUE);
+  const reader = new ByteReader(frame?.body ?? NO_BYTES);
   readEnvelope(reader);
   const { type, topic, id } = subscriberProtocol.message.decode(reader.raw(reader.remaining));
   return [type, topic, type === "message" ? "" : id].filter((part) => part !== "").join(" ");
@@ -235,7 +235,7 @@ test("requests that wait behind a long broadcast have no effect once their secre
   for (const client of [reader, ...Array.from({ length: 300 }, (_, i) => connect(`${i}`))]) {
     await client.ask("subscribe", "rooms/7");
   }
-  const message = { type: "publish", topic: "rooms/7", id: "", value: NO_VALUE } as const;
+  const message = { type: "publish", topic: "rooms/7", id: "", value: NO_BYTES } as const;
   const responder = { ok: () => {}, fail: () => {} };
   const delivery = { type: "message", message, sender: { name: "", peer: eve.peer }, responder } as const;
   void topics.behaviour([delivery, delivery, delivery]);
@@ -251,7 +251,7 @@ test("a client that waits for no response can neither join nor request the membe
   const { connect, topics } = createHub();
   const sender = { name: "", peer: connect("eve").peer };
   for (const type of ["watch-members", "join"] as const) {
-    const message = { type, topic: "rooms/7", id: "a", value: NO_VALUE };
+    const message = { type, topic: "rooms/7", id: "a", value: NO_BYTES };
     await topics.behaviour([{ type: "message", message, sender, responder: null }]);
   }
   assert.is(topics.size, 0);

@@ -32,7 +32,7 @@ interface NodeProcess {
   /** Undefined until `join` has resolved. */
   node?: ClusterNode;
   raft?: Raft;
-  pages?: ListenOptions["pages"];
+  handlers?: ListenOptions["handlers"];
 }
 
 export class Host {
@@ -128,8 +128,8 @@ export class Host {
   /** Returns the response of `/readyz`, or null if the node is ready. */
   async #whyNotReady(): Promise<string | null> {
     const request = { host: this.address, body: "", query: new URLSearchParams(), origin: null };
-    const page = await this.#process?.pages?.["/readyz"]?.respond(request);
-    const text = String(page?.body ?? "not listening").trim();
+    const response = await this.#process?.handlers?.["/readyz"]?.respond(request);
+    const text = String(response?.body ?? "not listening").trim();
     return text === "ok" ? null : text;
   }
 
@@ -163,7 +163,7 @@ export class Host {
       network: {
         connect,
         listen: (options, accept) => {
-          process.pages = options.pages;
+          process.handlers = options.handlers;
           return listen(options, accept);
         },
       },

@@ -17,7 +17,7 @@ const test = suite("node: readiness");
 const ABC = ["a", "b", "c"];
 
 const until = (hosts: Nodes, host: string, text: RegExp): Promise<void> =>
-  eventually(`${text} from ${host}`, async () => text.test(await hosts.page(host, "/readyz")));
+  eventually(`${text} from ${host}`, async () => text.test(await hosts.fetchText(host, "/readyz")));
 const untilReady = (hosts: Nodes, host: string): Promise<void> => until(hosts, host, /^ok$/);
 
 async function foundReady(hosts: Nodes): Promise<[leader: string, follower: string, other: string]> {
@@ -60,7 +60,7 @@ test.virtual(
     withNodes({}, async (hosts) => {
       const expectAlone = async (): Promise<void> => {
         await sleep(10_000);
-        assert.match(await hosts.page("a", "/readyz"), "no contact with a leader, and is connected to 0 of 2");
+        assert.match(await hosts.fetchText("a", "/readyz"), "no contact with a leader, and is connected to 0 of 2");
       };
       await hosts.start("a", { peers: peersOf(...ABC) });
       await expectAlone();
@@ -84,7 +84,7 @@ test.virtual(
       hosts.cut(follower, other);
       await hosts.restart(follower);
       await sleep(3_000);
-      assert.match(await hosts.page(follower, "/readyz"), "cannot reach a voter that the leader reaches");
+      assert.match(await hosts.fetchText(follower, "/readyz"), "cannot reach a voter that the leader reaches");
       await hosts.stop(other);
       await untilReady(hosts, follower);
     }),
@@ -95,7 +95,7 @@ test.virtual("a leader is not ready as soon as it has lost the links to a majori
     const [leader, ...followers] = await foundReady(hosts);
     await hosts.stop(...followers);
     await sleep(1);
-    assert.match(await hosts.page(leader, "/readyz"), "no contact with a majority");
+    assert.match(await hosts.fetchText(leader, "/readyz"), "no contact with a majority");
   }),
 );
 
@@ -120,7 +120,7 @@ test.virtual("a node that has installed a snapshot is ready only once it has the
       if (type !== "snapshot-installed") return;
       hosts.cut("c", "a", "b");
       await sleep(100);
-      responseAtSnapshot = await hosts.page("c", "/readyz");
+      responseAtSnapshot = await hosts.fetchText("c", "/readyz");
     };
     const options = { config: { cluster: "conclave", nodes, limits } };
     await hosts.found(ABC, options);
@@ -143,7 +143,7 @@ for (const [position, role] of ["leader", "follower"].entries()) {
       const { client } = hosts.node(id);
       for (let i = 0; i < 50; i++) {
         const written = client.put("k", `${i}`);
-        assert.is(await hosts.page(id, "/readyz"), "ok");
+        assert.is(await hosts.fetchText(id, "/readyz"), "ok");
         await written;
       }
       const gate = hosts.disks.get(id)?.hold("sync");
@@ -161,12 +161,12 @@ test.virtual("a node with a full disk is not ready, nor one that was removed", (
     const { client } = hosts.node(leader);
     Object.assign(hosts.disks.get(follower) ?? {}, { freeBytes: 0 });
     while (!hosts.node(follower).status().isDiskFull) await client.put("k", "x".repeat(100_000));
-    assert.match(await hosts.page(follower, "/readyz"), "disk is full");
+    assert.match(await hosts.fetchText(follower, "/readyz"), "disk is full");
     Object.assign(hosts.disks.get(follower) ?? {}, { freeBytes: Number.POSITIVE_INFINITY });
     await untilReady(hosts, follower);
     await client.cluster.change([{ type: "remove", id: other }]);
     await hosts.node(other).stopped;
-    assert.match(await hosts.page(other, "/readyz"), "stopped with REMOVED");
+    assert.match(await hosts.fetchText(other, "/readyz"), "stopped with REMOVED");
   }),
 );
 
@@ -223,9 +223,9 @@ test.virtual("a node is not ready with the commit index of a new leader, which m
 test("/livez and /readyz respond on the port of a node", () =>
   withNodes({ nodes: 1 }, async (cluster) => {
     await cluster.startServers();
-    const get = (page: string): Promise<Response> => fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/${page}`);
+    const get = (path: string): Promise<Response> => fetch(`${cluster.urlOf("n1").replace(/^ws/, "http")}/${path}`);
     await eventually("readiness", async () => (await get("readyz")).ok);
-    for (const page of ["livez", "readyz"]) assert.is(await (await get(page)).text(), "ok\n");
+    for (const path of ["livez", "readyz"]) assert.is(await (await get(path)).text(), "ok\n");
   }));
 
 test.run();

@@ -361,7 +361,7 @@ test("nothing is restored while the clock is earlier than the backup or its numb
 test("all nodes know the time of the last backup, also after a restart, a lost disk and a restore", () =>
   withNodes({}, async (hosts) => {
     const timeAt = async (id: string): Promise<number> =>
-      Number(/^conclave_backup_last_success_timestamp_seconds (.*)/m.exec(await hosts.page(id, "/metrics"))?.[1]);
+      Number(/^conclave_backup_last_success_timestamp_seconds (.*)/m.exec(await hosts.fetchText(id, "/metrics"))?.[1]);
     const untilAllShow = (seconds: number): Promise<void> =>
       eventually(`the time ${seconds}`, async () =>
         (await Promise.all(ALL.map(timeAt))).every((time) => Math.abs(time - seconds) < 10),

@@ -1,6 +1,6 @@
 /** Checks each process of a node when its `/readyz` first responds with 200. */
 
-import type { Environment, Page } from "../../../src/base/environment.ts";
+import type { Environment, HttpHandler } from "../../../src/base/environment.ts";
 import { findMember } from "../../../src/raft/index.ts";
 import type { Host } from "../cluster/host.ts";
 import type { ReportViolation } from "../invariants.ts";
@@ -19,7 +19,7 @@ export class ReadinessChecker {
   readonly #raftChecker: RaftChecker;
   readonly #report: ReportViolation;
   readonly #starting = new Map<string, Starting>();
-  readonly #pages = new Map<string, Page | undefined>();
+  readonly #handlers = new Map<string, HttpHandler | undefined>();
 
   constructor(hosts: ReadonlyMap<string, Host>, raftChecker: RaftChecker, report: ReportViolation) {
     this.#hosts = hosts;
@@ -27,25 +27,27 @@ export class ReadinessChecker {
     this.#report = report;
   }
 
-  /** Returns the environment for a new process of a node. Through it, the checker gets the node's page `/readyz`. */
+  /**
+   * Returns the environment for a new process of a node. Through it, the checker gets the node's handler of `/readyz`.
+   */
   observe(id: string, environment: Environment): Environment {
     let committed = { index: 0, term: 0 };
     for (const { raft } of this.#hosts.values()) {
       if (raft !== null && raft.commitIndex > committed.index) committed = { index: raft.commitIndex, term: raft.term };
     }
     const starting: Starting = { committed };
-    this.#pages.delete(id);
+    this.#handlers.delete(id);
     this.#starting.set(id, starting);
     const { connect, listen } = environment.network;
-    const listenForPage: typeof listen = (options, accept) => {
-      this.#pages.set(id, options.pages?.["/readyz"]);
+    const listenForHandler: typeof listen = (options, accept) => {
+      this.#handlers.set(id, options.handlers?.["/readyz"]);
       return listen(options, accept);
     };
-    return { ...environment, network: { connect, listen: listenForPage } };
+    return { ...environment, network: { connect, listen: listenForHandler } };
   }
 
   isReady(id: string): boolean {
-    const response = this.#pages.get(id)?.respond(REQUEST);
+    const response = this.#handlers.get(id)?.respond(REQUEST);
     return response !== undefined && !(response instanceof Promise) && response.status !== 503;
   }
 

@@ -4,7 +4,7 @@
  */
 
 import { type DirectoryOptions, startDirectory } from "../../../src/directory/start.ts";
-import type { ActorContext } from "../../../src/transport/actor-system/index.ts";
+import type { MailboxContext } from "../../../src/transport/actor-system/index.ts";
 import { CLIENT_ACTOR, clientProtocol } from "../../../src/transport/protocol/client.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../../../src/transport/protocol/directory.ts";
 import type { LeaderView } from "../../../src/transport/protocol/leader.ts";
@@ -89,7 +89,7 @@ export class SimulatedDirectory {
       newestTerm = view.term;
       this.#announced = view;
     };
-    system.spawn(CLIENT_ACTOR, clientProtocol, (context: ActorContext) => {
+    system.spawn(CLIENT_ACTOR, clientProtocol, (context: MailboxContext) => {
       context.keepLink(getUrl(DIRECTORY));
       const directory = context.ref(`${getUrl(DIRECTORY)}/${DIRECTORY_ACTOR}`, directoryProtocol);
       return (batch) => {

@@ -2,7 +2,7 @@
 
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { invalidArgument } from "../../../src/base/errors.ts";
-import { integer } from "../../../src/tools/cli/processes/command.ts";
+import { integerOption } from "../../../src/tools/cli/processes/command.ts";
 import { FAULT_PROFILES, type FaultKind, PROFILES, type Profile } from "../faults/profiles.ts";
 import type { RunOptions } from "./report.ts";
 
@@ -25,16 +25,20 @@ export const define = (command: Command) =>
     .option(
       "--seed <n>",
       "the first seed, random by default; without --seeds and --minutes the only one",
-      integer(0, SEEDS_END - 1),
+      integerOption(0, SEEDS_END - 1),
     )
-    .option("--seeds <n>", "the number of seeds", integer(1, MAX_COUNT))
+    .option("--seeds <n>", "the number of seeds", integerOption(1, MAX_COUNT))
     .option("--minutes <m>", "start no new seed after M minutes; default 1 without --seed and --seeds", parseMinutes)
     .option(
       "--events <n>",
       "the number of events with faults, before the cluster has to recover; default 10,000",
-      integer(1, MAX_COUNT),
+      integerOption(1, MAX_COUNT),
     )
-    .option("--nodes <n>", "the number of nodes; default 3 or 5, depending on the seed", integer(MIN_NODES, MAX_NODES))
+    .option(
+      "--nodes <n>",
+      "the number of nodes; default 3 or 5, depending on the seed",
+      integerOption(MIN_NODES, MAX_NODES),
+    )
     .addOption(
       new Option(
         "--profile <name>",

@@ -1,6 +1,6 @@
 /** Serves the live page on this host for a finished run, such as a simulation, from the recordings of its nodes. */
 
-import type { Page } from "../../../src/base/environment.ts";
+import type { HttpHandler } from "../../../src/base/environment.ts";
 import { json, type LocalServer, servePage } from "../../../src/tools/cli/page/local-server.ts";
 import type { Recording } from "../../../src/transport/protocol/recording.ts";
 
@@ -11,7 +11,7 @@ export type Replay = ReadonlyMap<string, readonly Omit<Recording, "next" | "hasM
 export const serveReplay = (replay: Replay): Promise<LocalServer> =>
   servePage(0, { "/ui/recording": { respond: recordingsOf(replay) } });
 
-function recordingsOf(complete: Replay): Page["respond"] {
+function recordingsOf(complete: Replay): HttpHandler["respond"] {
   // Drops empty recordings, which the page would take for a node that has recorded nothing since its start.
   const replay = new Map([...complete].map(([id, all]) => [id, all.filter(({ records }) => records.length > 0)]));
   const all = [...replay.values()].flat();

@@ -39,7 +39,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "security/secret-files",
   ],
   "the command line, and what only it calls": ["tools/cli/", "storage/inspect"],
-  "pages over HTTP": [
+  "handlers of HTTP requests": [
     "live-page/",
     "transport/actor-system/health-checks",
     "base/codec/prometheus",

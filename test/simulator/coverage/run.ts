@@ -39,8 +39,8 @@ const RARE_RUNS: readonly Run[] = [
   ...Array<Run>(4).fill({ profile: "replicas", faultKinds: ["disk-loss", "shutdown", "membership-change"] }),
   { features: ["key-value"], faultKinds: ["isolated-relay", "kill"], relays: true },
   // Only some seeds have a slow page, a viewer, or a token that changes.
-  ...Array<Run>(4).fill({ features: ["pages"] }),
-  ...Array<Run>(2).fill({ features: ["page-users"] }),
+  ...Array<Run>(4).fill({ features: ["browsers"] }),
+  ...Array<Run>(2).fill({ features: ["browser-users"] }),
 ];
 
 type Run = Pick<SimulationOptions, "profile" | "features" | "faultKinds" | "relays">;

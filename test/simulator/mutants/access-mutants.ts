@@ -261,7 +261,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
         file: "features/topics/leader.ts",
         find: "        const caller = this.#byAddress.get(name);\n",
         replace:
-          '        const caller = this.#byAddress.get(name);\n        for (const other of this.#byAddress.values()) {\n          if (other !== caller) this.#sender.send(other, encode("response", RESPONSES, "", value));\n        }\n',
+          '        const caller = this.#byAddress.get(name);\n        for (const other of this.#byAddress.values()) {\n          if (other !== caller) this.#sender.send(other, encodeTopicNotification("response", RESPONSES, "", value));\n        }\n',
       },
     ],
   },

@@ -2,24 +2,24 @@
 
 import type { Mutant } from "./mutant.ts";
 
-const PAGE = "gateway/browser-session.ts";
+const BROWSER = "gateway/browser-session.ts";
 const USER_CALL = "features/actors/caller/user-call.ts";
 const OUTPUT = "gateway/browser-output.ts";
 const FEEDS = "gateway/feeds.ts";
 const SUBSCRIPTION = "browser/subscription.ts";
 const ADVERSARY = { profile: "calm", features: ["adversary"] } as const;
-const PAGES = { profile: "calm", features: ["pages"] } as const;
-const USERS = { profile: "calm", features: ["page-users"] } as const;
+const BROWSERS = { profile: "calm", features: ["browsers"] } as const;
+const USERS = { profile: "calm", features: ["browser-users"] } as const;
 const DENIAL = "findDenial(user, ...accessOf(user, request))";
 
-export const PAGE_MUTANTS: readonly Mutant[] = [
+export const BROWSER_MUTANTS: readonly Mutant[] = [
   ...["get", "list", "watch", "subscribe", "call"].map(
     (type): Mutant => ({
       name: `page-${type}-unchecked`,
       rule: `A gateway checks the token of a page for each "${type}".`,
       ...ADVERSARY,
       caughtBy: ["access-limited", "secrets-kept"],
-      edits: [{ file: PAGE, find: DENIAL, replace: `request.type === "${type}" ? null : ${DENIAL}` }],
+      edits: [{ file: BROWSER, find: DENIAL, replace: `request.type === "${type}" ? null : ${DENIAL}` }],
     }),
   ),
   {
@@ -52,21 +52,21 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
   {
     name: "renewal-keeps-rights",
     rule: "A new token ends the subscriptions and watches that it does not allow.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["access-limited"],
-    edits: [{ file: PAGE, find: "findDenial(user, ...request.access)", replace: "null" }],
+    edits: [{ file: BROWSER, find: "findDenial(user, ...request.access)", replace: "null" }],
   },
   {
     name: "expired-token-served",
     rule: "A page gets nothing after its token has expired.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["access-limited"],
-    edits: [{ file: PAGE, find: "clock.timeMs() >= expiresAt", replace: "clock.timeMs() < 0" }],
+    edits: [{ file: BROWSER, find: "clock.timeMs() >= expiresAt", replace: "clock.timeMs() < 0" }],
   },
   {
     name: "revocation-not-announced",
     rule: "A page gets nothing that was published after its revocation.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["access-limited"],
     edits: [
       {
@@ -79,33 +79,33 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
   {
     name: "revoked-page-call-saved",
     rule: "No call of a page is saved after its revocation.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["access-limited"],
     edits: [{ file: USER_CALL, find: "secretIds: user.secretIds", replace: "secretIds: []" }],
   },
   {
     name: "repetition-gets-fresh-generation",
     rule: "A repeated call keeps the generation of the page's first attempt.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["actors-exact"],
     edits: [{ file: USER_CALL, find: "sinceMs: given.sinceMs", replace: "sinceMs: 2 ** 40" }],
   },
   {
     name: "attempts-restart-at-gateway",
     rule: "The attempts of a repeated call have higher numbers than those of the former gateway.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["actors-exact"],
     edits: [{ file: USER_CALL, find: "repetition * ATTEMPTS_PER_REPETITION", replace: "0" }],
   },
   {
     name: "unacknowledged-call-leaves-order",
     rule: "A finished call stays in its sequence until the page has its outcome.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["actors-exact"],
     edits: [
       {
         file: "features/actors/caller/calls.ts",
-        find: "if (call.forPage === null) this.removeFromSequence(call);",
+        find: "if (call.forBrowser === null) this.removeFromSequence(call);",
         replace: "this.removeFromSequence(call);",
       },
     ],
@@ -113,7 +113,7 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
   {
     name: "stream-restarts-at-gateway",
     rule: "A stream continues at another gateway after the items that the page has.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["actors-exact"],
     edits: [
       {
@@ -126,28 +126,28 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
   {
     name: "watch-gets-history",
     rule: "A watch gets none of the changes that precede its entries.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["pages-current"],
     edits: [{ file: "gateway/requests.ts", find: "value.revision <= phase.revision", replace: "false" }],
   },
   {
     name: "watch-keeps-deleted-keys",
     rule: "After a gap, a watch yields the deletions that it has missed.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["pages-current"],
     edits: [{ file: "browser/watch.ts", find: "!keys.has(key)", replace: "false" }],
   },
   {
     name: "page-hides-gap",
     rule: "A subscription gets `onGap` after a new connection.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["topics-exact"],
     edits: [{ file: SUBSCRIPTION, find: "if (isActive) callListener(onGap, undefined);", replace: "" }],
   },
   {
     name: "user-makes-method-interleave",
     rule: "A caller learns from the executor which method interleaves, and not from a call whose id a user chooses.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["actors-exact"],
     edits: [
       { file: "features/actors/caller/calls.ts", find: "add(response.method)", replace: "add(methodOf(call.fields))" },
@@ -156,14 +156,14 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
   {
     name: "gateway-hides-gap",
     rule: "A gateway passes its own gaps on to its pages.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["topics-exact"],
     edits: [{ file: FEEDS, find: "onGap: () => activate(feed)", replace: "onGap: () => {}" }],
   },
   {
     name: "cancelled-call-awaits-confirmation",
     rule: "A call that its page has given up blocks no later calls, so that a busy page recovers.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["pages-served"],
     edits: [{ file: USER_CALL, find: "if (this.#isGivenUp) this.#forget();", replace: "" }],
   },
@@ -240,7 +240,7 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
     rule: "A gateway lets a viewer call the methods in `forViewers`.",
     ...USERS,
     caughtBy: ["pages-served"],
-    edits: [{ file: PAGE, find: "this.#isForViewers(request) === false", replace: "true" }],
+    edits: [{ file: BROWSER, find: "this.#isForViewers(request) === false", replace: "true" }],
   },
   {
     name: "gateway-ignores-receivers",
@@ -273,7 +273,7 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
   {
     name: "volatile-echo-after-reconnect",
     rule: "A page does not get its own volatile messages on its next connection.",
-    ...PAGES,
+    ...BROWSERS,
     caughtBy: ["topics-exact"],
     edits: [{ file: SUBSCRIPTION, find: " && !isOwnTab(tab)", replace: "" }],
   },
@@ -285,7 +285,7 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["access-limited"],
     edits: [
       {
-        file: PAGE,
+        file: BROWSER,
         find: 'if (this.#user !== null) this.send({ type: "confirm"',
         replace: 'this.send({ type: "confirm"',
       },

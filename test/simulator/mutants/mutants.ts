@@ -3,7 +3,7 @@
 import { ACCESS_MUTANTS } from "./access-mutants.ts";
 import { ACTOR_EXECUTOR_MUTANTS } from "./actor-executor-mutants.ts";
 import { ACTOR_MUTANTS } from "./actor-mutants.ts";
-import { PAGE_MUTANTS } from "./browser-mutants.ts";
+import { BROWSER_MUTANTS } from "./browser-mutants.ts";
 import { CAPACITY_MUTANTS } from "./capacity-mutants.ts";
 import { COMPARISON_MUTANTS } from "./comparison-mutants.ts";
 import { DEADLINE_MUTANTS } from "./deadline-mutants.ts";
@@ -74,7 +74,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...ROW_MUTANTS,
   ...ACCESS_MUTANTS,
   ...RELAY_MUTANTS,
-  ...PAGE_MUTANTS,
+  ...BROWSER_MUTANTS,
   ...USER_MUTANTS,
   ...SLOW_LINK_MUTANTS,
 ];

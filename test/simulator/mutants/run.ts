@@ -14,7 +14,7 @@ import { readFileSync, renameSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import { createInterface } from "node:readline";
 import { Option } from "commander";
-import { createCommand, integer, repeated } from "../../../src/tools/cli/processes/command.ts";
+import { createCommand, integerOption, repeated } from "../../../src/tools/cli/processes/command.ts";
 import { PROFILES, type Profile } from "../faults/profiles.ts";
 import type { Detection, Task } from "./detect.ts";
 import type { Mutant } from "./mutant.ts";
@@ -74,7 +74,7 @@ export async function runMutants(args: readonly string[]): Promise<number> {
 }
 
 function readSettings(args: readonly string[]): Settings {
-  const count = integer(1, Number.MAX_SAFE_INTEGER);
+  const count = integerOption(1, Number.MAX_SAFE_INTEGER);
   const values = createCommand("node scripts/simulate.ts --mutants")
     .description("Breaks one rule of the code after the other, and counts the seeds until the simulator detects it.")
     .option("--only <name>", "only this mutant, even if it is rare or redundant; can be repeated", repeated)
@@ -83,7 +83,12 @@ function readSettings(args: readonly string[]): Settings {
     .option("--starts <n>", "the number of searches for each mutant", count, 5)
     .option("--seeds <n>", "the most seeds of a search", count, MAX_SEEDS)
     .option("--events <n>", "the number of events of a seed", count, 10_000)
-    .option("--survive <n>", "the real code has to pass N times the seeds of the hardest mutant", integer(0, 1e6), 200)
+    .option(
+      "--survive <n>",
+      "the real code has to pass N times the seeds of the hardest mutant",
+      integerOption(0, 1e6),
+      200,
+    )
     .option("--max-survive <n>", "the most seeds for the real code", count)
     .option("--known", "start with the seeds in seeds.json", false)
     .option("--save", "write the detecting seeds to seeds.json", false)

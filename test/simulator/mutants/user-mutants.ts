@@ -5,7 +5,7 @@ import type { Mutant } from "./mutant.ts";
 const PRESENT_USERS = "features/actors/executor/present-users.ts";
 const USER_HOOKS = "features/actors/executor/user-hooks.ts";
 const LOADER = "browser/subscription.ts";
-const USERS = { profile: "calm", features: ["page-users"] } as const;
+const USERS = { profile: "calm", features: ["browser-users"] } as const;
 
 export const USER_MUTANTS: readonly Mutant[] = [
   {

@@ -3,7 +3,7 @@
  * name lists the addresses of all replicas.
  */
 
-import type { Environment, Network, Page, Resolver } from "../../../src/base/environment.ts";
+import type { Environment, HttpHandler, Network, Resolver } from "../../../src/base/environment.ts";
 import { DEFAULT_LIMITS } from "../../../src/base/limits.ts";
 import type { AnyActor } from "../../../src/client.ts";
 import type { ClusterNode, ReplicaOptions } from "../../../src/join/index.ts";
@@ -58,7 +58,7 @@ export interface Pod {
   raft: Raft | null;
   /** Null until `join` has returned. */
   node: ClusterNode | null;
-  readyPage: Page | undefined;
+  readyHandler: HttpHandler | undefined;
   /** The node's listeners for signals and for the exit. Without listeners, a signal ends the process at once. */
   stopActions: StopActions | null;
 }
@@ -78,8 +78,8 @@ export interface FleetOptions {
 
 export const idOf = ({ raft }: Pod): string => raft?.config.id ?? "";
 
-export function isReady({ readyPage, node }: Pod): boolean {
-  const response = readyPage?.respond(READY_REQUEST);
+export function isReady({ readyHandler, node }: Pod): boolean {
+  const response = readyHandler?.respond(READY_REQUEST);
   return node !== null && response !== undefined && !(response instanceof Promise) && response.status !== 503;
 }
 
@@ -119,7 +119,7 @@ export class Fleet {
       syncMs: [0, 5] as const,
       raft: null,
       node: null,
-      readyPage: undefined,
+      readyHandler: undefined,
       stopActions: null,
     };
     const pod: Pod = { ...initial, process, prng: prng.fork(), host: prng.pick(HOSTS), volume, listed };
@@ -191,11 +191,11 @@ export class Fleet {
     const { scheduler, raftChecker, report, claim, actors, onEvent, onJoined, onNodeStart } = this.#options;
     const { process, volume } = pod;
     const { connect, listen } = process.environment.network;
-    const listenForPage: Network["listen"] = (options, accept) => {
-      pod.readyPage = options.pages?.["/readyz"];
+    const listenForHandler: Network["listen"] = (options, accept) => {
+      pod.readyHandler = options.handlers?.["/readyz"];
       return listen(options, accept);
     };
-    const network = { connect, listen: listenForPage };
+    const network = { connect, listen: listenForHandler };
     const environment = { ...process.environment, network, resolver: this.#createResolver(pod) };
     const recorder = onNodeStart === undefined ? undefined : new Recorder(getVirtualClock(scheduler));
     const onStart = (raft: Raft): void => {

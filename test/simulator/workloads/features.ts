@@ -7,7 +7,7 @@ import type { FixedProfile } from "../faults/profiles.ts";
 import type { Worker, WorkerGroup, Workload, WorkloadContext } from "../workload.ts";
 import { createAdversaryWorkload } from "./adversary/workload.ts";
 import { createUserWorkload } from "./browsers/users/workload.ts";
-import { createPageWorkload } from "./browsers/workload.ts";
+import { createBrowserWorkload } from "./browsers/workload.ts";
 import { createActorWorkload } from "./features/actor-workload.ts";
 import { createAdministrationWorkload } from "./features/administration-workload.ts";
 import { createAttachmentWorkload } from "./features/attachment-workload.ts";
@@ -70,16 +70,16 @@ export const EXCLUSIVE: readonly string[] = [
   "backups",
   "fan-outs",
   "full-queues",
-  "page-users",
-  "pages",
+  "browser-users",
+  "browsers",
   "queue-backlogs",
   "queue-journals",
   "quota",
 ];
 
 /**
- * The workloads of actors, pages and queues, by name. They get about half of the default run, because most bugs were found
- * there. A run picks one of them in proportion to its weight.
+ * The workloads of actors, browsers and queues, by name. They get about half of the default run, because most bugs were
+ * found there. A run picks one of them in proportion to its weight.
  */
 const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonly create: CreateFeatureWorkload }>> = {
   "actor-rows": { weight: 4, create: createRowsWorkload },
@@ -97,8 +97,8 @@ const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonl
   "queue-workers": { weight: 2, create: createQueueWorkerWorkload },
   "queue-workflows": { weight: 3, create: (context) => new WorkflowWorkload(context) },
   queues: { weight: 1, create: createQueueWorkload },
-  pages: { weight: 3, create: createPageWorkload },
-  "page-users": { weight: 2, create: createUserWorkload },
+  browsers: { weight: 3, create: createBrowserWorkload },
+  "browser-users": { weight: 2, create: createUserWorkload },
 };
 
 /** The workloads of all other features but the key-value store, by name. */

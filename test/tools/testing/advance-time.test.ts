@@ -301,12 +301,12 @@ test("an advance waits for a handler up to maxWaitMs, and then warns; a slower h
 test("a token expires, also for a new connection", async () => {
   await using cluster = await testCluster({ nodes: 1, secret: createSecret(), startAt: Date.UTC(2021, 0, 1) });
   const accessToken = cluster.client.accessToken({ allow: { keys: ["a"] }, expiresInMs: HOUR });
-  const ann = await cluster.connectPage({ accessToken });
+  const ann = await cluster.connectBrowser({ accessToken });
   await cluster.advanceTime(HOUR - SECOND);
   await ann.get("a");
   await cluster.advanceTime(HOUR);
   assert.is(await codeOf(ann.get("a")), "SECRET_EXPIRED");
-  assert.is(await codeOf((await cluster.connectPage({ accessToken })).get("a")), "SECRET_EXPIRED");
+  assert.is(await codeOf((await cluster.connectBrowser({ accessToken })).get("a")), "SECRET_EXPIRED");
 });
 
 test("a derived secret expires, and its client loses its lock", async () => {

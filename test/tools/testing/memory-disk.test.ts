@@ -5,7 +5,7 @@ import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../../os/code-of.ts";
 import { suite } from "../../support/suite.ts";
 
-const test = suite("runtime: memory disk");
+const test = suite("testing: memory disk");
 const text = (value: string): Uint8Array => new TextEncoder().encode(value);
 const contentOf = (disk: MemoryDisk, path: string): string => new TextDecoder().decode(disk.bytesOf(path));
 

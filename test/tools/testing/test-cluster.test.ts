@@ -131,7 +131,7 @@ test("with a secret, a user has the rights and the subject of its access token, 
     allow: { actors: ["room/7"] },
     expiresInMs: 600_000,
   });
-  const ann = await cluster.connectPage({ accessToken: async () => accessToken });
+  const ann = await cluster.connectBrowser({ accessToken: async () => accessToken });
   assert.is(await ann.actor<typeof room>("room", "7").getCaller(), "ann");
   await cluster.restart((await cluster.leader()).id);
   assert.is(await codeOf(ann.get("a")), "FORBIDDEN");
@@ -140,10 +140,10 @@ test("with a secret, a user has the rights and the subject of its access token, 
   assert.is(await codeOf(unauthenticated.get("a")), "WRONG_SECRET");
 });
 
-test("without a secret, connect() rejects a secret, and connectPage() an access token", async () => {
+test("without a secret, connect() rejects a secret, and connectBrowser() an access token", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   assert.is(await codeOf(cluster.connect({ secret: createSecret() })), "SECRET_REQUIRED");
-  assert.is(await codeOf(cluster.connectPage({ accessToken: "token" })), "SECRET_REQUIRED");
+  assert.is(await codeOf(cluster.connectBrowser({ accessToken: "token" })), "SECRET_REQUIRED");
 });
 
 test("two concurrent calls of restart() restart a node once", async () => {

@@ -7,7 +7,7 @@ import {
   decodeError,
   type Envelope,
   encodeError,
-  normalUrl,
+  normalizeUrl,
   packed,
   parseAddress,
   readEnvelope,
@@ -119,22 +119,22 @@ test("random bytes as an error become a ConclaveError", () => {
 
 test("every way to write a URL has the same normal form", () => {
   for (const url of ["ws://127.0.0.1:7101", "ws://127.0.0.1:7101/", "WS://127.0.0.1:7101/?x=1#y"]) {
-    assert.is(normalUrl(url), "ws://127.0.0.1:7101");
+    assert.is(normalizeUrl(url), "ws://127.0.0.1:7101");
   }
-  assert.is(normalUrl("ws://LocalHost:80/"), "ws://localhost");
-  assert.is(normalUrl("wss://[::1]:7101"), "wss://[::1]:7101");
-  assert.is(normalUrl("wss://example.org/app/conclave/"), "wss://example.org/app/conclave");
+  assert.is(normalizeUrl("ws://LocalHost:80/"), "ws://localhost");
+  assert.is(normalizeUrl("wss://[::1]:7101"), "wss://[::1]:7101");
+  assert.is(normalizeUrl("wss://example.org/app/conclave/"), "wss://example.org/app/conclave");
 });
 
 test("a URL with 200,000 slashes is normalized in linear time", () => {
   const startMs = performance.now();
-  normalUrl(`ws://localhost/${"/".repeat(200_000)}x`);
+  normalizeUrl(`ws://localhost/${"/".repeat(200_000)}x`);
   assert.ok(performance.now() - startMs < 1_000);
 });
 
 test("a text that is not a WebSocket URL is rejected with INVALID_ARGUMENT", () => {
   for (const url of ["", "nonsense", "127.0.0.1:7101", "http://127.0.0.1:7101", "ws://", "ws://a:99999"]) {
-    assert.throws(() => normalUrl(url), isInvalid, url);
+    assert.throws(() => normalizeUrl(url), isInvalid, url);
   }
 });
 

@@ -3,7 +3,7 @@
  * changes. `transmissions.ts` gets each attempt to that process.
  */
 
-import { nameCaller, nameCallerIfAwaited } from "../../../base/api/async-stacks.ts";
+import { withAsyncStack, withAsyncStackIfAwaited } from "../../../base/api/async-stacks.ts";
 import { onAbort } from "../../../base/async/abort.ts";
 import { retryUntilAvailable } from "../../../base/async/retry.ts";
 import { convertValue } from "../../../base/codec/program-values.ts";
@@ -21,7 +21,7 @@ import { splitName } from "../machine/state.ts";
 import {
   type ActorCall,
   chargedUserOf,
-  DEFAULT_TIMEOUT_MS,
+  DEFAULT_ACTOR_TIMEOUT_MS,
   errorOfResponse,
   FROM_THIS_PROCESS,
   idOf,
@@ -80,7 +80,7 @@ export class ActorCalls implements CallOwner {
   constructor(options: CallerOptions) {
     const { environment, placement } = options;
     this.#options = options;
-    this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
+    this.#calls = new Calls({ environment, timeoutMs: DEFAULT_ACTOR_TIMEOUT_MS, maxCalls: MAX_CALLS });
     this.#transmissions = new Transmissions(options, this.#open, (call) => this.#send(call));
     this.#conversations = new Conversations(options);
     this.#missingExecutors = new MissingExecutors(options, (type) => this.#waitsForOtherExecutor(type));
@@ -94,13 +94,13 @@ export class ActorCalls implements CallOwner {
     const result = tracing.actor.trace(trace, () => this.#call({ ...called, ...trace }, args, options));
     // An unhandled rejection would crash the process. A method might not await its call, and the `for await` that gets
     // the error of a stream might start later.
-    return asIterable(from === null && canStream !== true ? nameCaller(result) : nameCallerIfAwaited(result));
+    return asIterable(from === null && canStream !== true ? withAsyncStack(result) : withAsyncStackIfAwaited(result));
   }
 
   async #call(
     { kind, name, version, method, from, isOrdered, traceparent }: Method & Pick<ActorCall, "traceparent">,
     given: readonly unknown[],
-    { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
+    { timeoutMs = DEFAULT_ACTOR_TIMEOUT_MS, signal }: CallOptions,
   ): Promise<unknown> {
     if (from?.signal.aborted === true) throw abortedError(from.signal);
     // An executor would drop such a call without a response.
@@ -148,7 +148,7 @@ export class ActorCalls implements CallOwner {
 
   remove(call: Call): void {
     this.#open.delete(call.id);
-    if (call.forPage === null) this.removeFromSequence(call);
+    if (call.forBrowser === null) this.removeFromSequence(call);
     if (this.#open.size > 0) return;
     this.#missingExecutors.endChecks();
     if (this.#preparations.size === 0) return;
@@ -156,7 +156,7 @@ export class ActorCalls implements CallOwner {
     this.#preparations.clear();
   }
 
-  /** For the call of a page, this waits until the page has the outcome. See `user-call.ts`. */
+  /** For the call of a browser, this waits until the browser has the outcome. See `user-call.ts`. */
   removeFromSequence(call: Call): void {
     const next = this.#sequences.remove(call);
     // Skips an expired call. Calls that were made together expire together, and should not be sent just before they
@@ -235,7 +235,7 @@ export class ActorCalls implements CallOwner {
     const attempt = ++call.attempt;
     call.token = token;
     call.executor = owner;
-    if (call.forPage?.isStreaming === true) {
+    if (call.forBrowser?.isStreaming === true) {
       this.#read(call);
       return;
     }
@@ -315,7 +315,7 @@ export class ActorCalls implements CallOwner {
       this.#send(call);
       return;
     }
-    if (isOwnConversation(call.fields) && call.forPage === null) this.#conversations.free(conversation);
+    if (isOwnConversation(call.fields) && call.forBrowser === null) this.#conversations.free(conversation);
     if (call.fields.kind === "cancel") call.release();
     if (call.hasEnded) return;
     try {
@@ -323,7 +323,7 @@ export class ActorCalls implements CallOwner {
       // See `OMITTED_RESULT`.
       else if (isSaved && response.result.byteLength === 0)
         call.rejectAsUnknown("its response was lost, and the cluster has not kept its result");
-      else if (call.forPage !== null) call.resolve(response);
+      else if (call.forBrowser !== null) call.resolve(response);
       else if (response.type === "failed") call.reject(errorOfResponse(response.error));
       else call.resolve(decodeValue(response.result));
     } catch (error) {
@@ -335,7 +335,7 @@ export class ActorCalls implements CallOwner {
   /** Resolves the call of a streaming method with a reader for its items. */
   #read(call: Call): void {
     const { environment, placement, messenger } = this.#options;
-    const { id, executor, from, forPage, timeoutMs } = call;
+    const { id, executor, from, forBrowser, timeoutMs } = call;
     const { name, method, isViewer } = call.fields;
     const local = this.#transmissions.findLocal(call, executor)?.streams;
     const send = (given: StreamRequest): Promise<unknown> | undefined => {
@@ -356,7 +356,7 @@ export class ActorCalls implements CallOwner {
       },
     };
     const signals = [call.signal, from?.signal, from?.getLostSignal()].filter((signal) => signal !== undefined);
-    const stream = forPage?.receiveStream(source) ?? new StreamReader({ ...source, timeoutMs, signals });
+    const stream = forBrowser?.receiveStream(source) ?? new StreamReader({ ...source, timeoutMs, signals });
     const receiver: StreamReceiver = stream instanceof StreamReader ? stream.receiver : stream;
     this.#readers.set(id, receiver);
     call.resolve(stream);

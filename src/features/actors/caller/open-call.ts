@@ -5,7 +5,7 @@
  */
 
 import { onAbort } from "../../../base/async/abort.ts";
-import type { Backoff } from "../../../base/async/retry.ts";
+import type { RetryBackoff } from "../../../base/async/retry.ts";
 import { ConclaveError } from "../../../base/errors.ts";
 import { type CallStart, OpenCall } from "../../../client/call.ts";
 import { abortedError } from "../../../client/errors.ts";
@@ -27,10 +27,10 @@ export interface SequenceLink {
   next: SequenceLink | null;
 }
 
-/** The part of a call that a gateway makes for a page. */
-export interface PagePart {
-  /** The calls of a page form their own sequences. This object is the same for all its calls. */
-  readonly page: object;
+/** The part of a call that a gateway makes for a browser. */
+export interface BrowserPart {
+  /** The calls of a browser form their own sequences. This object is the same for all its calls. */
+  readonly browser: object;
   /** Whether the call only continues a stream that an earlier call has opened. */
   readonly isStreaming: boolean;
   /** Replaces the reader of a program. */
@@ -56,8 +56,8 @@ export class Call extends OpenCall<unknown> {
   readonly #owner: CallOwner;
   readonly signal: AbortSignal | undefined;
   readonly from: MethodRun | null;
-  /** Null unless a gateway makes the call for a page. */
-  forPage: PagePart | null = null;
+  /** Null unless a gateway makes the call for a browser. */
+  forBrowser: BrowserPart | null = null;
   readonly #removeListeners: readonly (() => void)[] | null;
   /** Whether the call has ended, and not even a request to cancel it is sent any longer. */
   isReleased = false;
@@ -77,7 +77,7 @@ export class Call extends OpenCall<unknown> {
   /** The number of the next `KeepAlive` of the latest attempt, from 1; null if the call has to be sent again. */
   keepAlive: number | null = null;
   /** Delays the attempts while the owner does not accept the call. It is reset when the owner or the leader changes. */
-  backoff: Backoff | null = null;
+  backoff: RetryBackoff | null = null;
   /** The id of the executor if the leader could not deliver the latest attempt to it; otherwise null. */
   deadExecutor: string | null = null;
   /** The number of attempts that might have reached an actor. */
@@ -115,9 +115,9 @@ export class Call extends OpenCall<unknown> {
     return this.token === null;
   }
 
-  /** Only its page ends the call of a page, see `user-call.ts`. The executor still gets the deadline. */
+  /** Only its browser ends the call of a browser, see `user-call.ts`. The executor still gets the deadline. */
   override getExpiryMs(): number {
-    return this.forPage === null ? this.deadlineMs : Number.POSITIVE_INFINITY;
+    return this.forBrowser === null ? this.deadlineMs : Number.POSITIVE_INFINITY;
   }
 
   holdBack(): void {
@@ -195,7 +195,7 @@ export class Call extends OpenCall<unknown> {
     this.withdraw?.();
     for (const removeListener of this.#removeListeners ?? []) removeListener();
     this.#owner.remove(this);
-    this.forPage?.onRelease();
+    this.forBrowser?.onRelease();
   }
 
   protected onEnd(): void {

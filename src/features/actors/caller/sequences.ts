@@ -1,7 +1,7 @@
 /**
- * The caller's side of the order of calls. The open calls from one client, method or page to one actor form a sequence.
- * The calls are sent without waiting for responses, and each call names the previous call. See `call-sequencer.ts` for
- * the actor's side.
+ * The caller's side of the order of calls. The open calls from one client, method or browser to one actor form a
+ * sequence. The calls are sent without waiting for responses, and each call names the previous call. See
+ * `call-sequencer.ts` for the actor's side.
  */
 
 import { SeededMap } from "../../../base/collections/seeded-map.ts";
@@ -14,14 +14,17 @@ interface Sequence {
 }
 
 export class Sequences {
-  /** The sequences of each method and page, by the name of the called actor. This object stands for the client itself. */
+  /**
+   * The sequences of each method and browser, by the name of the called actor. This object stands for the client
+   * itself.
+   */
   readonly #byCaller = new WeakMap<object, SeededMap<Sequence>>();
 
   add(call: Call): void {
     const sequence = this.#find(call);
     const previous = sequence?.last ?? null;
-    // All gateways must give the call of a page the same position.
-    const position = call.forPage === null ? (previous?.position ?? 0) + 1 : call.fields.number;
+    // All gateways must give the call of a browser the same position.
+    const position = call.forBrowser === null ? (previous?.position ?? 0) + 1 : call.fields.number;
     const link = { call, position, previous, next: null };
     call.link = link;
     if (previous !== null) previous.next = link;
@@ -78,8 +81,8 @@ export class Sequences {
     return this.#allOf(call).get(call.fields.name);
   }
 
-  #allOf({ from, forPage }: Call): SeededMap<Sequence> {
-    const caller = from ?? forPage?.page ?? this;
+  #allOf({ from, forBrowser }: Call): SeededMap<Sequence> {
+    const caller = from ?? forBrowser?.browser ?? this;
     const all = this.#byCaller.get(caller) ?? new SeededMap();
     this.#byCaller.set(caller, all);
     return all;

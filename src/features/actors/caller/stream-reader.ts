@@ -1,6 +1,6 @@
 /** The iterator with which a program reads a stream. */
 
-import { nameCaller } from "../../../base/api/async-stacks.ts";
+import { withAsyncStack } from "../../../base/api/async-stacks.ts";
 import { onAbort } from "../../../base/async/abort.ts";
 import { Alarm } from "../../../base/async/alarm.ts";
 import { decodeValue } from "../../../base/codec/value-codec.ts";
@@ -142,7 +142,7 @@ function iterate(this: Promise<unknown>): AsyncIterableIterator<unknown> {
   });
   opened.catch(() => {});
   return {
-    next: () => nameCaller(opened.then((reader) => reader.next())),
+    next: () => withAsyncStack(opened.then((reader) => reader.next())),
     return: () =>
       opened.then(
         (reader) => reader.return(),

@@ -4,7 +4,7 @@
  */
 
 import { Alarm } from "../../../base/async/alarm.ts";
-import { Backoff, isRetryable, outcomeOf } from "../../../base/async/retry.ts";
+import { isRetryable, outcomeOf, RetryBackoff } from "../../../base/async/retry.ts";
 import { ConclaveError } from "../../../base/errors.ts";
 import { toConclaveError } from "../../../client/errors.ts";
 import { attemptMsOf, TokenRate } from "../../../security/token-rates.ts";
@@ -75,7 +75,7 @@ export class Transmissions {
    */
   findLocal(call: Call, id: string): ExecutorRegistration | null {
     const local = this.#options.getExecutor()?.registration;
-    return local?.id === id && call.forPage === null ? local : null;
+    return local?.id === id && call.forBrowser === null ? local : null;
   }
 
   /** Records an attempt that an executor in this process gets directly. */
@@ -153,7 +153,7 @@ export class Transmissions {
   repeatSoon(call: Call, attempt: number): void {
     if (call.attempt !== attempt || call.isReleased || call.isWaiting || holdBack(call)) return;
     const { environment } = this.#options;
-    call.backoff ??= new Backoff(environment);
+    call.backoff ??= new RetryBackoff(environment);
     call.backoff.fail(null);
     call.keepAlive = null;
     this.#setDue(call, environment.clock.nowMs() + call.backoff.remainingMs);

@@ -1,16 +1,17 @@
 /**
- * A call that a gateway makes for a page. The page is the real caller: it names the call, and repeats it after a
+ * A call that a gateway makes for a browser. The browser is the real caller: it names the call, and repeats it after a
  * reconnect, perhaps at another gateway, while this gateway still sends its own attempts. Three rules make the call take
  * effect once and in order:
  *
  * - Each repetition has higher attempt numbers than all earlier ones, so its response closes those (`attempts.ts`).
- * - A repetition has a generation from before the page's first attempt (`saved-calls.ts`).
- * - The call stays in its sequence until the page has its outcome. A later call thus saves that outcome with its own
+ * - A repetition has a generation from before the browser's first attempt (`saved-calls.ts`).
+ * - The call stays in its sequence until the browser has its outcome. A later call thus saves that outcome with its own
  *   (`call-sequencer.ts`).
  *
- * A call that the gateway has failed blocks its sequence until the page confirms that, because the page might repeat it.
- * If calls expired here, the next one would expire in that round trip, and a busy page would never recover. So the page
- * cancels a call at its timeout. It repeats such a call only as a cancellation, so no confirmation is needed.
+ * A call that the gateway has failed blocks its sequence until the browser confirms that, because the browser might
+ * repeat it. If calls expired here, the next one would expire in that round trip, and a busy browser would never
+ * recover. So the browser cancels a call at its timeout. It repeats such a call only as a cancellation, so no
+ * confirmation is needed.
  */
 
 import { withResolvers } from "../../../base/async/resolvers.ts";
@@ -18,22 +19,22 @@ import { ConclaveError } from "../../../base/errors.ts";
 import { conversationOf } from "../machine/saved-calls.ts";
 import { type ActorResponse, type CallingUser, type CallMessage, idOf } from "../messages.ts";
 import type { ActorCalls } from "./calls.ts";
-import { Call, type PagePart } from "./open-call.ts";
+import { type BrowserPart, Call } from "./open-call.ts";
 import { StreamReceiver, type StreamSink } from "./stream-receiver.ts";
 
 export interface UserCall
   extends Pick<CallMessage, "conversation" | "number" | "isLoad" | "isViewer" | "method" | "args" | "timeoutMs">,
-    Pick<PagePart, "page" | "isStreaming"> {
+    Pick<BrowserPart, "browser" | "isStreaming"> {
   readonly user: CallingUser;
   /** The actor, such as `room/lobby`. */
   readonly name: string;
-  /** The number of earlier connections on which the page has sent this call. */
+  /** The number of earlier connections on which the browser has sent this call. */
   readonly repetition: number;
-  /** A generation that the page knew before its first attempt. Only a repetition uses it. */
+  /** A generation that the browser knew before its first attempt. Only a repetition uses it. */
   readonly sinceMs: number;
-  /** The page has given up, and repeats the call only to be sure that it has ended. */
+  /** The browser has given up, and repeats the call only to be sure that it has ended. */
   readonly isCancelled: boolean;
-  /** With `isStreaming`: how many items the page has received, and how many its program has read. */
+  /** With `isStreaming`: how many items the browser has received, and how many its program has read. */
   readonly received: number;
   readonly consumed: number;
 }
@@ -56,7 +57,7 @@ export class ForwardedCall {
   #isGivenUp: boolean;
 
   constructor(calls: ActorCalls, given: UserCall, listener: UserCallListener) {
-    const { user, page, number, repetition, name, isLoad, method, args, isStreaming, received, consumed } = given;
+    const { user, browser, number, repetition, name, isLoad, method, args, isStreaming, received, consumed } = given;
     const conversation = conversationOf(user.subject, name, given.conversation);
     const onBehalfOf = { subject: user.subject, secretIds: user.secretIds };
     // Each call gets a `root`, like a call with a long timeout, because its method might run for longer than the user waits.
@@ -82,7 +83,7 @@ export class ForwardedCall {
     } as const;
     const attempt = repetition * ATTEMPTS_PER_REPETITION;
     const released = withResolvers<void>();
-    const receiveStream: PagePart["receiveStream"] = (source) => {
+    const receiveStream: BrowserPart["receiveStream"] = (source) => {
       this.#receiver = new StreamReceiver(source, listener, { round: attempt, received, consumed });
       listener.onStream();
       return this.#receiver;
@@ -91,7 +92,7 @@ export class ForwardedCall {
     this.#isGivenUp = given.isCancelled;
     const outcome = calls.open({ timeoutMs: given.timeoutMs }, !isStreaming && !given.isViewer, (start) => {
       const call = new Call(start, calls, fields, null, undefined);
-      call.forPage = { page, isStreaming, receiveStream, onRelease: released.resolve };
+      call.forBrowser = { browser, isStreaming, receiveStream, onRelease: released.resolve };
       if (repetition > 0) Object.assign(call, { attempt, sent: 1, sinceMs: given.sinceMs });
       this.#call = call;
       return call;
@@ -105,21 +106,29 @@ export class ForwardedCall {
       });
   }
 
-  /** Reports how many items of the stream the page's program has read. It also shows that the page knows of the stream. */
+  /**
+   * Reports how many items of the stream the browser's program has read. It also shows that the browser knows of the
+   * stream.
+   */
   setConsumed(consumed: number): void {
     if (this.#receiver === null) return;
     this.#receiver.setConsumed(consumed, true);
     this.#forget();
   }
 
-  /** Cancels the call, or closes its stream. @param isByPage true if the page has timed out, or ignores the outcome */
-  cancel(isByPage: boolean): void {
-    this.#isGivenUp ||= isByPage;
+  /**
+   * Cancels the call, or closes its stream. @param isByBrowser true if the browser has timed out, or ignores the
+   * outcome
+   */
+  cancel(isByBrowser: boolean): void {
+    this.#isGivenUp ||= isByBrowser;
     this.#receiver?.close();
-    if (this.#call?.hasEnded === false) this.#call.cancel(isByPage ? "expired" : CANCELLED);
+    if (this.#call?.hasEnded === false) this.#call.cancel(isByBrowser ? "expired" : CANCELLED);
   }
 
-  /** Forgets the call without cancelling it, because the page has its outcome, or will repeat it on a new connection. */
+  /**
+   * Forgets the call without cancelling it, because the browser has its outcome, or will repeat it on a new connection.
+   */
   leave(): void {
     this.#receiver?.detach();
     this.#forget();

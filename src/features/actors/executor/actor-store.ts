@@ -9,8 +9,8 @@
  * behaves the same whether or not its actor was just loaded.
  */
 
-import { Backoff, isRetryable } from "../../../base/async/retry.ts";
-import { isSameBytes, textBytes } from "../../../base/codec/bytes.ts";
+import { isRetryable, RetryBackoff } from "../../../base/async/retry.ts";
+import { isSameBytes, utf8Length } from "../../../base/codec/bytes.ts";
 import { copyOfPlain } from "../../../base/codec/plain-value.ts";
 import { decodeState, encodeValue } from "../../../base/codec/value-codec.ts";
 import { SeededMap } from "../../../base/collections/seeded-map.ts";
@@ -87,7 +87,7 @@ const MAX_RESULT_BYTES = 256 * 1024;
 const MAX_UNSAVED_BYTES = 256 * 1024;
 /** Returns the approximate size of a call in a save, without its result. */
 const sizeOfAttempt = ({ conversation, root = "" }: CallAttempt): number =>
-  100 + textBytes(conversation) + textBytes(root);
+  100 + utf8Length(conversation) + utf8Length(root);
 /**
  * The penalty for a user whose call has made a save fail with `REPEATED`. A user can cause that at will, by
  * forging the numbers of its calls, and the other calls of the actor then have to be sent again.
@@ -241,7 +241,7 @@ export class ActorStore {
     if (isJoin ? this.#joins.get(user) === true : !this.#joins.has(user)) return false;
     if (isJoin) this.#joins.set(user, false);
     this.#joinChanges.set(user, isJoin);
-    this.#unsavedBytes += textBytes(user);
+    this.#unsavedBytes += utf8Length(user);
     this.#hasChanged = true;
     return true;
   }
@@ -268,7 +268,7 @@ export class ActorStore {
 
   #addSecretIds({ secretIds }: ActorCall): void {
     for (const id of secretIds) {
-      if (!this.#secretIds.has(id)) this.#unsavedBytes += textBytes(id);
+      if (!this.#secretIds.has(id)) this.#unsavedBytes += utf8Length(id);
       this.#secretIds.add(id);
     }
   }
@@ -421,7 +421,7 @@ export class ActorStore {
     this.#secretIds.clear();
     this.#writtenRows.clear();
     this.#isReplaced = false;
-    const backoff = new Backoff(environment);
+    const backoff = new RetryBackoff(environment);
     for (let unknown: unknown = null; ; ) {
       try {
         this.#revision = await machine().save(request);

@@ -3,7 +3,7 @@
 import * as v from "valibot";
 import { checkOptions } from "../../../base/api/options.ts";
 import { requireDelay, WHEN, type When } from "../../../base/api/when.ts";
-import { isSameBytes, textBytes } from "../../../base/codec/bytes.ts";
+import { isSameBytes, utf8Length } from "../../../base/codec/bytes.ts";
 import type { DateObject } from "../../../base/codec/plain-value.ts";
 import { checkDecodable } from "../../../base/codec/program-values.ts";
 import type { Clock } from "../../../base/environment.ts";
@@ -27,7 +27,7 @@ import { type ActorTimer, type SentCall, splitName } from "../machine/state.ts";
 import { type ActorCall, type Broadcast, chargedUserOf, InvalidCall } from "../messages.ts";
 import type { Rows } from "../rows.ts";
 import { CallRows, type RowChanges } from "./call-rows.ts";
-import { encode } from "./encode.ts";
+import { encodeWithinLimit } from "./encode.ts";
 import type { MethodRun } from "./method-run.ts";
 import type { RowSet } from "./row-set.ts";
 import { encodeState } from "./saved-state.ts";
@@ -172,8 +172,8 @@ export class CallContext implements ActorContext<object> {
     const to = options && [options.to].flat();
     if (to?.some((user) => !user.isWellFormed())) throw invalidArgument("A subject must not contain a lone surrogate.");
     const maxBytes = Math.min(MAX_MESSAGE_BYTES, this.#bytesLeft);
-    const toBytes = to ? encode("list of users", to, maxBytes).byteLength : 0;
-    const bytes = checkDecodable(encode("broadcast", message, maxBytes - toBytes));
+    const toBytes = to ? encodeWithinLimit("list of users", to, maxBytes).byteLength : 0;
+    const bytes = checkDecodable(encodeWithinLimit("broadcast", message, maxBytes - toBytes));
     this.#bytesLeft -= toBytes + bytes.byteLength;
     this.#broadcasts.push(to ? [bytes, to] : [bytes]);
   };
@@ -192,7 +192,7 @@ export class CallContext implements ActorContext<object> {
       throw new ConclaveError("BUSY", `An actor can have at most ${MAX_TIMERS} scheduled calls. ${remedy}`);
     }
     const id = this.#options.createId();
-    const encoded = encode("arguments of a scheduled call", args, MAX_ARGS_BYTES);
+    const encoded = encodeWithinLimit("arguments of a scheduled call", args, MAX_ARGS_BYTES);
     const causedBy = this.#findChargedUser(this.#options.run.call.name);
     const timer = { id, atMs, method, args: encoded, failures: 0, ...(causedBy !== undefined && { causedBy }) };
     this.#timers = [...this.#timers, timer];
@@ -236,14 +236,14 @@ export class CallContext implements ActorContext<object> {
   #send(receiver: Receiver, name: string, method: string, args: readonly unknown[]): void {
     if (!this.#checkRunning()) return;
     if (this.#options.timers === null) throw readOnlyError(this.#options.run.call, "send calls");
-    const encoded = encode("arguments of a one-way call", args, MAX_ARGS_BYTES);
+    const encoded = encodeWithinLimit("arguments of a one-way call", args, MAX_ARGS_BYTES);
     const causedBy = this.#findChargedUser(name);
     const call: SentCall = causedBy === undefined ? [name, method, encoded] : [name, method, encoded, causedBy];
     if (!v.is(SENT_CALL, call)) throw invalidArgument(`"${name}" can't have a method "${method}".`);
     // Checked here, because the receiver can't report invalid arguments back to this method.
     validateArgs(receiver, method, args);
     const bytes =
-      this.#sentBytes + SENT_OVERHEAD_BYTES + textBytes(name + method + (causedBy ?? "")) + encoded.byteLength;
+      this.#sentBytes + SENT_OVERHEAD_BYTES + utf8Length(name + method + (causedBy ?? "")) + encoded.byteLength;
     checkSize("list of one-way calls of one method", bytes, MAX_SENT_BYTES);
     this.#sentBytes = bytes;
     this.#sent.push(call);

@@ -14,7 +14,7 @@ import type { AnyActor } from "../definition.ts";
 import { isSentCall } from "../machine/state.ts";
 import { type ActorCall, type CallUsage, InvalidCall } from "../messages.ts";
 import type { CallContext, CallEffects } from "./call-context.ts";
-import { encode } from "./encode.ts";
+import { encodeWithinLimit } from "./encode.ts";
 import type { MethodRun } from "./method-run.ts";
 import type { Hook } from "./user-hooks.ts";
 
@@ -67,7 +67,7 @@ export async function callMethod(
       const remedy = "Await the call, or use `send` if you need no result.";
       (environment.warn ?? warn)("call-not-awaited", `${what}, so that call or its error can get lost. ${remedy}`);
     }
-    const result = encode("result", value, MAX_RESPONSE_BYTES);
+    const result = encodeWithinLimit("result", value, MAX_RESPONSE_BYTES);
     usage?.addBytes(result.byteLength);
     return { result, state: context.state, effects: context.takeFinalEffects() };
   } catch (error) {

@@ -9,7 +9,7 @@ import { isText } from "../../shared/checks.ts";
 import { bytesOfRow, DELETED, type EncodedRow, MAX_ROW_KEY_LENGTH, MAX_WRITTEN_BYTES } from "../machine/row-pages.ts";
 import type { CallUsage } from "../messages.ts";
 import type { ListRowsOptions, Rows } from "../rows.ts";
-import { encode } from "./encode.ts";
+import { encodeWithinLimit } from "./encode.ts";
 import type { KeyRange, RowSet } from "./row-set.ts";
 
 /** The effect of a call on the rows. */
@@ -82,7 +82,7 @@ export class CallRows {
 
   #set(key: string, value: unknown): void {
     if (value === undefined) throw invalidArgument("A row can't be undefined. Use null, or `rows.delete`.");
-    this.#write(key, encode("value of a row", value, MAX_WRITTEN_BYTES));
+    this.#write(key, encodeWithinLimit("value of a row", value, MAX_WRITTEN_BYTES));
   }
 
   #find(key: string): Uint8Array | undefined {

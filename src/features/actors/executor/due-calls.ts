@@ -4,7 +4,7 @@
  */
 
 import { linkAbort, onAbort, sleep } from "../../../base/async/abort.ts";
-import { Backoff, mayHaveEffect } from "../../../base/async/retry.ts";
+import { mayHaveEffect, RetryBackoff } from "../../../base/async/retry.ts";
 import { warn } from "../../../base/warning.ts";
 import { nextChange } from "../../shared/watch-state.ts";
 import { dueTopic, MAX_TAKEN_ACTORS } from "../machine/due-actors.ts";
@@ -49,7 +49,7 @@ export class DueCalls {
   /** Takes and runs calls until the lease ends. */
   async run(): Promise<void> {
     const { environment, executor, lease, machine } = this.#options;
-    const backoff = new Backoff(environment);
+    const backoff = new RetryBackoff(environment);
     while (!lease.signal.aborted) {
       if (this.#ended.signal.aborted) this.#ended = new AbortController();
       if (!this.#hasMore) this.#maxActors = Math.min(this.#running + FIRST_ACTORS, MAX_TAKEN_ACTORS);
@@ -111,7 +111,7 @@ export class DueCalls {
     this.#running++;
     const haveRun = (await wake(name)?.handleDue(calls)) === true;
     const ids = calls.map(({ id }) => id);
-    for (const backoff = new Backoff(environment); !haveRun && !lease.signal.aborted; ) {
+    for (const backoff = new RetryBackoff(environment); !haveRun && !lease.signal.aborted; ) {
       try {
         await this.#send((options) => machine().returnCalls({ executor, name, ids }, options));
         break;

@@ -5,7 +5,7 @@ import { encodeValue, TooManyBytes } from "../../../base/codec/value-codec.ts";
 import { ConclaveError } from "../../../base/errors.ts";
 
 /** @throws TypeError if the value is not plain; ConclaveError `TOO_LARGE` */
-export function encode(what: string, value: unknown, maxBytes: number, actor?: string): Uint8Array {
+export function encodeWithinLimit(what: string, value: unknown, maxBytes: number, actor?: string): Uint8Array {
   try {
     return encodeValue(value, { maxBytes });
   } catch (error) {

@@ -5,7 +5,7 @@
 
 import { onAbort, sleep } from "../../../base/async/abort.ts";
 import { withoutContext } from "../../../base/async/async-context.ts";
-import { Backoff, isRetryable, retryUntilAvailable } from "../../../base/async/retry.ts";
+import { isRetryable, RetryBackoff, retryUntilAvailable } from "../../../base/async/retry.ts";
 import { encodeValue } from "../../../base/codec/value-codec.ts";
 import { SeededMap } from "../../../base/collections/seeded-map.ts";
 import { hasCode, messageOf } from "../../../base/errors.ts";
@@ -118,7 +118,7 @@ export class ActorExecutor {
   }
 
   async #joinUntil(signal: AbortSignal): Promise<void> {
-    const backoff = new Backoff(this.#options.environment);
+    const backoff = new RetryBackoff(this.#options.environment);
     while (!signal.aborted) {
       try {
         this.#registration = new ExecutorRegistration(this.#options);
@@ -355,7 +355,7 @@ export class ExecutorRegistration {
     }
   }
 
-  /** Only the program can remedy this, and the error goes to a page, if at all. Returns the message. */
+  /** Only the program can remedy this, and the error goes to a browser, if at all. Returns the message. */
   #warnOfSize(what: string, error: unknown): string {
     const message = `${what} can't be sent. ${messageOf(error)} Or send the data in smaller parts.`;
     (this.#options.environment.warn ?? warn)("actor-too-large", message);
@@ -412,7 +412,7 @@ export class ExecutorRegistration {
    * Sends an actor's message to its subscribers. If the message might be lost, they get `GAP` as soon as the cluster
    * responds again.
    */
-  async #broadcast(name: string, message: SentBroadcast | typeof GAP, earlier?: Backoff): Promise<void> {
+  async #broadcast(name: string, message: SentBroadcast | typeof GAP, earlier?: RetryBackoff): Promise<void> {
     const { environment, messenger } = this.#options;
     try {
       await messenger.send({ type: "broadcast", topic: name }, message, OWN_REQUEST);
@@ -421,7 +421,7 @@ export class ExecutorRegistration {
       if (isTooLarge) this.#warnOfSize(`A broadcast of "${name}"`, error);
       if (!(isTooLarge || isRetryable(error)) || this.#gaps.has(name)) return;
       this.#gaps.add(name);
-      const backoff = earlier ?? new Backoff(environment);
+      const backoff = earlier ?? new RetryBackoff(environment);
       await backoff.wait(error);
       this.#gaps.delete(name);
       void this.#broadcast(name, GAP, backoff);

@@ -10,7 +10,7 @@ import type { Clock, Timer } from "../../../base/environment.ts";
 import { ConclaveError } from "../../../base/errors.ts";
 import type { AnyActor } from "../definition.ts";
 import type { CallAttempt, CallingTimer } from "../machine/saved-calls.ts";
-import { type ActorCall, type ActorResponse, DEFAULT_TIMEOUT_MS, InvalidCall, idOf } from "../messages.ts";
+import { type ActorCall, type ActorResponse, DEFAULT_ACTOR_TIMEOUT_MS, InvalidCall, idOf } from "../messages.ts";
 
 /** 40 hex digits are 160 bits, so that a user can't find two calls with the same hash. */
 const HASH_LENGTH = 40;
@@ -103,7 +103,7 @@ export class MethodRun {
     this.#owner = owner;
     this.#expiresAtMs = expiresAtMs;
     const requestedMs = call.user === null ? call.timeoutMs : Math.min(call.timeoutMs, MAX_USER_RUN_MS);
-    this.limitMs = owner.definition.maxRunMs ?? Math.max(DEFAULT_TIMEOUT_MS, requestedMs);
+    this.limitMs = owner.definition.maxRunMs ?? Math.max(DEFAULT_ACTOR_TIMEOUT_MS, requestedMs);
     this.#endsAtMs = owner.clock.nowMs() + this.limitMs;
   }
 

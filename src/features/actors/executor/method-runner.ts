@@ -1,12 +1,12 @@
 /** Runs the methods of an awake actor: gives each its context, passes its changes to the store, and responds. */
 
+import { NO_BYTES } from "../../../base/codec/bytes.ts";
 import { decodeState } from "../../../base/codec/value-codec.ts";
 import { ConclaveError, messageOf, shorten } from "../../../base/errors.ts";
 import type { CallOptions } from "../../../client/options.ts";
 import { sizeOf } from "../../../machine/size.ts";
 import { linkExpiringSignal } from "../../shared/expiring-signal.ts";
 import type { Turns } from "../../shared/turns.ts";
-import { NO_VALUE } from "../../topics/protocol.ts";
 import type { ActorClient, AnyActor } from "../definition.ts";
 import { type ActorTimer, isSentCall } from "../machine/state.ts";
 import {
@@ -258,7 +258,7 @@ export class MethodRunner {
       });
       call.usage?.addMemory(sizeOf(context.state));
       const produce = (items: AsyncIterable<unknown>) => {
-        loadedRows = null; // A page can mark any call as a load.
+        loadedRows = null; // A browser can mark any call as a load.
         return this.streams.produceBeside(items, { from, context, resolve });
       };
       const { result, state, effects } = await callMethod(this.#options, from, context, produce);
@@ -301,7 +301,7 @@ const ownCall = (
   version: definition.version ?? 1,
   token,
   method,
-  args: NO_VALUE,
+  args: NO_BYTES,
   number: 0,
   attempt: 1,
   sinceMs: 0,

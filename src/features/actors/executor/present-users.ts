@@ -1,6 +1,6 @@
 /**
- * The users whose pages are subscribed to the actors of one type. Gateways report them in batches, as the members of a
- * presence topic: see `gateway/user-reports.ts`.
+ * The users whose browsers are subscribed to the actors of one type. Gateways report them in batches, as the members of
+ * a presence topic: see `gateway/user-reports.ts`.
  *
  * Every executor of the type follows all reports, so that it already knows the users of an actor that moves to it.
  */
@@ -78,7 +78,7 @@ export class PresentUsers {
     return this.#stays.get(id)?.has(user) === true;
   }
 
-  /** Treats users as if their last pages had just disconnected, unless a report lists them. */
+  /** Treats users as if their last browsers had just disconnected, unless a report lists them. */
   expect(id: string, users: readonly string[]): void {
     this.#release(users.map((user) => this.#hold(id, user)));
   }

@@ -11,7 +11,7 @@ import {
   findRow,
   firstKeyOf,
   type Pages,
-  pageOf,
+  pageKeyOf,
   sortChanges,
   unpackRows,
 } from "../machine/row-pages.ts";
@@ -58,7 +58,7 @@ export class RowSet {
   /** Returns the first rows of a range, which are those of one page. The list is empty only if the range is. */
   readFirst({ start, end, isReversed }: KeyRange): EncodedRow[] {
     const pages = this.#pages;
-    const first = pageOf(pages, start);
+    const first = pageKeyOf(pages, start);
     if (first === undefined) return [];
     const isInRange = ([key]: EncodedRow): boolean => key >= start && (end === null || key < end);
     for (const [firstKey, page] of isReversed

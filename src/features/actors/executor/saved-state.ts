@@ -14,7 +14,7 @@ import type { AnyActor } from "../definition.ts";
 import { MAX_LOADED_BYTES } from "../machine/row-pages.ts";
 import { type ActorContent, MAX_STATE_BYTES, type SavedActor } from "../machine/state.ts";
 import type { ActorAccess } from "../messages.ts";
-import { encode } from "./encode.ts";
+import { encodeWithinLimit } from "./encode.ts";
 import { RowSet } from "./row-set.ts";
 import { addNewFields, type EncodedState, packState, unpackState } from "./state-fields.ts";
 
@@ -48,7 +48,7 @@ export async function loadActor(options: LoadOptions): Promise<LoadedActor> {
   for (;;) {
     const { actor, revision, joinCount } = await read(options, (call) => machine().load({ name }, call));
     // Comes first, so that an actor that this process can't read does not load its rows again for each call.
-    const state = actor && readState(options.definition, name, actor, options.environment.warn);
+    const state = actor && readSavedState(options.definition, name, actor, options.environment.warn);
     const rows = actor === null || actor.rowCount === 0 ? RowSet.EMPTY : await loadRows(options, actor);
     if (rows !== null) return { actor, state, revision, rows, joins: await loadJoins(options, joinCount) };
   }
@@ -84,14 +84,15 @@ const read = <T>({ environment, lease: signal }: LoadOptions, query: (call: Call
   retryUntilAvailable(environment, () => query({ signal }), signal);
 
 /** @throws ConclaveError `TOO_LARGE` */
-export const encodeState = (name: string, state: object): Uint8Array => encode("state", state, MAX_STATE_BYTES, name);
+export const encodeState = (name: string, state: object): Uint8Array =>
+  encodeWithinLimit("state", state, MAX_STATE_BYTES, name);
 
 /**
  * Returns the state for the version of this process, with the new fields of its `state()`.
  *
  * @throws ConclaveError `MACHINE_MISSING`; `ACTOR_FAILED` if `upgrade` fails
  */
-export function readState(definition: AnyActor, name: string, saved: SavedState, report = warn): EncodedState {
+export function readSavedState(definition: AnyActor, name: string, saved: SavedState, report = warn): EncodedState {
   const { version = 1, upgrade } = definition;
   if (saved.version === version) return withNewFields(definition, saved.state);
   if (saved.version === version + 1 && saved.previous !== undefined) return withNewFields(definition, saved.previous);
@@ -112,7 +113,7 @@ function withNewFields(definition: AnyActor, stored: Uint8Array): EncodedState {
   const { state, bytes, deletedFields } = unpackState(stored);
   if (!addNewFields(definition, state, deletedFields)) return { bytes, deletedFields };
   // Has no limit, so that a method can still shrink a state that the new fields have made too large.
-  return { bytes: encode("state", state, Number.POSITIVE_INFINITY), deletedFields };
+  return { bytes: encodeWithinLimit("state", state, Number.POSITIVE_INFINITY), deletedFields };
 }
 
 /**

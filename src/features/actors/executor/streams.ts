@@ -31,7 +31,7 @@ import {
 import type { ActorStore } from "./actor-store.ts";
 import type { CallContext } from "./call-context.ts";
 import type { AcceptedCalls } from "./call-sequencer.ts";
-import { encode } from "./encode.ts";
+import { encodeWithinLimit } from "./encode.ts";
 import type { MethodRun } from "./method-run.ts";
 import { withoutInternals } from "./remote-calls.ts";
 import type { Revocations } from "./revocations.ts";
@@ -207,7 +207,7 @@ export class Stream {
         const { done, value } = (await run.waitFor(next)) as IteratorResult<unknown>;
         run.throwIfAborted();
         if (done === true) return;
-        const item = encode("item of a stream", value, MAX_ITEM_BYTES);
+        const item = encodeWithinLimit("item of a stream", value, MAX_ITEM_BYTES);
         if (!this.hasLeft) {
           this.#sizes.push(item.byteLength);
           this.#addBytes(item.byteLength);

@@ -9,7 +9,7 @@
  */
 
 import { Alarm } from "../../../base/async/alarm.ts";
-import { Backoff } from "../../../base/async/retry.ts";
+import { RetryBackoff } from "../../../base/async/retry.ts";
 import { SeededMap } from "../../../base/collections/seeded-map.ts";
 import type { ClientEnvironment } from "../../../base/environment.ts";
 import type { AnyActor } from "../definition.ts";
@@ -50,14 +50,14 @@ export class UserHooks {
   /** The users whose most recent hooks have failed. */
   readonly #failed = new Set<UserState>();
   readonly #retryAlarm: Alarm;
-  readonly #backoff: Backoff;
+  readonly #backoff: RetryBackoff;
   #hasStopped = false;
 
   /** @param onDue is called when `hasDue` has become true */
   constructor(options: UserHooksOptions, onDue: () => void) {
     this.#options = options;
     this.#onDue = onDue;
-    this.#backoff = new Backoff(options.environment, FIRST_RETRY_MS, MAX_RETRY_MS);
+    this.#backoff = new RetryBackoff(options.environment, FIRST_RETRY_MS, MAX_RETRY_MS);
     this.#retryAlarm = new Alarm(options.environment.clock, () => {
       for (const { user } of this.#failed) this.update(user);
     });
@@ -104,7 +104,10 @@ export class UserHooks {
     return state?.isListed === true && (state.hasJoined || state.isRunning);
   }
 
-  /** Adds the saved joins. Their users get time to return, because their pages might be waiting for this very process. */
+  /**
+   * Adds the saved joins. Their users get time to return, because their browsers might be waiting for this very
+   * process.
+   */
   restore(joins: readonly string[]): void {
     if (this.#hasStopped) return;
     for (const user of joins) Object.assign(this.#stateOf(user), { isListed: true, hasJoined: true });
@@ -124,13 +127,14 @@ export class UserHooks {
   begin(user: string): Hook | null {
     const state = this.#stateOf(user);
     this.#due.delete(state);
-    // A method might have told pages of a listed user, so that user gets both hooks even after leaving.
+    // A method might have told browsers of a listed user, so that user gets both hooks even after leaving.
     const isOwedJoin = state.isListed && !state.hasJoined && !this.#failed.has(state);
     const wasListed = state.isListed;
     state.isListed = isOwedJoin || this.#isHere(state);
     state.isRunning = state.isListed !== state.hasJoined;
     if (state.isRunning) return state.isListed ? "onJoin" : "onLeave";
-    // A failed hook no longer applies. Pages might have loaded its change of the list, and no hook will correct that.
+    // A failed hook no longer applies. Browsers might have loaded its change of the list, and no hook will correct
+    // that.
     if (state.isListed !== wasListed) this.#options.broadcast(GAP);
     this.#settle(state);
     return null;

@@ -50,7 +50,7 @@ const RELEASED_SLOT = fields({
   kept: v.optional(list(KEPT_SLOT, MAX_KEPT)),
 });
 const TIME = number(0, MAX_TIME_MS);
-const PAGE_ACCESS = fields({ forViewers: list(NAME, MAX_VIEWER_METHODS), volatile: BOOLEAN });
+const BROWSER_ACCESS = fields({ forViewers: list(NAME, MAX_VIEWER_METHODS), volatile: BOOLEAN });
 const NO_ARGUMENTS = declare(v.undefined("there must be no arguments"));
 
 /** The subject of a user. */
@@ -90,7 +90,7 @@ export const ACTOR_ARGS = {
         version: VERSION,
         hasDowngrade: v.optional(BOOLEAN),
         prefer: v.nullable(NAME),
-        pages: v.optional(PAGE_ACCESS),
+        pages: v.optional(BROWSER_ACCESS),
       }),
       MAX_TYPES,
     ),

@@ -9,14 +9,14 @@
  * the only due call on its executor. Otherwise it runs alone the next time.
  */
 
-import { textBytes } from "../../../base/codec/bytes.ts";
+import { utf8Length } from "../../../base/codec/bytes.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { NO_NAME } from "../../../machine/typed/tables.ts";
 import {
   type DueCall,
   type DueNotice,
-  findOwner,
   findSentCall,
+  findSlotOwner,
   isClosing,
   isKeptSlot,
   type State,
@@ -93,7 +93,7 @@ export function takeDueCalls(state: State, executor: string, maxActors: number):
     state.taken.put(executor, { id: name, callIds: calls.map(({ id }) => id) });
     const batch = calls.map((call) => toTakenCall(state, call));
     for (const { sent } of batch) {
-      bytes += TAKEN_CALL_BYTES + name.length + (sent?.args.byteLength ?? 0) + textBytes(sent?.causedBy ?? "");
+      bytes += TAKEN_CALL_BYTES + name.length + (sent?.args.byteLength ?? 0) + utf8Length(sent?.causedBy ?? "");
     }
     actors.push(batch);
   };
@@ -282,10 +282,10 @@ function mostCrashes({ due, taken }: State, executor: string): number {
  * otherwise delay these calls.
  */
 function mayTake(state: State, executor: string, name: string): boolean {
-  const { slot, owner, isMoving } = findOwner(state, name);
+  const { slot, owner, isMoving } = findSlotOwner(state, name);
   return owner === executor && (isKeptSlot(slot) || (!isMoving && !isClosing(state, executor)));
 }
 
-const ownerOf = (state: State, name: string): string | null => findOwner(state, name).owner;
+const ownerOf = (state: State, name: string): string | null => findSlotOwner(state, name).owner;
 
-const slotKeyOf = (state: State, name: string): string => `${splitName(name)[0]}/${findOwner(state, name).slot}`;
+const slotKeyOf = (state: State, name: string): string => `${splitName(name)[0]}/${findSlotOwner(state, name).slot}`;

@@ -42,17 +42,17 @@ import { listSetAside, setFailedAside, updateTimers } from "./scheduled-calls.ts
 import { addSentCalls, type Receipt, saveReceipts } from "./sent-calls.ts";
 import { addType, deleteUnusedTypes, placeSlots, releaseKept, releaseSlot } from "./slots.ts";
 import {
+  type BrowserAccess,
   type DueCall,
   type DueNotice,
   type Executor,
   encodeSlots,
   findActor,
-  findOwner,
+  findSlotOwner,
   isClosing,
   type JoinChange,
   type LastSave,
   type OwnedSlot,
-  type PageAccess,
   type SavedActor,
   type SentCall,
   type SlotChange,
@@ -209,7 +209,7 @@ export const actors = defineMachine({
       const { name, token, revision, saveId, results, sent, receipts } = request;
       const [type, id] = splitName(name);
       state.chargeTo(type);
-      const owned = findOwner(state, name);
+      const owned = findSlotOwner(state, name);
       if (owned.owner === null || owned.token !== token) {
         throw new Rejection("LOST", undefined, `Another process runs "${name}".`);
       }
@@ -420,8 +420,8 @@ export const actors = defineMachine({
       ),
 
     /** Returns each type that an executor runs, with all that any of its definitions allows pages. */
-    pageAccess(state): readonly (readonly [type: string, access: PageAccess])[] {
-      const all = new Map<string, PageAccess>();
+    pageAccess(state): readonly (readonly [type: string, access: BrowserAccess])[] {
+      const all = new Map<string, BrowserAccess>();
       for (const { name, pages } of [...state.executors.valuesOf(NO_NAME)].flatMap(({ types }) => types)) {
         const both = [all.get(name), pages];
         const forViewers = [...new Set(both.flatMap((one) => one?.forViewers ?? []))];

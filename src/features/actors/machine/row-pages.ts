@@ -7,7 +7,7 @@
  * length. A page is never empty, and never changes. A save lists its changes in the same format.
  */
 
-import { ByteReader, ByteWriter, textBytes } from "../../../base/codec/bytes.ts";
+import { ByteReader, ByteWriter, utf8Length } from "../../../base/codec/bytes.ts";
 import type { Tree } from "../../../base/collections/tree.ts";
 
 /** The pages of one actor, by their first key. */
@@ -37,7 +37,7 @@ const bytesWithLength = (length: number): number => length + (length < 2 ** 7 ? 
 
 /** Returns the size of a row in a page, or of a change in a save. */
 export const bytesOfRow = (key: string, value: Uint8Array): number =>
-  bytesWithLength(textBytes(key)) + bytesWithLength(value.length);
+  bytesWithLength(utf8Length(key)) + bytesWithLength(value.length);
 
 const writeRow = (writer: ByteWriter, [key, value]: EncodedRow): ByteWriter =>
   writer.shortText(key).count(value.length).raw(value);
@@ -66,7 +66,7 @@ export function unpackRows(bytes: Uint8Array): EncodedRow[] {
 export const firstKeyOf = (page: Uint8Array): string => new ByteReader(page).shortText();
 
 /** Returns the first key of the page that has a key, or would get it. Undefined if there are no pages. */
-export const pageOf = (pages: Pages, key: string): string | undefined =>
+export const pageKeyOf = (pages: Pages, key: string): string | undefined =>
   pages.getPairOrNextLower(key)?.[0] ?? pages.minKey();
 
 /** Returns the encoded value of a row. */

@@ -22,11 +22,12 @@ export interface SupportedType {
   readonly hasDowngrade?: boolean | undefined;
   /** A zone, or the id of an executor. Only matching executors get slots of this type, as long as there are any. */
   readonly prefer: string | null;
-  readonly pages?: PageAccess | undefined;
+  /** What browsers may do. The name of this field is part of the stored format. */
+  readonly pages?: BrowserAccess | undefined;
 }
 
 /** The options of a definition that gateways need. */
-export interface PageAccess {
+export interface BrowserAccess {
   readonly forViewers: readonly string[];
   readonly volatile: boolean;
 }
@@ -399,7 +400,7 @@ export const keptSlotOf = (id: string): string => `${slotOf(id)}-${sha256(encode
 export const isKeptSlot = (slot: SlotId): slot is string => typeof slot === "string";
 
 /** Returns the slot in which an actor runs now, and its owner. */
-export function findOwner({ slots, kept }: State, name: string): SlotOwner {
+export function findSlotOwner({ slots, kept }: State, name: string): SlotOwner {
   const [type, id] = splitName(name);
   const slot = slotOf(id);
   const keeper = kept.countOf(type) > 0 ? kept.get(type, keptSlotOf(id)) : undefined;

@@ -10,7 +10,7 @@ import { messageOf } from "../../../base/errors.ts";
 import { BINARY_BYTES, sizeOfText } from "../../../machine/size.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { NO_NAME, type Table, type Tables } from "../../../machine/typed/tables.ts";
-import { changeRows, type EncodedRow, firstKeyOf, type Pages, pageOf, unpackRows } from "./row-pages.ts";
+import { changeRows, type EncodedRow, firstKeyOf, type Pages, pageKeyOf, unpackRows } from "./row-pages.ts";
 
 /** Consecutive pages of an actor. */
 export interface LoadedPages {
@@ -67,7 +67,7 @@ export class StoredRows {
     const all = this.#pagesOf(rowsId);
     const pages: Uint8Array[] = [];
     let bytes = 0;
-    for (const [firstKey, page] of all.entries(pageOf(all, start))) {
+    for (const [firstKey, page] of all.entries(pageKeyOf(all, start))) {
       bytes += PAGE_OVERHEAD_BYTES + page.length;
       if (bytes > maxBytes && pages.length > 0) return { pages, next: firstKey };
       pages.push(page);

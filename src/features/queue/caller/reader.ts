@@ -13,7 +13,7 @@ import type { QueueClientOptions } from "../context.ts";
 import { damagedError, decodeData, readData, resultNotStored } from "../data.ts";
 import { readJournal } from "../journal.ts";
 import { isJobId } from "../machine/arguments.ts";
-import type { Cursor } from "../machine/job-list.ts";
+import type { JobCursor } from "../machine/job-list.ts";
 import type { GroupInfo, JobRequest, JobResponse, JobView } from "../machine/queries.ts";
 import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSelectedGroup } from "../options.ts";
 import type { Child, FailureCause, JobState, OfJob, UndoState, WaitingFor } from "../records.ts";
@@ -328,9 +328,9 @@ export function toStack(id: string, stack: NonNullable<JobView["stack"]>): strin
   return stack instanceof Uint8Array ? decodeText(stack) : damagedError(`stack of job "${id}"`).message;
 }
 
-const formatCursor = ({ rank, position, group }: Cursor): string => `${rank}_${position}_${group}`;
+const formatCursor = ({ rank, position, group }: JobCursor): string => `${rank}_${position}_${group}`;
 
-function parseCursor(text: string): Cursor {
+function parseCursor(text: string): JobCursor {
   const [, rank, position, group = ""] = /^(\d+)_(-?\d+)_(.*)$/s.exec(text) ?? [];
   if (position === undefined)
     throw invalidArgument("`after` must be the `cursor` of a job that `getJobs` has returned.");

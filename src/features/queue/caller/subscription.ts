@@ -63,7 +63,7 @@ interface Listeners {
 }
 
 /** See `Queue.subscribe`. */
-export async function subscribe(
+export async function subscribeToQueue(
   client: QueueClientOptions,
   queue: string,
   onEvent: Listeners["onEvent"],

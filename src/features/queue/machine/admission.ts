@@ -47,7 +47,7 @@ export function findRestriction(queue: QueueState, quota: QuotaReader, taken = 0
 }
 
 /** Returns the job that starts next, and how many jobs can start now. For a held-back queue, that is an upper bound. */
-export function admit(queue: QueueState, quota: QuotaReader, elapsedMs: number, taken = 0) {
+export function admitJobs(queue: QueueState, quota: QuotaReader, elapsedMs: number, taken = 0) {
   const available = availableJobs(queue, elapsedMs);
   const next = available > 0 ? nextInTurn(queue) : undefined;
   const found = next && findRestriction(queue, quota, taken, next);

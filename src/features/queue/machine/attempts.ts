@@ -11,7 +11,7 @@ import {
   type Ack,
   type AssignedJob,
   type Dated,
-  type Failure,
+  type JobFailure,
   type JournalStart,
   type JournalStatus,
   needsConfirmation,
@@ -39,7 +39,7 @@ import {
 import { canStoreProgress, dropErrorIfFull, ResultClaims, withFittingError } from "./capacity.ts";
 import { newChildren } from "./children.ts";
 import { keepsPosition, queuesAbove } from "./flows.ts";
-import { checkBytes, deepenFlow, finish, finishCancelled } from "./lifecycle.ts";
+import { checkDataSize, deepenFlow, finish, finishCancelled } from "./lifecycle.ts";
 import { type Descendant, FlowAdder } from "./new-jobs.ts";
 import { operationCommands } from "./operations.ts";
 import { enqueued, newPosition, suspended } from "./placement.ts";
@@ -153,7 +153,7 @@ export const consumerCommands = {
     const claims = new ResultClaims();
     const responses = acks.map((ack) => {
       const { id, serial, token, result, resultError, at, workerKeep } = ack;
-      checkBytes("result", result);
+      checkDataSize("result", result);
       state.batch.checkOutput();
       const [queue, active] = findReported(state, name, ack, context);
       if (active === undefined) {
@@ -175,7 +175,7 @@ export const consumerCommands = {
   },
 
   /** Reports a failed attempt. Returns the new state of the job, or null if the consumer has lost the job. */
-  nack(state: State, request: Report & Failure, context: Context): JobState | null {
+  nack(state: State, request: Report & JobFailure, context: Context): JobState | null {
     const [queue, job] = findReported(state, request.queue, request, context);
     if (job === undefined) return null;
     const isBlocked = request.isBlocking && hasSteps(job) && !job.taken.isCancelled;
@@ -228,7 +228,7 @@ export function findReported(
 
 /** Stores the progress of a job, if it fits. Returns the job as it is afterwards. */
 function storeProgress(queue: QueueState, job: ActiveJob, progress: Report["progress"], context: Context): ActiveJob {
-  checkBytes("progress", progress, MAX_PROGRESS_BYTES);
+  checkDataSize("progress", progress, MAX_PROGRESS_BYTES);
   if (progress === undefined || !canStoreProgress(queue.name, progress, context)) return job;
   transition(queue, "progress", { ...job, progress }, context);
   return queue.job(job.id) as ActiveJob;
@@ -341,7 +341,7 @@ const toStoredStack = (stack: string | undefined, context: Context): OpenJob["st
   stack === undefined || stack.length <= MAX_TEXT_LENGTH ? stack : context.toPayload(encodeText(stack));
 
 /** Ends a run that has found a bug. The job keeps its journal and its attempts, and runs again after a back-off. */
-function block(queue: QueueState, active: ActiveJob, { reason, stack }: Failure, context: Context): JobState {
+function block(queue: QueueState, active: ActiveJob, { reason, stack }: JobFailure, context: Context): JobState {
   const { blockedRuns = 0 } = active.journal as Journal;
   const journal = { ...(active.journal as Journal), isBlocked: true, blockedRuns: blockedRuns + 1 } as const;
   const job = {
@@ -361,7 +361,7 @@ function block(queue: QueueState, active: ActiveJob, { reason, stack }: Failure,
 function failAttempt(
   queue: QueueState,
   active: ActiveJob,
-  failure: Failure & Partial<Report>,
+  failure: JobFailure & Partial<Report>,
   context: Context,
 ): JobState {
   if (active.taken.isCancelled) {
@@ -391,7 +391,7 @@ function failAttempt(
   return "failed";
 }
 
-export interface WaitRequest extends Report {
+export interface WaitReport extends Report {
   /** New children, with their own descendants. */
   readonly descendants?: readonly Descendant[] | undefined;
   /** If given, the job waits only if this child is unfinished. */
@@ -406,7 +406,7 @@ export interface WaitRequest extends Report {
  */
 export function waitForChildren(
   state: State,
-  request: WaitRequest,
+  request: WaitReport,
   context: Context,
 ): "waiting" | "no-children" | "aborted" | "cancelled" | "lost" {
   const { descendants = [], child } = request;

@@ -42,7 +42,7 @@ export interface Pushed {
 }
 
 /** The result for the client, and whether the caller has to add the job. */
-export interface Verdict extends Pushed {
+export interface PushVerdict extends Pushed {
   readonly isAdded: boolean;
 }
 
@@ -52,7 +52,7 @@ export function deduplicate(
   job: AddedJob,
   { id: key, ttlMs = 0, extend = false, replace = false }: DeduplicationOptions,
   context: Context,
-): Verdict {
+): PushVerdict {
   const { state, name } = queue;
   const recent = state.deduplications.get(name, key);
   const hasExpired = ttlMs > 0 && recent === undefined;

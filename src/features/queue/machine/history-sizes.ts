@@ -5,7 +5,7 @@ import type { FinishedJob } from "../records.ts";
 import { compareStrings, type JobList } from "./job-list.ts";
 
 /** The index of a list that has jobs. Its sizes are only counted if it is optional. */
-export interface List {
+export interface HistoryList {
   readonly queue: string;
   readonly id: string;
   readonly jobs: JobList<FinishedJob>;
@@ -23,9 +23,9 @@ export class ListsBySize {
   /** The sum of that size. */
   bytes = 0;
   readonly #size: Size;
-  readonly #sorted: Tree<List, undefined>;
+  readonly #sorted: Tree<HistoryList, undefined>;
   /** The lists that have changed since the largest one was last needed. Most of the time, it is not needed. */
-  readonly #unsorted = new Set<List>();
+  readonly #unsorted = new Set<HistoryList>();
 
   constructor(size: Size) {
     this.#size = size;
@@ -35,7 +35,7 @@ export class ListsBySize {
   }
 
   /** Returns the largest list if all lists together are larger than `maxBytes`. */
-  largestAbove(maxBytes: number): List | undefined {
+  largestAbove(maxBytes: number): HistoryList | undefined {
     if (this.bytes <= maxBytes) return undefined;
     for (const list of this.#unsorted) this.#sorted.set(list, undefined);
     this.#unsorted.clear();
@@ -43,7 +43,7 @@ export class ListsBySize {
   }
 
   /** Updates the size of a list whose jobs have just changed. */
-  resize(list: List, growth: number): void {
+  resize(list: HistoryList, growth: number): void {
     if (growth === 0) return;
     if (this.#unsorted.has(list) || this.#sorted.delete(list)) this.bytes -= list[this.#size];
     list[this.#size] += growth;

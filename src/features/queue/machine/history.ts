@@ -32,8 +32,8 @@ import {
 } from "../records.ts";
 import { type Batch, MAX_PLAIN_EVENT_BYTES } from "./batch.ts";
 import type { ChildTables } from "./children.ts";
-import { type List, ListsBySize } from "./history-sizes.ts";
-import { hasIdentity, type Identity, JobList, ORDERS } from "./job-list.ts";
+import { type HistoryList, ListsBySize } from "./history-sizes.ts";
+import { hasIdentity, type JobIdentity, JobList, ORDERS } from "./job-list.ts";
 import { newJobFormat, payloadBytesOfJob, SharedOptions, sizeOfFinished, sizeOfOptions } from "./job-rows.ts";
 import type { JournalTables } from "./journal-tables.ts";
 
@@ -56,7 +56,7 @@ interface Limit {
 
 /** The indexes of a queue that has finished jobs. */
 interface QueueHistory extends Readonly<Record<EndState, JobList<FinishedJob>>> {
-  readonly lists: Map<string, List>;
+  readonly lists: Map<string, HistoryList>;
   /** The failed jobs that have an identity. */
   readonly identified: JobList<FinishedJob>;
   /** The options of the jobs that count as data, and those of the list `failed`. */
@@ -162,7 +162,7 @@ export class JobHistory {
   }
 
   /** Returns the newest failed job of an identity. */
-  newestFailed(queue: string, identity: Identity): FinishedJob | undefined {
+  newestFailed(queue: string, identity: JobIdentity): FinishedJob | undefined {
     return this.#queues.get(queue)?.identified.ofIdentity(identity, "newest");
   }
 
@@ -325,7 +325,7 @@ export class JobHistory {
 
   /** Removes the jobs that exceed the count or the age of a list, and sets the timer for the next expiry. */
   #trim(queue: string, id: string, context: Context): void {
-    const list = this.#queues.get(queue)?.lists.get(id) as List;
+    const list = this.#queues.get(queue)?.lists.get(id) as HistoryList;
     const row = this.#rowsOf(id).get(queue, id) as ListRow;
     for (let oldest = list.jobs.last; oldest !== undefined; oldest = list.jobs.last) {
       const leftMs = row.limit && this.#exceeds(list, oldest, row.limit) ? 0 : timeLeftOf(list, oldest, context);
@@ -344,14 +344,14 @@ export class JobHistory {
   }
 
   /** Returns true if a limit removes the oldest job of an unlimited list. If its rank is unknown, the job stays. */
-  #exceeds({ queue, jobs }: List, oldest: FinishedJob, { count, after }: Limit): boolean {
+  #exceeds({ queue, jobs }: HistoryList, oldest: FinishedJob, { count, after }: Limit): boolean {
     if (oldest.finishedAt <= after || jobs.size > count) return true;
     const all = this.listOf(queue, oldest.state) as JobList<FinishedJob>;
     return all.size > count && all.size - all.countAfter(oldest, MAX_RANK_VISITS) > count;
   }
 
   /** Removes a job, but keeps its result if it is recent. */
-  #removeOldest({ queue, id, jobs }: List, context: Context): void {
+  #removeOldest({ queue, id, jobs }: HistoryList, context: Context): void {
     this.#deletionsLeft--;
     const job = jobs.last as FinishedJob;
     if (id === "failed" && context.elapsedMs - job.sinceMs < (limitsOf(jobs).ageMs ?? 0)) {
@@ -404,7 +404,7 @@ const newQueueHistory = (): QueueHistory => ({
 });
 
 /** The size of a list `failed` is exactly what its two tables count, because the quota gets it from these tables. */
-function newList(queue: string, job: FinishedJob): List {
+function newList(queue: string, job: FinishedJob): HistoryList {
   const bytes = LIST_BYTES + (isEvictable(job) ? 2 * sizeOfPart(queue) : LIST_EXTRA_BYTES + 4 * sizeOfText(queue));
   return { queue, id: listIdOf(job), jobs: new JobList(ORDERS.newestFirst), bytes, payloadBytes: 0, diskBytes: bytes };
 }
@@ -417,7 +417,7 @@ function listIdOf(job: FinishedJob): string {
 }
 
 /** Returns the limits of a list, which are those of its newest job. */
-function limitsOf(jobs: List["jobs"]): KeepJobs {
+function limitsOf(jobs: HistoryList["jobs"]): KeepJobs {
   const job = jobs.first as FinishedJob;
   if (job.data === undefined) return REMOVED_LIST;
   const [count = NO_LIMIT, completedAgeMs = NO_LIMIT, failedAgeMs = NO_LIMIT] = job.options.retention ?? [];
@@ -427,7 +427,7 @@ function limitsOf(jobs: List["jobs"]): KeepJobs {
 }
 
 /** Returns the time for which the limits of a list still keep its oldest job. */
-function timeLeftOf({ id, jobs, payloadBytes }: List, oldest: FinishedJob, { elapsedMs }: Context): number {
+function timeLeftOf({ id, jobs, payloadBytes }: HistoryList, oldest: FinishedJob, { elapsedMs }: Context): number {
   const { count = NO_LIMIT, ageMs = NO_LIMIT } = limitsOf(jobs);
   const isFull = jobs.size > count || (id === "completed" && payloadBytes > MAX_COMPLETED_PAYLOAD_BYTES);
   return isFull ? 0 : ageMs - (elapsedMs - oldest.sinceMs);

@@ -16,13 +16,13 @@ export interface SortKey
 }
 
 /** Jobs have the same identity if they have the same deduplication id, or if the same schedule has added them. */
-export type Identity = Pick<SortKey, "deduplicationId" | "options">;
+export type JobIdentity = Pick<SortKey, "deduplicationId" | "options">;
 
-export const hasIdentity = ({ deduplicationId, options }: Identity): boolean =>
+export const hasIdentity = ({ deduplicationId, options }: JobIdentity): boolean =>
   (deduplicationId ?? options.schedule) !== undefined;
 
 /** A position in a list. A client gets it with each page, and sends it back to get the next page. */
-export interface Cursor {
+export interface JobCursor {
   readonly group: string;
   /** `dueMs` for a delayed job, and the result of `rankOf` for any other job. */
   readonly rank: number;
@@ -32,7 +32,7 @@ export interface Cursor {
 export const compareStrings = (a: string, b: string): number => (a === b ? 0 : a < b ? -1 : 1);
 const compareGroups = (a: SortKey, b: SortKey): number =>
   a.options === b.options ? 0 : compareStrings(groupOf(a), groupOf(b));
-const compareIdentities = (a: Identity, b: Identity): number =>
+const compareIdentities = (a: JobIdentity, b: JobIdentity): number =>
   compareStrings(a.deduplicationId ?? "", b.deduplicationId ?? "") ||
   compareStrings(a.options.schedule ?? "", b.options.schedule ?? "");
 
@@ -41,13 +41,13 @@ export const positionOf = ({ position, serial }: SortKey): number => position ??
 /** Returns the priority by which a waiting job is sorted. A job that waits for an earlier job sorts last. */
 const rankOf = ({ isBehind, options }: SortKey): number => (isBehind ? MAX_PRIORITY + 1 : (options.priority ?? 0));
 
-export const cursorOf = (job: SortKey): Cursor => ({
+export const cursorOf = (job: SortKey): JobCursor => ({
   group: groupOf(job),
   rank: job.dueMs ?? rankOf(job),
   position: job.taken?.token ?? positionOf(job),
 });
 
-export const sortKeyOf = ({ group, rank, position }: Cursor): SortKey => ({
+export const sortKeyOf = ({ group, rank, position }: JobCursor): SortKey => ({
   options: { group, priority: rank },
   dueMs: rank,
   serial: position,
@@ -123,7 +123,7 @@ export class JobList<Job extends SortKey> {
   }
 
   /** Returns the oldest or the newest job of an identity. Only for lists in the order `identity`. */
-  ofIdentity(identity: Identity, which: "oldest" | "newest"): Job | undefined {
+  ofIdentity(identity: JobIdentity, which: "oldest" | "newest"): Job | undefined {
     const { deduplicationId, options } = identity;
     const job =
       which === "oldest"

@@ -150,10 +150,10 @@ function sizeOfDetails(job: OpenJob | FinishedJob): number {
   const flowBytes =
     (parent === undefined ? 0 : sizeOf(parent)) +
     (children === undefined ? 0 : CHILDREN_BYTES + children.linkBytes + children.outcomeBytes);
-  const textBytes = shallowSizeOf(reason) + shallowSizeOf(stack) + shallowSizeOf(deduplicationId);
+  const utf8Length = shallowSizeOf(reason) + shallowSizeOf(stack) + shallowSizeOf(deduplicationId);
   const reportBytes = shallowSizeOf(progress) + shallowSizeOf(job.processedBy) + (log?.bytes ?? 0);
   const journalBytes = journal === undefined ? 0 : sizeOfJournal(journal);
-  return DETAILS_BYTES + journalBytes + flowBytes + textBytes + reportBytes + shallowSizeOf(traceparent);
+  return DETAILS_BYTES + journalBytes + flowBytes + utf8Length + reportBytes + shallowSizeOf(traceparent);
 }
 
 type AnyJob = OpenJob & FinishedJob;

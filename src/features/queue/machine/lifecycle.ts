@@ -25,7 +25,7 @@ import { MAX_REASON_LENGTH } from "./arguments.ts";
 import { ancestorsOf, findParent, type Parent } from "./flows.ts";
 import { newJob } from "./job-rows.ts";
 import { deliver, withChildEnd } from "./messages.ts";
-import { released, toDueMs } from "./placement.ts";
+import { releasedParent, toDueMs } from "./placement.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { amend, transition } from "./transition.ts";
@@ -42,7 +42,7 @@ export interface AddedJob
   readonly isFirst?: boolean | undefined;
 }
 
-export function checkBytes(name: string, data: JobData = "", maxBytes = MAX_VALUE_BYTES): void {
+export function checkDataSize(name: string, data: JobData = "", maxBytes = MAX_VALUE_BYTES): void {
   const bytes = byteLengthOf(data);
   if (bytes <= maxBytes) return;
   throw new Rejection("TOO_LARGE", undefined, `The ${name} has ${bytes} bytes, and the limit is ${maxBytes}.`);
@@ -163,9 +163,9 @@ export function reportToParent(of: QueueState, child: StoredJob, outcome: ChildO
   } else if (stateOf(parent) === "waiting-children") {
     const next = { ...parent, children };
     const waits = stateOf(next) === "waiting-children";
-    transition(queue, "child-finished", waits ? next : released(next, children.delayMs, context), context);
+    transition(queue, "child-finished", waits ? next : releasedParent(next, children.delayMs, context), context);
   } else if (rule === "abort" && stateOf(parent) === "delayed") {
-    transition(queue, "child-finished", released({ ...parent, children }, 0, context), context);
+    transition(queue, "child-finished", releasedParent({ ...parent, children }, 0, context), context);
   } else amend(queue, { ...parent, children }, context);
 }
 

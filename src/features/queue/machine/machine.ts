@@ -10,8 +10,8 @@
 import { type CommandKinds, defineChanges, defineMachine } from "../../../machine/typed/definition.ts";
 import type { OfJob } from "../records.ts";
 import type { QueueChange } from "../transitions.ts";
-import { checkSizes, createQueueArgs } from "./arguments.ts";
-import { consumerCommands, type WaitRequest, waitForChildren } from "./attempts.ts";
+import { checkArgumentSizes, createQueueArgs } from "./arguments.ts";
+import { consumerCommands, type WaitReport, waitForChildren } from "./attempts.ts";
 import { bullmqCommands, bullmqQueries } from "./bullmq/commands.ts";
 import { releaseWaitingParents } from "./bullmq/dependencies.ts";
 import type { SchedulerJobRequest } from "./bullmq/job-schedulers.ts";
@@ -53,7 +53,7 @@ const createQueueKinds = (): CommandKinds<State> => ({
   ...Object.fromEntries(BOOKKEEPING.map((command) => [command, "bookkeeping"])),
   push: (state, { isFollowUp, jobs }: PushRequest) =>
     isFollowUp || jobs.some(({ parent }) => parent && state.findJob(parent)) ? "follow-up" : "new",
-  waitForChildren: (_, { descendants }: WaitRequest) => (descendants?.length ? "follow-up" : "bookkeeping"),
+  waitForChildren: (_, { descendants }: WaitReport) => (descendants?.length ? "follow-up" : "bookkeeping"),
   addSchedulerJob: (_, { template }: SchedulerJobRequest) => (template === undefined ? "accepted" : "new"),
   updateData: (state, job: OfJob) => (state.isActive(job) ? "accepted" : "new"),
   // `obliterate` needs a pause. A queue that has only finished jobs gets one row for that.
@@ -89,7 +89,7 @@ export const queues = defineMachine({
   // More changes would be most of the state of an empty queue, and would slow each snapshot and takeover.
   changes: defineChanges<QueueChange>({ maxCount: 16_384 }),
   metrics: metricsOf,
-  checkSizes,
+  checkSizes: checkArgumentSizes,
   args: createQueueArgs(),
   kinds: createQueueKinds(),
   commands: settling(

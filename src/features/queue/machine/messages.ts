@@ -2,7 +2,7 @@
 
 import { payloadBytesOf } from "../../../base/codec/payload.ts";
 import { MAX_JOURNAL_BYTES } from "../bounds.ts";
-import type { Message, StoredStep } from "../journal.ts";
+import type { JobMessage, StoredStep } from "../journal.ts";
 import {
   type ChildOutcome,
   isFinished,
@@ -51,7 +51,7 @@ export function addReport(
   queue: string,
   journal: Journal,
   { name, occurrence }: StoredStep,
-  report: Pick<Message, "childEvent" | "value" | "reason">,
+  report: Pick<JobMessage, "childEvent" | "value" | "reason">,
   { loggedAt: sentAt, elapsedMs: sentMs }: Context,
 ): Journal {
   return journals.addMessage(queue, journal, { name, occurrence, ...report, sentAt, sentMs });

@@ -7,7 +7,7 @@ import type { Dated } from "../protocol.ts";
 import { type Children, depthOf, dueAtOf, type JobData, type ParentLink, type SentOptions } from "../records.ts";
 import { newChildren } from "./children.ts";
 import { placeInFlow } from "./flows.ts";
-import { type AddedJob, addJob, checkBytes } from "./lifecycle.ts";
+import { type AddedJob, addJob, checkDataSize } from "./lifecycle.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState } from "./state.ts";
 
@@ -74,7 +74,7 @@ export function toAddedJob(
   options = toOptions(queue, job, context),
 ): AddedJob {
   const { data, createdAt = context.loggedAt, isFirst, traceparent = context.traceparent } = job;
-  checkBytes("data", data);
+  checkDataSize("data", data);
   const delayMs = toSharedDelay(queue, job, context);
   const at = (job.at ?? createdAt) + (job.delayMs - delayMs);
   return { id, data, delayMs, options, createdAt, at, isFirst, traceparent };

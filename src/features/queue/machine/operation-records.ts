@@ -1,7 +1,7 @@
 /** The records of operations: the client's request, the stored state, and the machine's response. */
 
 import type { Children, JobState, OfJob, OfSerial } from "../records.ts";
-import type { Cursor } from "./job-list.ts";
+import type { JobCursor } from "./job-list.ts";
 
 /** A job is selected if it matches all given fields. */
 export interface JobFilter {
@@ -54,7 +54,7 @@ export interface RetryOptions {
  * - `promote` ends delays. The back-off of a blocked job then starts again from its minimum.
  */
 type SweepAction = RetryOptions & { readonly action: "drain" | "clean" | "retry" | "promote" };
-export type Action =
+export type OperationAction =
   | SweepAction
   | { readonly action: "cancel" | "cancel-children" }
   | { readonly action: "remove"; readonly scope: RemovalScope };
@@ -73,7 +73,7 @@ export interface Sweep {
   readonly states: readonly JobState[];
   /** The sweep continues in `states[index]`, after `cursor`. */
   readonly index: number;
-  readonly cursor: Cursor | null;
+  readonly cursor: JobCursor | null;
   /** The number of selected jobs that it may still change. */
   readonly limit: number;
   /** True if a drain needs another pass through its states, because a job might have moved behind the cursor. */
@@ -100,7 +100,7 @@ export type Refusal =
   /** A job that the flow needs is no longer kept. */
   | { readonly reason: "no-child" | "no-ancestor"; readonly job: OfJob };
 
-export type Operation = Action &
+export type QueueOperation = OperationAction &
   Pick<OperationStatus, "id" | "count" | "refusal"> & {
     /** The flow in which the operation has stopped, and the jobs after that flow. Both are null when it is done. */
     readonly walk: Walk | null;

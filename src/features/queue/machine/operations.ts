@@ -8,9 +8,9 @@ import { full, invalid, joinNames } from "../../shared/checks.ts";
 import { type FinishedJob, isFinished, type OfJob, type OfSerial, type PendingSchedule } from "../records.ts";
 import { cursorOf, positionOf } from "./job-list.ts";
 import type {
-  Action,
-  Operation,
+  OperationAction,
   OperationStatus,
+  QueueOperation,
   RemovalScope,
   RetryOptions,
   Sweep,
@@ -32,7 +32,7 @@ const SWEPT_STATES = ["waiting-children", "delayed", "waiting", "failed", "compl
  * A timer continues these actions too, so that they end even if their client dies. The others need their client,
  * because it has to get the ids, or the reason why a job can't be retried.
  */
-const UNATTENDED: readonly Action["action"][] = ["drain", "cancel", "cancel-children", "remove", "promote"];
+const UNATTENDED: readonly OperationAction["action"][] = ["drain", "cancel", "cancel-children", "remove", "promote"];
 const MAX_OPERATIONS = 100;
 /** The time for which an operation waits for its client. */
 const CLIENT_WAIT_MS = 60_000;
@@ -104,11 +104,11 @@ export const operationCommands = {
 
 const UNCHANGED: OperationStatus = { id: "", isDone: true, count: 0, ids: [] };
 
-const isDone = ({ walk, sweep }: Operation): boolean => walk === null && sweep === null;
+const isDone = ({ walk, sweep }: QueueOperation): boolean => walk === null && sweep === null;
 const dueTimer = ({ queue, id }: OfJob): string => `operation ${joinNames(queue, id)}`;
 const expiryTimer = ({ queue, id }: OfJob): string => `expiry ${joinNames(queue, id)}`;
 
-function beginAt(state: State, of: OfJob, action: Action, context: Context): OperationStatus {
+function beginAt(state: State, of: OfJob, action: OperationAction, context: Context): OperationStatus {
   const job = state.findJob(of);
   if (job === undefined) return UNCHANGED;
   const start = { id: `${context.fencingToken()}`, count: 0, walk: newWalk(of.queue, job), sweep: null };
@@ -116,7 +116,7 @@ function beginAt(state: State, of: OfJob, action: Action, context: Context): Ope
 }
 
 /** Runs a batch for the client of an operation. */
-function respond(state: State, queue: string, before: Operation, context: Context): OperationStatus {
+function respond(state: State, queue: string, before: QueueOperation, context: Context): OperationStatus {
   const ids: string[] = [];
   const operation = runBatch(state, queue, before, ids, context);
   const { id, count, refusal } = operation;
@@ -125,7 +125,7 @@ function respond(state: State, queue: string, before: Operation, context: Contex
   return { id, isDone: isDone(operation), count, ids, refusal };
 }
 
-function save(state: State, queue: string, operation: Operation, context: Context): void {
+function save(state: State, queue: string, operation: QueueOperation, context: Context): void {
   state.operations.put(queue, operation);
   if (state.operations.countOf(queue) > MAX_OPERATIONS) {
     throw full("calls that change many jobs", { calls: MAX_OPERATIONS }, "Await the earlier calls.");
@@ -146,7 +146,13 @@ function forget(state: State, of: OfJob, context: Context): void {
 }
 
 /** Returns the operation after one more batch. @param ids gets the ids for `OperationStatus` */
-function runBatch(state: State, queue: string, operation: Operation, ids: string[], context: Context): Operation {
+function runBatch(
+  state: State,
+  queue: string,
+  operation: QueueOperation,
+  ids: string[],
+  context: Context,
+): QueueOperation {
   openQueue(state, queue);
   const visitor = createVisitor(state, operation, context);
   let next = operation;
@@ -159,7 +165,13 @@ function runBatch(state: State, queue: string, operation: Operation, ids: string
 }
 
 /** Begins a walk at each selected job, until the sweep ends or the batch is full. */
-function continueSweep(state: State, queue: string, operation: Operation, visitor: Visitor, ids: string[]): Operation {
+function continueSweep(
+  state: State,
+  queue: string,
+  operation: QueueOperation,
+  visitor: Visitor,
+  ids: string[],
+): QueueOperation {
   const { action } = operation;
   const sweep = { ...(operation.sweep as Sweep) };
   let { count } = operation;
@@ -189,7 +201,7 @@ function continueSweep(state: State, queue: string, operation: Operation, visito
   return { ...operation, count, sweep: null };
 }
 
-function createVisitor(state: State, action: Action, context: Context): Visitor {
+function createVisitor(state: State, action: OperationAction, context: Context): Visitor {
   switch (action.action) {
     case "cancel":
     case "cancel-children":

@@ -64,7 +64,7 @@ export function withAttempts(job: OpenJob, attempts: number): OpenJob {
 }
 
 /** Returns a parent that no longer waits. A parent of dependencies goes first, unless it has a priority. */
-export function released(parent: OpenJob, delayMs: number, context: Context): OpenJob {
+export function releasedParent(parent: OpenJob, delayMs: number, context: Context): OpenJob {
   const next = enqueued(parent, delayMs, context);
   const isFirst = delayMs === 0 && !parent.options.priority && !keepsPosition(parent);
   return isFirst ? { ...next, position: newPosition(true, context) } : next;

@@ -31,7 +31,7 @@ import { findRestriction, waitingFor } from "./admission.ts";
 import { ITEM_BYTES } from "./batch.ts";
 import { holderOf } from "./deduplication.ts";
 import { groupRow, limitOfGroup, limitsOf } from "./groups.ts";
-import { type Cursor, cursorOf } from "./job-list.ts";
+import { cursorOf, type JobCursor } from "./job-list.ts";
 import type { JobFilter } from "./operation-records.ts";
 import { patternOf } from "./reasons.ts";
 import { hasEnded } from "./schedules.ts";
@@ -221,7 +221,7 @@ export const queueQueries = {
 
   /** The jobs in a state after a cursor. `next` is the cursor of the next page; null if there is none. */
   jobs(state: State, request: JobsRequest, { quota }: QueryContext) {
-    const jobs: (JobView & { readonly cursor: Cursor })[] = [];
+    const jobs: (JobView & { readonly cursor: JobCursor })[] = [];
     const maxVisits = request.reason === undefined ? MAX_PAGE_VISITS : MAX_REASON_VISITS;
     let [bytes, visits] = [0, 0];
     for (const [job, isSelected] of select(state, request)) {

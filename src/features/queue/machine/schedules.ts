@@ -18,7 +18,7 @@ import {
   type SentOptions,
   stateOf,
 } from "../records.ts";
-import { addJob, checkBytes } from "./lifecycle.ts";
+import { addJob, checkDataSize } from "./lifecycle.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, ScheduleRow, State } from "./state.ts";
 import { scheduleTimer, transition } from "./transition.ts";
@@ -68,7 +68,7 @@ export const scheduleCommands = {
   ): ScheduleCorrection | null {
     const { cron, timeZone, everyMs, startAt, missed, data, timeMs, gapMs, ...others } = request;
     const { endAt = Number.POSITIVE_INFINITY, limit = Number.POSITIVE_INFINITY, ...options } = others;
-    checkBytes("data", data, MAX_ITEM_BYTES);
+    checkDataSize("data", data, MAX_ITEM_BYTES);
     const repetition = toRepetition(request);
     const queue = openQueue(state, name);
     const current = state.schedules.get(name, id);

@@ -1,14 +1,14 @@
 /** Selects the jobs of a queue in one state, for the queries that list jobs, and for sweeps. */
 
 import { createdAtOf, dueAtOf, groupOf, isFinished, type JobState, type OfJob, type StoredJob } from "../records.ts";
-import { type Cursor, type JobList, type SortKey, sortKeyOf, startOf } from "./job-list.ts";
+import { type JobCursor, type JobList, type SortKey, sortKeyOf, startOf } from "./job-list.ts";
 import type { JobFilter } from "./operation-records.ts";
 import { hasReason } from "./reasons.ts";
 import type { State } from "./state.ts";
 
 export interface Selection extends Pick<OfJob, "queue">, JobFilter {
   readonly state: JobState;
-  readonly cursor: Cursor | null;
+  readonly cursor: JobCursor | null;
   /** Reverses the order of the list, see `isNewestFirst`. */
   readonly isReversed?: boolean | undefined;
 }

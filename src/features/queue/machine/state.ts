@@ -39,7 +39,7 @@ import {
 } from "./job-rows.ts";
 import { JournalTables } from "./journal-tables.ts";
 import type { Starts } from "./limits.ts";
-import type { Operation } from "./operation-records.ts";
+import type { QueueOperation } from "./operation-records.ts";
 import { Statistics } from "./statistics.ts";
 
 export type Context = CommandContext<QueueChange>;
@@ -155,7 +155,7 @@ const sizeOfGroup = ({ id, limits, starts }: GroupRow): number =>
   GROUP_BYTES + sizeOfText(id) + (limits === null ? 0 : LIMITS_BYTES) + START_BYTES * starts.length;
 
 /** Returns true if a drain is still removing jobs that could start. */
-const holdsJobs = ({ action, sweep }: Operation): boolean =>
+const holdsJobs = ({ action, sweep }: QueueOperation): boolean =>
   action === "drain" && sweep?.states.some((state) => state !== "completed" && state !== "failed") === true;
 
 /** The tables of all queues. A table addresses a row by a name and an id, and here the name is the row's queue. */
@@ -189,7 +189,7 @@ export class State extends Tables {
   readonly deduplications: Table<DeduplicationRow> = this.addTable();
   readonly schedules: Table<ScheduleRow> = this.addTable();
   /** The operations that take several commands, see `operations.ts`. */
-  readonly operations: Table<Operation> = this.addTable({
+  readonly operations: Table<QueueOperation> = this.addTable({
     isExempt: true,
     onChange: (name, before, after) => {
       if (before !== undefined) this.#indexOperation(name, before, -1);
@@ -233,7 +233,7 @@ export class State extends Tables {
     return this.jobs.get(queue, id)?.taken !== undefined;
   }
 
-  #indexOperation(name: string, operation: Operation, sign: 1 | -1): void {
+  #indexOperation(name: string, operation: QueueOperation, sign: 1 | -1): void {
     if (holdsJobs(operation)) this.#queue(name).drains += sign;
     for (const { key } of operation.walk?.path ?? []) this.garbage.countWalk(key, sign);
   }

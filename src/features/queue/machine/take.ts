@@ -3,7 +3,7 @@
 import { type AssignedJob, consumerOf, type OfConsumer } from "../protocol.ts";
 import { type Hold, type OpenJob, sumOfBytes } from "../records.ts";
 import { workerReportsOf } from "../waits/idle-workers.ts";
-import { admit } from "./admission.ts";
+import { admitJobs } from "./admission.ts";
 import { assign, cancelStalledAttempt, heldJob, restartDeadline, type Start } from "./attempts.ts";
 import { type JobRecordView, recordOf } from "./bullmq/commands.ts";
 import { countThrottledStart, getThrottledMs, type Throttled } from "./bullmq/throttle.ts";
@@ -56,7 +56,7 @@ export function take(state: State, request: TakeRequest, context: Context): Take
   // Starts the counters of a new queue at 0, because an alert can see only the growth of a counter that exists.
   if (jobs.length === 0) state.statistics.count(name, [], 0, context.elapsedMs, state.queues);
   const throttledMs = getThrottledMs(queue, request, context);
-  const { count, hold } = admit(queue, context, context.elapsedMs, jobs.length);
+  const { count, hold } = admitJobs(queue, context, context.elapsedMs, jobs.length);
   workerReportsOf(context)?.handleTake(consumer, hold && name);
   const canStart = throttledMs === 0 && count > 0;
   const hasMore = canStart || queue.consumers.has(consumerOf(consumer, first + jobs.length));
@@ -77,7 +77,7 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): Jo
     if (endIfCancelled(queue, consumer, context) && queue.state.batch.isFull) break;
     const held = heldJob(queue, consumer); // The response with this job was lost.
     if (held === undefined && getThrottledMs(queue, request, context) > 0) break;
-    const job = held ?? admit(queue, context, context.elapsedMs, jobs.length).job;
+    const job = held ?? admitJobs(queue, context, context.elapsedMs, jobs.length).job;
     if (job === undefined) break;
     const start = request.labels === undefined ? request : { ...request, label: request.labels[jobs.length] };
     // A job that has stalled before is sent alone. It might crash the worker, and other jobs would lose an attempt too.

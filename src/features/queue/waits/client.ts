@@ -6,7 +6,7 @@
 import { hasCode } from "../../../base/errors.ts";
 import type { LeaderAccess } from "../../../client/client-core.ts";
 import { WAITS_ACTOR } from "./idle-workers.ts";
-import { type WaitRequest, waitsProtocol } from "./protocol.ts";
+import { type JobWaitRequest, waitsProtocol } from "./protocol.ts";
 
 const WAIT = { to: "leader", repeatable: true, staysOpen: true, timeoutMs: Number.POSITIVE_INFINITY } as const;
 
@@ -18,7 +18,7 @@ export interface Waits {
    * @returns the most jobs that the caller should take, which can be Infinity
    * @throws ConclaveError `ABORTED`, `CLOSED`, `FORBIDDEN`, or the reason why the secret is rejected
    */
-  wait(request: WaitRequest, signal: AbortSignal): Promise<number>;
+  wait(request: JobWaitRequest, signal: AbortSignal): Promise<number>;
   /** Tells the leader that a notified consumer will not ask for jobs, so that it notifies another worker at once. */
   decline(consumer: string): void;
 }

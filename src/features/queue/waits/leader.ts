@@ -17,13 +17,13 @@ import type { RawMachine } from "../../../machine/index.ts";
 import type { Quota } from "../../../machine/quota.ts";
 import { MachineQuota } from "../../../machine/typed/machine-quota.ts";
 import type { SoftState, SoftStateHost, StartSoftState } from "../../../server/soft-state.ts";
-import type { ActorContext, Behaviour, Peer, Responder } from "../../../transport/actor-system/index.ts";
-import { admit } from "../machine/admission.ts";
+import type { Behaviour, MailboxContext, Peer, Responder } from "../../../transport/actor-system/index.ts";
+import { admitJobs } from "../machine/admission.ts";
 import { queues } from "../machine/machine.ts";
 import type { State } from "../machine/state.ts";
 import { Durations } from "./durations.ts";
 import { type IdleWorkers, WAITS_ACTOR, type WorkerReports } from "./idle-workers.ts";
-import { type Share, type WaitMessage, type WaitRequest, waitsProtocol } from "./protocol.ts";
+import { type JobShare, type JobWaitRequest, type WaitMessage, waitsProtocol } from "./protocol.ts";
 
 /**
  * The time in which a notified worker should ask for its jobs, before other workers are notified. A late request is
@@ -36,15 +36,15 @@ export const MAX_RESPONSE_MS = 200;
  */
 const REPLACEMENTS = 2;
 /** The response that lets a worker take as many jobs as it wants. */
-const TAKE_ANY: Share = null;
+const TAKE_ANY: JobShare = null;
 
 /** The connection of a client, or null for the node itself. */
 type Client = Peer | null;
 
-interface Wait extends Omit<WaitRequest, "queue"> {
+interface Wait extends Omit<JobWaitRequest, "queue"> {
   readonly queue: Queue;
   readonly client: Client;
-  readonly responder: Responder<Share>;
+  readonly responder: Responder<JobShare>;
   readonly item: ReturnType<SoftStateHost["openRequests"]["add"]>;
 }
 
@@ -71,7 +71,7 @@ export const startWaits: StartSoftState = (host) =>
   host.spawn(WAITS_ACTOR, waitsProtocol, (actor) => new Waits(actor, host));
 
 class Waits implements SoftState, WorkerReports, IdleWorkers {
-  readonly #actor: ActorContext;
+  readonly #actor: MailboxContext;
   readonly #host: SoftStateHost;
   readonly #queues = new Map<string, Queue>();
   /** The queues that `run` has to check. */
@@ -87,14 +87,14 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
   readonly #alarm: Alarm;
   readonly #durations: Durations;
 
-  constructor(actor: ActorContext, host: SoftStateHost) {
+  constructor(actor: MailboxContext, host: SoftStateHost) {
     this.#actor = actor;
     this.#host = host;
     this.#alarm = new Alarm(host.timers, host.requestRun);
     this.#durations = new Durations(host);
   }
 
-  readonly behaviour: Behaviour<WaitMessage, Share> = (batch) => {
+  readonly behaviour: Behaviour<WaitMessage, JobShare> = (batch) => {
     for (const delivery of batch) {
       if (delivery.type === "link" && !delivery.up) this.#handleLinkLost(delivery.peer);
       if (delivery.type !== "message") continue;
@@ -113,7 +113,7 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
   };
 
   /** @throws ConclaveError as `SoftStateHost.checkLeadership` */
-  #add({ queue: name, consumer, count }: WaitRequest, client: Client, responder: Responder<Share>): void {
+  #add({ queue: name, consumer, count }: JobWaitRequest, client: Client, responder: Responder<JobShare>): void {
     const { openRequests } = this.#host;
     this.#host.checkLeadership();
     const { count: available, hold } = this.#admit(name);
@@ -256,7 +256,7 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
   }
 
   /** Forgets a wait and its notification. Returns its responder, or null if the worker was notified already. */
-  #remove(wait: Wait): Responder<Share> | null {
+  #remove(wait: Wait): Responder<JobShare> | null {
     const { queue } = wait;
     this.#host.openRequests.complete(wait.item);
     this.#byConsumer.delete(wait.consumer);
@@ -271,7 +271,9 @@ class Waits implements SoftState, WorkerReports, IdleWorkers {
 /** Returns how many jobs of a queue a command could take now, and why the queue is held back. */
 export function predictTake(machine: Pick<RawMachine, "getTables">, quota: Quota, name: string, elapsedMs: number) {
   const queue = (machine.getTables?.(queues.name) as State | undefined)?.queues.get(name);
-  return queue ? admit(queue, new MachineQuota(queues.name, queue.state, quota), elapsedMs) : { count: 0, hold: null };
+  return queue
+    ? admitJobs(queue, new MachineQuota(queues.name, queue.state, quota), elapsedMs)
+    : { count: 0, hold: null };
 }
 
 /** Takes up to `count` waits out of `Queue.waiting`, one from each client in turn. */

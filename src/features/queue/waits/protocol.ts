@@ -19,16 +19,16 @@ const waitSchema = v.object({
 /** `end-wait` cancels a wait, or declines its notification. */
 const messageSchema = v.variant("type", [waitSchema, v.object({ type: v.literal("end-wait"), consumer })]);
 
-export type WaitRequest = Omit<v.InferOutput<typeof waitSchema>, "type">;
+export type JobWaitRequest = Omit<v.InferOutput<typeof waitSchema>, "type">;
 export type WaitMessage = v.InferOutput<typeof messageSchema>;
 /** The response to a wait: the most jobs that the worker should take, or null for no limit. */
-export type Share = number | null;
+export type JobShare = number | null;
 
 export const WAIT_RIGHTS: Rights<WaitMessage> = { wait: "write", "end-wait": "write" };
 
 const message = variants(messageSchema, WAIT_RIGHTS);
 
-export const waitsProtocol: Protocol<WaitMessage, Share> = {
+export const waitsProtocol: Protocol<WaitMessage, JobShare> = {
   message,
   rightOf: message.rightOf,
   response: packed(v.nullable(positive)),

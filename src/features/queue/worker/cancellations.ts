@@ -4,7 +4,7 @@
  */
 
 import { withoutContext } from "../../../base/async/async-context.ts";
-import { Backoff } from "../../../base/async/retry.ts";
+import { RetryBackoff } from "../../../base/async/retry.ts";
 import { ShortLivedMap } from "../../../base/collections/short-lived.ts";
 import type { Timer } from "../../../base/environment.ts";
 import { hasCode } from "../../../base/errors.ts";
@@ -104,7 +104,7 @@ export class Cancellations {
     const watch = { afterRevision: revision, ended: new AbortController() };
     const { signal } = watch.ended;
     this.#watch = watch;
-    const backoff = new Backoff(this.#client.environment);
+    const backoff = new RetryBackoff(this.#client.environment);
     while (!signal.aborted) {
       try {
         const request = { queue, topic: CANCEL_TOPIC, afterRevision: revision, signal };

@@ -7,7 +7,7 @@ import { OWN_REQUEST } from "../../../client/call.ts";
 import type { QueueAccess } from "../feed.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { Ack } from "../protocol.ts";
-import type { Supply } from "./take-requests.ts";
+import type { DrainState } from "./take-requests.ts";
 
 /** A completion whose result and progress are larger than this is sent separately, to keep batches small. */
 const MAX_SHARED_BYTES = 2 * 1024;
@@ -36,7 +36,7 @@ export function collect<T>(send: (items: readonly T[]) => void, defer: Defer): (
 export type SendAck = (ack: Ack) => Promise<boolean>;
 
 /** @param defer ends a batch */
-export function batchAcks(client: QueueAccess, queue: string, supply: Supply, defer: Defer = runSoon): SendAck {
+export function batchAcks(client: QueueAccess, queue: string, supply: DrainState, defer: Defer = runSoon): SendAck {
   function send(all: readonly OpenAck[]): void {
     const acks = all.map(({ ack: { queue: _, ...ack } }) => ack);
     const resolveAll = (responses: readonly boolean[]): void => {

@@ -17,7 +17,7 @@ import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { TakeResponse } from "../machine/take.ts";
 import { type AssignedJob, needsConfirmation, type OfConsumer } from "../protocol.ts";
 import type { TakeTerms } from "../records.ts";
-import { type Supply, TakeRequests } from "./take-requests.ts";
+import { type DrainState, TakeRequests } from "./take-requests.ts";
 import { TakenJob, type Taker } from "./taken-job.ts";
 
 /** The fraction of `visibilityTimeoutMs` that `#confirm` may take. The rest is left for giving the job back. */
@@ -31,7 +31,7 @@ const CONFIRMATION_SHARE = 0.8;
 const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => hasStalled && isLast && attempt > 2;
 
 /** The queue object through which a call of `take` is made. */
-export interface Caller extends Supply, Taker {
+export interface Caller extends DrainState, Taker {
   readonly options: TakeTerms & Pick<OfConsumer, "queue">;
   /** The largest number of calls that have shared a consumer, which is usually the `concurrency` of a worker. */
   maxCalls: number;

@@ -3,11 +3,12 @@
  * its attempt and keep running, and an attempt can outlast its function.
  *
  * A job that is lost or given back is gone at once. After a timeout or a cancellation, the client keeps the job until
- * the program ends the attempt, but for at most `MAX_STOP_MS`. So cleaning up does not overlap the next ordered job.
+ * the program ends the attempt, but for at most `MAX_JOB_STOP_MS`. So cleaning up does not overlap the next ordered
+ * job.
  */
 
 import type { Clock, Timer } from "../../../base/environment.ts";
-import { MAX_STOP_MS } from "./job-signal.ts";
+import { MAX_JOB_STOP_MS } from "./job-signal.ts";
 import type { StepsHost } from "./steps/host.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
@@ -17,7 +18,7 @@ const NEVER = Number.POSITIVE_INFINITY;
  * - `running`: a worker's function runs, or `take` has returned the job.
  * - `overdue`: like `running`, but `maxRunMs` has passed.
  * - `finished`: the worker's function has returned or thrown.
- * - `abandoned`: the job was still in use `MAX_STOP_MS` after its interruption.
+ * - `abandoned`: the job was still in use `MAX_JOB_STOP_MS` after its interruption.
  */
 type State = "taken" | "running" | "overdue" | "finished" | "abandoned";
 
@@ -46,7 +47,7 @@ export class JobRun {
   // These two are set only while the job is running or overdue.
   #timeoutAtMs = NEVER;
   #watcher: Watcher | undefined;
-  /** Fires at `maxRunMs`, or `MAX_STOP_MS` after an interruption. */
+  /** Fires at `maxRunMs`, or `MAX_JOB_STOP_MS` after an interruption. */
   #timer: Timer | null = null;
 
   constructor(clock: Clock, job: JobRunOwner) {
@@ -96,7 +97,7 @@ export class JobRun {
   }
 
   abandonLater(): void {
-    this.#setTimer(MAX_STOP_MS, () => this.#abandon());
+    this.#setTimer(MAX_JOB_STOP_MS, () => this.#abandon());
   }
 
   #abandon(): void {

@@ -1,11 +1,11 @@
 /** `job.signal`, which is aborted only if the job is interrupted. Threads use this file too. */
 
-import { nameCaller, nameCallerIfAwaited } from "../../../base/api/async-stacks.ts";
+import { withAsyncStack, withAsyncStackIfAwaited } from "../../../base/api/async-stacks.ts";
 import { exposeSignal } from "../../../base/async/abort.ts";
 import { ConclaveError } from "../../../base/errors.ts";
 
 /** The time that a job's function has to end after its signal was aborted. After that, the function is abandoned. */
-export const MAX_STOP_MS = 1_000;
+export const MAX_JOB_STOP_MS = 1_000;
 
 /** The codes of the errors that interrupt a job. `ABORTED` means that the job was cancelled. */
 export const INTERRUPTIONS = ["LOST", "RELEASED", "TIMEOUT", "ABORTED"] as const;
@@ -76,6 +76,6 @@ export class JobSignal {
 
   /** Names the caller in a call's error. If the job is interrupted, the call can't cause an unhandled rejection. */
   guard<R>(call: Promise<R>): Promise<R> {
-    return this.#reason === null ? nameCaller(call) : nameCallerIfAwaited(call);
+    return this.#reason === null ? withAsyncStack(call) : withAsyncStackIfAwaited(call);
   }
 }

@@ -13,10 +13,10 @@ const NOT_STORED = "has logged a line that might not be stored.";
 
 /** Bounds the memory of calls that are not awaited, and the delay that they cause for the client's other commands. */
 const MAX_PENDING_LINES = 1_000;
-/** Shorter than `MAX_STOP_MS`, so that a function which logs during an outage still ends in time after an abort. */
+/** Shorter than `MAX_JOB_STOP_MS`, so that a function which logs during an outage still ends in time after an abort. */
 const MAX_WAIT_MS = 500;
 
-export interface LogOptions {
+export interface JobLogOptions {
   readonly clock: ClientEnvironment["clock"];
   /** Returns true if the log is full. */
   store(line: string): Promise<boolean>;
@@ -27,7 +27,7 @@ export interface LogOptions {
  * Implements `job.log` for one attempt. It gives each warning at most once. The function sends the line at once, so
  * that it comes before a later command that ends the attempt. It never rejects.
  */
-export function createLog(options: LogOptions): (line: string) => Promise<void> {
+export function createLog(options: JobLogOptions): (line: string) => Promise<void> {
   const warnings = new Set<string>();
   let pending = 0;
   function warnOnce(text: string, detail?: string): void {

@@ -17,7 +17,7 @@ const EXTENSION_AT_REMAINING = 2 / 3;
 type End = "lost" | "released" | "finished";
 
 /** The request that delivered a job to a client. */
-export interface Delivery {
+export interface JobDelivery {
   readonly visibilityTimeoutMs: number;
   /** The time at which the request was sent. */
   readonly requestedMs: number;
@@ -27,7 +27,7 @@ export interface Delivery {
 
 export class Reservation {
   readonly job: OfTakenJob;
-  readonly delivery: Delivery;
+  readonly delivery: JobDelivery;
   readonly #client: QueueClientOptions;
   readonly #onChange: () => void;
   readonly #expiry: ExpiringSignal;
@@ -36,7 +36,7 @@ export class Reservation {
   #isCancelled: boolean;
 
   /** @param onChange is called when the job is cancelled, and when the reservation ends */
-  constructor(client: QueueClientOptions, job: OfTakenJob, delivery: Delivery, onChange: () => void) {
+  constructor(client: QueueClientOptions, job: OfTakenJob, delivery: JobDelivery, onChange: () => void) {
     this.job = job;
     this.delivery = delivery;
     this.#client = client;

@@ -1,21 +1,21 @@
 /** Runs the function of a worker for a job, and ends the attempt in the way that the function has ended. */
 
 import { bindContext } from "../../../base/async/async-context.ts";
-import { Backoff, isRetryable } from "../../../base/async/retry.ts";
+import { isRetryable, RetryBackoff } from "../../../base/async/retry.ts";
 import type { ClientEnvironment } from "../../../base/environment.ts";
 import { type ConclaveError, hasCode, messageOf } from "../../../base/errors.ts";
 import { warnOfLateError } from "../../shared/late-error.ts";
-import { decodeData, type EncodedResult, encodeResult, resultNotStored } from "../data.ts";
+import { decodeData, type EncodedResult, encodeJobResult, resultNotStored } from "../data.ts";
 import type { SendAck } from "./completions.ts";
 import { type Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import type { Job } from "./job.ts";
-import { MAX_STOP_MS } from "./job-signal.ts";
+import { MAX_JOB_STOP_MS } from "./job-signal.ts";
 import type { Ending } from "./steps/outcomes.ts";
 import type { TakenJob } from "./taken-job.ts";
-import { type OnLateEnd, type Outcome, ThreadPool } from "./threads/pool.ts";
+import { type OnLateEnd, type ThreadOutcome, ThreadPool } from "./threads/pool.ts";
 
 /** The function of a worker, or the URL of its module. */
-export type Work<T> = ((job: Job<T>) => unknown) | URL;
+export type JobFunction<T> = ((job: Job<T>) => unknown) | URL;
 
 /** The id that a job scheduler of BullMQ gives its jobs: the id of the scheduler, and a time. */
 const SCHEDULER_JOB_ID = /^repeat:(.+):\d{13}$/;
@@ -29,12 +29,12 @@ export class Runner<T> {
   readonly #sendAck: SendAck;
   readonly #failures: Failures<T>;
   /** Calls the function. Resolves when the function has ended, or is abandoned. Never rejects. */
-  readonly #call: (job: TakenJob<T>) => Promise<Outcome>;
+  readonly #call: (job: TakenJob<T>) => Promise<ThreadOutcome>;
 
   constructor(
     environment: ClientEnvironment,
     sendAck: SendAck,
-    run: Work<T>,
+    run: JobFunction<T>,
     failures: Failures<T>,
     onLateEnd: OnLateEnd,
   ) {
@@ -57,7 +57,7 @@ export class Runner<T> {
    *
    * @param late the outcome of a function that has already ended
    */
-  async run(job: TakenJob<T>, late?: Outcome): Promise<EncodedResult | null> {
+  async run(job: TakenJob<T>, late?: ThreadOutcome): Promise<EncodedResult | null> {
     this.#warnOfJobScheduler(job);
     let outcome = late ?? (await this.#call(job));
     // If the function has not awaited `waitForChildren`, the job must not complete without its children.
@@ -95,7 +95,7 @@ export class Runner<T> {
   async #acknowledge(job: TakenJob<T>, returned: EncodedResult): Promise<string | undefined> {
     let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
     // Does not use `retryUntilAvailable`, which needs the costly signal `job.ended` from the start.
-    for (const backoff = new Backoff(this.#environment); ; ) {
+    for (const backoff = new RetryBackoff(this.#environment); ; ) {
       try {
         await job.complete(outcome, this.#sendAck);
         return outcome.resultError;
@@ -115,7 +115,7 @@ export class Runner<T> {
     // `close` gives up on running functions on purpose, so that needs no warning. If the interruption itself was thrown,
     // the job has only waited for a thread.
     if (job.isAbandoned && code !== "RELEASED" && thrown?.error !== interruption) {
-      const text = `The function of job "${job.id}" is still running ${MAX_STOP_MS} ms after its signal was aborted.`;
+      const text = `The function of job "${job.id}" is still running ${MAX_JOB_STOP_MS} ms after its signal was aborted.`;
       const remedy = "Pass `job.signal` to the calls that the function awaits, and check it in long loops.";
       this.#warnOfAbandoned(text, remedy, interruption.message);
     }
@@ -178,10 +178,10 @@ export class Runner<T> {
   }
 }
 
-const toOutcome = (ending: Ending): Outcome =>
-  "error" in ending ? { ...toThrown(ending.error), ...ending } : encodeResult(ending.value);
+const toOutcome = (ending: Ending): ThreadOutcome =>
+  "error" in ending ? { ...toThrown(ending.error), ...ending } : encodeJobResult(ending.value);
 
-function callFunction<T>(job: TakenJob<T>, run: (job: Job<T>) => unknown, report: OnLateEnd): Promise<Outcome> {
+function callFunction<T>(job: TakenJob<T>, run: (job: Job<T>) => unknown, report: OnLateEnd): Promise<ThreadOutcome> {
   return new Promise((resolve) => {
     const onEnd = (ending: Ending): void => {
       job.finish(); // Before the encoding, which can take long.

@@ -19,7 +19,7 @@ type Terms = Omit<TakeRequest, "queue" | "consumer" | "first" | "count" | "proce
  * job, a worker waits for a notification before it asks again. An acknowledgement ends that state, because the next
  * request shares its log entry.
  */
-export interface Supply {
+export interface DrainState {
   /** The most recent response, if it has left no job. */
   drained: Pick<TakeResponse, "throttledMs"> | null;
   /** The local time until which a held-back queue causes no further warning. */
@@ -31,20 +31,22 @@ export class TakeRequests {
   readonly id: string;
   readonly #client: QueueClientOptions;
   readonly #queue: string;
-  readonly #supply: Supply;
+  readonly #supply: DrainState;
   /** The number of jobs that this consumer has delivered or given back. It is also the number of its next job. */
   #received = 0;
   /** The number of jobs that the cluster might have assigned to this consumer, and that no call has received yet. */
   #unanswered = 0;
 
-  constructor(client: QueueClientOptions, queue: string, supply: Supply) {
+  constructor(client: QueueClientOptions, queue: string, supply: DrainState) {
     this.id = client.environment.random.id();
     this.#client = client;
     this.#queue = queue;
     this.#supply = supply;
   }
 
-  /** See `Supply`. A request without a response is always repeated, because the cluster might have assigned jobs. */
+  /**
+   * See `DrainState`. A request without a response is always repeated, because the cluster might have assigned jobs.
+   */
   get mustWait(): boolean {
     return this.#supply.drained !== null && this.#unanswered === 0;
   }

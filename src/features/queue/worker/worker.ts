@@ -2,7 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { nameCallers } from "../../../base/api/async-stacks.ts";
+import { addAsyncStacks } from "../../../base/api/async-stacks.ts";
 import { checkOptions } from "../../../base/api/options.ts";
 import { onAbort } from "../../../base/async/abort.ts";
 import { bindCallbacks, bindContext } from "../../../base/async/async-context.ts";
@@ -16,11 +16,11 @@ import { checkMaxRunMs } from "../options.ts";
 import { batchAcks } from "./completions.ts";
 import type { Caller } from "./consumer.ts";
 import { Failures } from "./failures.ts";
-import { MAX_STOP_MS } from "./job-signal.ts";
-import { Runner, type Work } from "./runner.ts";
+import { MAX_JOB_STOP_MS } from "./job-signal.ts";
+import { type JobFunction, Runner } from "./runner.ts";
 import { takeAgain, takeNext, unblockJobs } from "./take.ts";
 import type { TakenJob } from "./taken-job.ts";
-import type { Outcome } from "./threads/pool.ts";
+import type { ThreadOutcome } from "./threads/pool.ts";
 import type { LateAttempt } from "./threads/protocol.ts";
 import type { WorkOptions } from "./work-options.ts";
 
@@ -92,10 +92,10 @@ export class FunctionWorker<T> implements QueueWorker {
   #pause: Resolvers<void> | null = null;
 
   static {
-    nameCallers(FunctionWorker.prototype);
+    addAsyncStacks(FunctionWorker.prototype);
   }
 
-  constructor(client: QueueClientOptions, caller: Caller, run: Work<T>, options: WorkOptions<T>) {
+  constructor(client: QueueClientOptions, caller: Caller, run: JobFunction<T>, options: WorkOptions<T>) {
     if (typeof run !== "function" && typeof run?.href !== "string") {
       throw invalidArgument("queue.work needs a function, or the URL of a module. For a path, use `pathToFileURL`.");
     }
@@ -171,7 +171,7 @@ export class FunctionWorker<T> implements QueueWorker {
   /** Gives all jobs back. First waits briefly for the responses to completions that are in flight. */
   async #releaseJobs(): Promise<void> {
     const releases = Array.from(this.#jobs.entries(), async ([job, completed]) => {
-      if (completed !== null) await waitAtMost(this.#client.environment, MAX_STOP_MS, completed);
+      if (completed !== null) await waitAtMost(this.#client.environment, MAX_JOB_STOP_MS, completed);
       await job.release();
     });
     await Promise.all(releases);
@@ -239,7 +239,7 @@ export class FunctionWorker<T> implements QueueWorker {
    * Ends the attempt of a function that has continued after its job was suspended. It has either misused its job, or has
    * only awaited something after its last step, as a wrapper does that flushes traces. Never rejects.
    */
-  async #endLate(attempt: LateAttempt, outcome: Outcome): Promise<void> {
+  async #endLate(attempt: LateAttempt, outcome: ThreadOutcome): Promise<void> {
     this.#unfinishedSlots++;
     // If the client is closed, the job stays suspended until one of its waits ends.
     const job = await takeAgain<T>(this.#client, this.#caller, attempt).catch(() => null);

@@ -1,7 +1,7 @@
 /** Chooses the events that `conclave start` shows: by default the elections and the failures, but no routine. */
 
 import type { ProcessEvent } from "../output/events.ts";
-import { UNLIMITED, wrapAfter } from "../output/layout.ts";
+import { UNLIMITED_WIDTH, wrapAfter } from "../output/layout.ts";
 import { formatLog, type LogEntry, type LogOptions } from "../output/log.ts";
 
 /** Every node reports these at each start. `--log-level debug` shows them. */
@@ -40,7 +40,7 @@ export class DemoLog {
   }
 
   /** Returns the log line of an event, wrapped at `width`, or null if the demo does not show the event. */
-  format(entry: LogEntry, isStopping: boolean, width = UNLIMITED): string | null {
+  format(entry: LogEntry, isStopping: boolean, width = UNLIMITED_WIDTH): string | null {
     const write = (given: LogOptions) => formatLog(given, entry, (start, text) => wrapAfter(start, text, width));
     const options = this.#options;
     const { event, process } = entry;

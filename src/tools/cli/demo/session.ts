@@ -28,10 +28,10 @@ interface SessionOptions {
   readonly signal: AbortSignal;
 }
 
-export const openSession = async (options: SessionOptions): Promise<Session> =>
-  new Session(await connectToCluster(options.config), options);
+export const openSession = async (options: SessionOptions): Promise<DemoSession> =>
+  new DemoSession(await connectToCluster(options.config), options);
 
-export class Session {
+export class DemoSession {
   readonly #client: Client;
   readonly #options: SessionOptions;
   readonly #commands: readonly ReplCommand[];

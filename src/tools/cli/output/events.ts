@@ -19,7 +19,7 @@ import { describeFailure } from "../../../machine/failure-reports.ts";
 import { describeWarning } from "../../../machine/warnings.ts";
 import type { NodeEvent } from "../../../server/index.ts";
 import type { ActorEvent } from "../../../transport/actor-system/index.ts";
-import { describeOwner } from "../../../transport/protocol/outcome.ts";
+import { describeQuotaOwner } from "../../../transport/protocol/outcome.ts";
 import { colourOf, colours, describeMissingPayloads } from "./text.ts";
 
 /** Events of a process itself, and of the processes that it starts. */
@@ -276,7 +276,7 @@ function describe(event: ProcessEvent): LogMessage {
     case "quota-nearly-used":
       return warn(`the state uses ${byteSize(event.stateBytes)} of ${byteSize(event.quotaBytes)}. ${QUOTA_REMEDY}`);
     case "quota-exceeded":
-      return error(`quota exceeded: rejecting more data of ${describeOwner(event)}. ${QUOTA_REMEDY}`);
+      return error(`quota exceeded: rejecting more data of ${describeQuotaOwner(event)}. ${QUOTA_REMEDY}`);
     case "quota-has-capacity":
       return info(
         `the memory quota is no longer full: ${byteSize(event.stateBytes)} of ${byteSize(event.quotaBytes)} are used`,
@@ -287,7 +287,7 @@ function describe(event: ProcessEvent): LogMessage {
         `the state uses ${byteSize(event.diskBytes)} of the disk quota of ${byteSize(event.diskQuotaBytes)}. ${DISK_QUOTA_REMEDY}`,
       );
     case "disk-quota-exceeded":
-      return error(`disk quota exceeded: rejecting more data of ${describeOwner(event)}. ${DISK_QUOTA_REMEDY}`);
+      return error(`disk quota exceeded: rejecting more data of ${describeQuotaOwner(event)}. ${DISK_QUOTA_REMEDY}`);
     case "disk-quota-has-capacity":
       return info(
         `the disk quota is no longer full: ${byteSize(event.diskBytes)} of ${byteSize(event.diskQuotaBytes)} are used`,

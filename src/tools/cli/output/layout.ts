@@ -4,14 +4,15 @@ import widthOf from "fast-string-width";
 import { colours } from "./text.ts";
 
 /** The width of a pipe or a file. */
-export const UNLIMITED = Number.POSITIVE_INFINITY;
+export const UNLIMITED_WIDTH = Number.POSITIVE_INFINITY;
 
 /** Returns the current width of a stream. A pseudo-terminal whose size was never set reports 0. */
-export const widthOfStream = ({ columns }: { readonly columns?: number | undefined }): number => columns || UNLIMITED;
+export const widthOfStream = ({ columns }: { readonly columns?: number | undefined }): number =>
+  columns || UNLIMITED_WIDTH;
 
 /** Wraps each line that is too wide at its words, and keeps its indentation. */
 export function wrap(text: string, width: number): string {
-  if (width === UNLIMITED) return text;
+  if (width === UNLIMITED_WIDTH) return text;
   return text
     .split("\n")
     .map((line) => wrapAfter("", line, width))
@@ -25,7 +26,7 @@ const NARROW_INDENT = "    ";
 
 /** Returns `start`, followed by a line of text that wraps below itself. If `start` is too wide for that, the text begins below it. */
 export function wrapAfter(start: string, text: string, width: number): string {
-  if (width === UNLIMITED || widthOf(start + text) <= width) return start + text;
+  if (width === UNLIMITED_WIDTH || widthOf(start + text) <= width) return start + text;
   const startWidth = widthOf(start);
   if (startWidth > width / 2) {
     const first = start.trim() === "" ? [] : wrapWords(start.trimEnd(), width);
@@ -89,7 +90,7 @@ const GAP = "  ";
 const pad = (line: string, width: number): string => line + " ".repeat(Math.max(0, width - widthOf(line)));
 
 /** Returns the width of each column. Ignores the lines that are wider than `maxWidth`. */
-function measure(rows: Rows, maxWidth = UNLIMITED): number[] {
+function measure(rows: Rows, maxWidth = UNLIMITED_WIDTH): number[] {
   const widths: number[] = [];
   for (const row of rows) {
     for (const [i, cell] of row.entries()) {
@@ -123,7 +124,7 @@ const MAX_COLUMN_WIDTH = 100;
 export const table = (rows: Rows): string => align(rows, measure(rows, MAX_COLUMN_WIDTH));
 
 /** Aligns names and their values. It wraps the values, and so leaves out nothing. */
-export function fields(rows: Rows, width: number): string {
+export function alignFields(rows: Rows, width: number): string {
   const [nameWidth = 0] = measure(rows.map((row) => row.slice(0, 1)));
   const linesOf = ([name = "", value = ""]: readonly string[]): string[] =>
     value.split("\n").map((line, n) => wrapAfter(pad(n === 0 ? name : "", nameWidth) + GAP, line, width).trimEnd());
@@ -159,9 +160,9 @@ const MIN_COLUMN_WIDTH = 16;
  * @param isFull uses the blocks instead of leaving out or shortening anything
  */
 export function fitTable({ columns, rows, minorColumns = [] }: TextTable, width: number, isFull = false): FittedTable {
-  if (columns.length === 0) return { text: fields(rows, width), incomplete: [] };
+  if (columns.length === 0) return { text: alignFields(rows, width), incomplete: [] };
   const all = [columns, ...rows];
-  if (width === UNLIMITED) return { text: table(all), incomplete: [] };
+  if (width === UNLIMITED_WIDTH) return { text: table(all), incomplete: [] };
   let shown = measure(all).map((natural, index) => ({ index, natural }));
   const limitTo = (max: number): number[] =>
     shown.map(({ index, natural }) => Math.min(natural, index === 0 ? Math.max(max, GOOD_COLUMN_WIDTH) : max));
@@ -170,7 +171,7 @@ export function fitTable({ columns, rows, minorColumns = [] }: TextTable, width:
   for (const minor of isFull ? [] : minorColumns) {
     if (!fits(GOOD_COLUMN_WIDTH)) shown = shown.filter(({ index }) => columns[index] !== minor);
   }
-  if (!fits(isFull ? UNLIMITED : MIN_COLUMN_WIDTH)) return { text: blocks(columns, rows, width), incomplete: [] };
+  if (!fits(isFull ? UNLIMITED_WIDTH : MIN_COLUMN_WIDTH)) return { text: blocks(columns, rows, width), incomplete: [] };
   let max = width;
   while (!fits(max)) max--;
   const widths = limitTo(max);
@@ -185,5 +186,5 @@ export function fitTable({ columns, rows, minorColumns = [] }: TextTable, width:
 function blocks(columns: readonly string[], rows: Rows, width: number): string {
   const names = columns.map((heading) => colours.dim(heading.replaceAll("\n", " ")));
   const fieldsOf = (row: readonly string[]): Rows => row.flatMap((cell, i) => (cell ? [[names[i] ?? "", cell]] : []));
-  return rows.map((row) => fields(fieldsOf(row), width)).join("\n\n");
+  return rows.map((row) => alignFields(fieldsOf(row), width)).join("\n\n");
 }

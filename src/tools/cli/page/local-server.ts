@@ -1,7 +1,7 @@
 /** Serves the live page to browsers on this host. */
 
 import { standardRandom } from "../../../base/async/clock.ts";
-import type { Page, PageContent } from "../../../base/environment.ts";
+import type { HandlerResponse, HttpHandler } from "../../../base/environment.ts";
 import { getPage } from "../../../live-page/page.ts";
 import { network } from "../../../os/network/network.ts";
 import { readSecrets } from "../../../security/secret-variables.ts";
@@ -20,26 +20,26 @@ export interface LocalServer {
  * Serves the page. If this process has a secret, the address of the page contains a random password. Otherwise other
  * users of this host could use the secret through the page.
  * @param port 0 for a free port
- * @param pages the paths that the live page requests, with their handlers
+ * @param handlers the paths that the live page requests, with their handlers
  * @param hasStoredSecret whether the process has a secret from a data directory or a database
  */
 export async function servePage(
   port: number,
-  pages: Readonly<Record<string, Omit<Page, "right">>>,
+  handlers: Readonly<Record<string, Omit<HttpHandler, "right">>>,
   hasStoredSecret = false,
 ): Promise<LocalServer> {
   const start = readSecrets().length === 0 && !hasStoredSecret ? "" : `/${standardRandom.id()}`;
-  const local = Object.entries({ "/ui": { respond: getDocument }, ...pages }).map(([path, page]) => [
+  const local = Object.entries({ "/ui": { respond: getDocument }, ...handlers }).map(([path, handler]) => [
     start + path,
-    onlyLocal(page),
+    onlyLocal(handler),
   ]);
   // Without the option `security`, the listener accepts only connections from this host, and checks the header `Host`.
-  const options = { host: HOST, port, ...NO_SOCKETS, pages: Object.fromEntries(local) };
+  const options = { host: HOST, port, ...NO_SOCKETS, handlers: Object.fromEntries(local) };
   const listener = await network.listen(options, (socket) => socket.terminate());
   return { url: `http://${HOST}:${listener.port}${start}/ui`, close: listener.close };
 }
 
-async function getDocument(): Promise<PageContent> {
+async function getDocument(): Promise<HandlerResponse> {
   const body = await getPage();
   return { headers: getUiHeaders(body), body };
 }
@@ -58,7 +58,7 @@ export function getUiHeaders(html: string) {
   };
 }
 
-export const json = (value: object): PageContent => ({
+export const json = (value: object): HandlerResponse => ({
   headers: { "content-type": "application/json" },
   body: JSON.stringify(value),
 });
@@ -68,8 +68,8 @@ export const json = (value: object): PageContent => ({
  */
 const ONLY_THIS_SITE = { "cross-origin-resource-policy": "same-origin", "x-content-type-options": "nosniff" };
 
-const onlyLocal = ({ respond, ...page }: Omit<Page, "right">): Page => ({
-  ...page,
+const onlyLocal = ({ respond, ...handler }: Omit<HttpHandler, "right">): HttpHandler => ({
+  ...handler,
   right: "none",
   respond: async (request) => {
     const content = await respond(request);

@@ -10,7 +10,7 @@ import {
   sumOf,
 } from "../../../features/queue/machine/overview.ts";
 import { type Ends, OTHER_QUEUES } from "../../../features/queue/machine/statistics.ts";
-import type { Cell, Chart, Overview, QueueRow, Trouble } from "../../../live-page/protocol.ts";
+import type { Cell, Chart, Overview, OverviewRow, Trouble } from "../../../live-page/protocol.ts";
 import type { ReplContext } from "../repl/command.ts";
 import { agoText, commandOf, textOf } from "../repl/listing.ts";
 import { blockedJobsCommand, longestWaitText, pauseButton, readReasons, retryButtons } from "../repl/queue-listings.ts";
@@ -150,7 +150,7 @@ function describeStatus(queue: QueueOverview, context: ReplContext): Cell {
   return { text: idleWorkers > 0 ? countText(idleWorkers, "idle worker") : "idle" };
 }
 
-async function readFailures(queue: string, context: ReplContext): Promise<QueueRow["failures"]> {
+async function readFailures(queue: string, context: ReplContext): Promise<OverviewRow["failures"]> {
   const { reasons, sample } = await readReasons(queue, {}, context);
   const first = reasons.slice(0, MAX_REASONS).map(({ text, filter, count, lastFailedAt }) => ({
     count: numberText(count),
@@ -160,7 +160,7 @@ async function readFailures(queue: string, context: ReplContext): Promise<QueueR
   return { reasons: first, sample };
 }
 
-function describeQueue(queue: QueueOverview, context: ReplContext): Omit<QueueRow, "chart" | "failures"> {
+function describeQueue(queue: QueueOverview, context: ReplContext): Omit<OverviewRow, "chart" | "failures"> {
   const { name, counts, isPaused } = queue;
   const figures = (["active", "waiting", "delayed", "failed"] as const).map((state) => {
     const text = numberText(counts[state]);

@@ -28,7 +28,7 @@ export const SUPERVISED = "CONCLAVE_SUPERVISED";
 export const HAS_SIGNALS = process.platform !== "win32";
 
 /** A process whose standard streams are pipes. */
-export type Child = ChildProcessByStdio<Writable, Readable, Readable>;
+export type PipedProcess = ChildProcessByStdio<Writable, Readable, Readable>;
 
 /** Arguments that the runtime needs before the name of a program. */
 export const runtimeArguments: readonly string[] = "Deno" in globalThis ? ["run", "--allow-all"] : [];
@@ -48,7 +48,7 @@ function serverArguments(): readonly string[] {
 const SERVER_ENVIRONMENT = { MALLOC_ARENA_MAX: "1" } as const;
 
 /** @param options.isServer uses settings that save memory in long-running processes */
-export function spawnProgram(file: string, args: readonly string[], { isServer = false } = {}): Child {
+export function spawnProgram(file: string, args: readonly string[], { isServer = false } = {}): PipedProcess {
   const runtime = isServer ? serverArguments() : runtimeArguments;
   return spawn(process.execPath, [...runtime, file, ...args], {
     stdio: ["pipe", "pipe", "pipe"],
@@ -60,7 +60,7 @@ export function spawnProgram(file: string, args: readonly string[], { isServer =
  * Sends a signal, if the process still runs. Avoids `child.kill`, because on Deno no second signal would reach the
  * child.
  */
-export function sendSignal({ pid, exitCode, signalCode }: Child, signal: NodeJS.Signals): void {
+export function sendSignal({ pid, exitCode, signalCode }: PipedProcess, signal: NodeJS.Signals): void {
   if (pid === undefined || exitCode !== null || signalCode !== null) return;
   try {
     process.kill(pid, signal);
@@ -70,7 +70,7 @@ export function sendSignal({ pid, exitCode, signalCode }: Child, signal: NodeJS.
 }
 
 /** Sends a signal that ends the process. Resolves when it has ended and its output was read. */
-export function stopChild(child: Child, ...signals: readonly NodeJS.Signals[]): Promise<void> {
+export function stopChild(child: PipedProcess, ...signals: readonly NodeJS.Signals[]): Promise<void> {
   return new Promise((resolve) => {
     child.once("close", () => resolve());
     for (const signal of signals) sendSignal(child, signal);

@@ -3,7 +3,7 @@
 import { Option } from "commander";
 import type { Config } from "../../../config/index.ts";
 import { DEFAULT_DATA_DIR } from "../../../join/data-dir.ts";
-import { integer } from "./command.ts";
+import { integerOption } from "./command.ts";
 
 /** Where commands look for the configuration and the data unless options say otherwise. */
 export const CONFIG_FILE = "cluster.config.json";
@@ -31,7 +31,7 @@ export const CLOCK_OFFSET_OPTION = new Option(
   "--clock-offset-ms <ms>",
   "a restored or forced cluster takes its revisions and fencing tokens from the clock. If the clocks of the old " +
     "cluster were ahead of this host's clock, pass the difference",
-).argParser(integer(0, Number.MAX_SAFE_INTEGER));
+).argParser(integerOption(0, Number.MAX_SAFE_INTEGER));
 
 /** The name of a directory's process: `directory` for the first one, `directory2` for the second. */
 export function directoryName({ directories }: Config, url: string): string {

@@ -43,7 +43,7 @@ function rejectOptionAsValue(command: CommandUnknownOpts): void {
 }
 
 /** Returns the parser of an option that is a whole number. */
-export const integer =
+export const integerOption =
   (min: number, max: number) =>
   (text: string): number => {
     const value = Number(text);

@@ -6,7 +6,7 @@ import { ConclaveError, type ErrorCode, invalidArgument, isErrorCode } from "../
 import type { ProcessState } from "../../../live-page/protocol.ts";
 import type { ProcessEvent } from "../output/events.ts";
 import { type LogEntry, logEntry, parseLog } from "../output/log.ts";
-import { type Child, COMMAND_LINE, HAS_SIGNALS, sendSignal, spawnProgram, stopChild } from "./child.ts";
+import { COMMAND_LINE, HAS_SIGNALS, type PipedProcess, sendSignal, spawnProgram, stopChild } from "./child.ts";
 
 /** A process that has not ended this long after the request to stop is killed. */
 const STOP_TIMEOUT_MS = 5_000;
@@ -19,7 +19,7 @@ interface SupervisedProcess {
   readonly command: string;
   readonly args: readonly string[];
   /** Null while it does not run. */
-  child: Child | null;
+  child: PipedProcess | null;
   /** The supervisor is ending it, or has ended it. */
   isStopping: boolean;
   isPaused: boolean;
@@ -207,12 +207,12 @@ export class Supervisor {
   }
 }
 
-function runningChild({ name, child }: SupervisedProcess): Child {
+function runningChild({ name, child }: SupervisedProcess): PipedProcess {
   if (child !== null) return child;
   throw invalidArgument(`${name} is not running.`);
 }
 
-function pausableChild(process: SupervisedProcess): Child {
+function pausableChild(process: SupervisedProcess): PipedProcess {
   if (HAS_SIGNALS) return runningChild(process);
   throw invalidArgument(`Windows can't pause a process. Use "isolate ${process.name}" or "kill ${process.name}".`);
 }

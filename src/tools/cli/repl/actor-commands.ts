@@ -14,7 +14,7 @@ import { actors, type ExecutorRequest } from "../../../features/actors/machine/m
 import { MAX_LOADED_BYTES, unpackRows } from "../../../features/actors/machine/row-pages.ts";
 import { type SavedActor, SLOTS, splitName } from "../../../features/actors/machine/state.ts";
 import { sortByWork } from "../../../features/actors/messages.ts";
-import type { Button, CommandWords, Table } from "../../../live-page/protocol.ts";
+import type { Button, CommandWords, ViewTable } from "../../../live-page/protocol.ts";
 import type { ReplCommand, ReplContext } from "./command.ts";
 import {
   agoText,
@@ -101,7 +101,7 @@ async function readRows(
   return { items, more: false };
 }
 
-function rowTable({ items, more }: Page<SavedRow>, next: CommandWords, title = "Rows"): Table {
+function rowTable({ items, more }: Page<SavedRow>, next: CommandWords, title = "Rows"): ViewTable {
   const rows = items.map(({ key, value }) => row([key, textOf(value, MAX_TEXT_LENGTH)]));
   const note = rows.length === 0 ? "No rows." : undefined;
   return { title, columns: ["key", "value"], rows, note, next: more ? next : undefined };
@@ -118,7 +118,7 @@ async function readSetAside(prefix: string, limit: number, context: ReplContext)
   return { items, more: false };
 }
 
-function setAsideTable({ items, more }: Page<SetAsideCall>, context: ReplContext): Table {
+function setAsideTable({ items, more }: Page<SetAsideCall>, context: ReplContext): ViewTable {
   const rows = items.map(({ id, actor, method, args, crashes, setAsideAt }) => {
     const button = (label: string, name: string, consequence: string): Button => {
       return { label, question: `${label} ${method} of ${actor}?`, consequence, command: commandOf(name, [id]) };
@@ -143,7 +143,7 @@ function setAsideTable({ items, more }: Page<SetAsideCall>, context: ReplContext
   };
 }
 
-function processTable(processes: readonly ActorProcess[], executors: readonly ExecutorRequest[]): Table {
+function processTable(processes: readonly ActorProcess[], executors: readonly ExecutorRequest[]): ViewTable {
   const rows = processes.map((one) => {
     const awake = one.awake ?? { text: "does not respond", isBad: true };
     const types = executors.find(({ executor }) => executor === one.id)?.types ?? [];
@@ -154,7 +154,7 @@ function processTable(processes: readonly ActorProcess[], executors: readonly Ex
   return { title: "Processes", columns: ["process", "zone", "types", "in memory"], minorColumns: ["zone"], rows, note };
 }
 
-function busiestTable(processes: readonly ActorProcess[], prefix: string, limit: number): Table {
+function busiestTable(processes: readonly ActorProcess[], prefix: string, limit: number): ViewTable {
   const processOf = new Map(processes.flatMap((one) => one.busiest.map((actor) => [actor, processText(one)] as const)));
   const busiest = sortByWork([...processOf.keys()].filter(({ name }) => name.startsWith(prefix))).slice(0, limit);
   const rows = busiest.map((actor) => {
@@ -211,7 +211,7 @@ const list = listingCommand({
       ]);
     });
     const note = rows.length === 0 ? "No types of actors." : undefined;
-    const tables: Table[] = [
+    const tables: ViewTable[] = [
       ...(setAside.items.length > 0 ? [setAsideTable(setAside, context)] : []),
       { title: "Types", columns: ["type", "saved actors", "processes"], rows, note },
       processTable(processes, executors),
@@ -246,7 +246,7 @@ const show = listingCommand({
     const { state } = unpackState(actor.state);
     const stateText = { text: inspect(state, { depth: 8, maxStringLength: MAX_TEXT_LENGTH }), hasLines: true };
     const scheduled = timers.map(({ id, method, atMs, failures }) => ({ id, method, atMs, failures }));
-    const tables: Table[] = [
+    const tables: ViewTable[] = [
       {
         title: name,
         columns: [],

@@ -1,7 +1,7 @@
 /** Commands about the cluster: its leader, its members, and backups. */
 
 import type { BackupProgress } from "../../../backup.ts";
-import { limitProgress } from "../../../base/async/progress.ts";
+import { throttleProgress } from "../../../base/async/progress.ts";
 import { onOneLine } from "../../../base/codec/escape.ts";
 import { byteSize } from "../../../base/units.ts";
 import type { MembershipChange, MemberView, NodeReport, SharedNodeStatus } from "../../../client.ts";
@@ -10,7 +10,7 @@ import { queues } from "../../../features/queue/machine/machine.ts";
 import { describeQuotas } from "../../../machine/quota-use.ts";
 import { hasSecretPrefix, idOfSecret } from "../../../security/secret.ts";
 import type { QuotaUse } from "../../../transport/protocol/recording.ts";
-import { type TextTable, UNLIMITED } from "../output/layout.ts";
+import { type TextTable, UNLIMITED_WIDTH } from "../output/layout.ts";
 import { colourOf, colours, describeMissingPayloads, leaderText } from "../output/text.ts";
 import {
   type Arguments,
@@ -162,12 +162,12 @@ function statusTable(reports: readonly NodeReport[], { demo }: ReplContext): Tex
 }
 
 /** Says why a node does not respond, or what the user of the demo has done to it; otherwise "". */
-function describeProblem(report: NodeReport, args: Arguments, { demo, width = UNLIMITED }: ReplContext): string {
+function describeProblem(report: NodeReport, args: Arguments, { demo, width = UNLIMITED_WIDTH }: ReplContext): string {
   const fault = demo?.describeFaults(report.id ?? "") ?? "";
   if (fault !== "" || !("error" in report)) return fault;
   const reason = report.error.message.replace(/^No link to \S+ /, "");
   // A client also tries to reach a node through a relay, but the reason of the direct link says more.
-  const shown = width === UNLIMITED || isFull(args) ? reason : reason.replace(/, and through .*/, "");
+  const shown = width === UNLIMITED_WIDTH || isFull(args) ? reason : reason.replace(/, and through .*/, "");
   return `${report.id === null ? "" : `${report.id} at `}${report.url}: ${shown}`;
 }
 
@@ -398,7 +398,7 @@ const backup: ReplCommand = {
     const { client, clock, disk, signal, print } = context;
     const [file = ""] = args.words;
     const { saveBackup } = await loadBackups();
-    const onProgress = limitProgress(clock, ({ step, bytes, totalBytes }: BackupProgress) =>
+    const onProgress = throttleProgress(clock, ({ step, bytes, totalBytes }: BackupProgress) =>
       print(`${step} ${byteSize(bytes)} of ${byteSize(totalBytes)}`),
     );
     const saved = await saveBackup(client, file, { disk, signal, onProgress, ...(await nodeOption(args, context)) });

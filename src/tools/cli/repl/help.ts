@@ -1,6 +1,6 @@
 /** The pages of `help`: an overview, and one page for each topic and each command. Each fits 24 lines of 80 columns. */
 
-import { fields, UNLIMITED, wrap, wrapAfter } from "../output/layout.ts";
+import { alignFields, UNLIMITED_WIDTH, wrap, wrapAfter } from "../output/layout.ts";
 import { colours } from "../output/text.ts";
 import { type CommandHelp, findCommand, type HelpTopic, type ReplContext, usageOf } from "./command.ts";
 
@@ -48,7 +48,7 @@ export const listTopics = (commands: readonly CommandHelp[]): string[] =>
 /** Shows the commands to begin with, and names the topics. */
 export function overviewText(
   commands: readonly CommandHelp[],
-  { width = UNLIMITED, demo }: Pick<ReplContext, "width" | "demo">,
+  { width = UNLIMITED_WIDTH, demo }: Pick<ReplContext, "width" | "demo">,
 ): string {
   const section = (title: string, names: readonly string[]): string => {
     const listed = names.flatMap((name) => findCommand(commands, name) ?? []);
@@ -64,7 +64,7 @@ export function overviewText(
 }
 
 /** Returns the page of a command or a topic; null if there is none. A word such as `queues` is both, and shows both. */
-export function pageText(commands: readonly CommandHelp[], word: string, width = UNLIMITED): string | null {
+export function pageText(commands: readonly CommandHelp[], word: string, width = UNLIMITED_WIDTH): string | null {
   const all = withBuiltIn(commands);
   const ofTopic = all.filter(({ topic }) => topic === word);
   const [first] = ofTopic;
@@ -76,7 +76,7 @@ export function pageText(commands: readonly CommandHelp[], word: string, width =
 
 function listText(title: string, commands: readonly CommandHelp[], width: number): string {
   const rows = commands.map(({ usage, help }) => [`  ${usage}`, help]);
-  return `${colours.bold(title)}\n${fields(rows, width)}`;
+  return `${colours.bold(title)}\n${alignFields(rows, width)}`;
 }
 
 function commandText(command: CommandHelp, width: number): string {
@@ -89,7 +89,7 @@ function commandText(command: CommandHelp, width: number): string {
   return [
     wrapAfter(`${colours.bold("Usage:")} `, usageOf(command), width),
     wrap(description, width),
-    fields(rows, width),
+    alignFields(rows, width),
     wrapAfter(`${colours.bold("Example:")} `, example, width),
   ]
     .filter(Boolean)

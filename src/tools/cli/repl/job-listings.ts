@@ -7,7 +7,7 @@ import type { FlowNode, JobInfo } from "../../../features/queue/caller/reader.ts
 import { describeHold } from "../../../features/queue/capacity.ts";
 import type { QueueSummary } from "../../../features/queue/machine/queries.ts";
 import type { FailureCause, JobState, UndoState, WaitingFor } from "../../../features/queue/records.ts";
-import type { Button, Cell, Row, Table } from "../../../live-page/protocol.ts";
+import type { Button, Cell, ViewRow, ViewTable } from "../../../live-page/protocol.ts";
 import type { ReplContext } from "./command.ts";
 import {
   agoText,
@@ -228,7 +228,7 @@ function jobTable(
   state: JobState,
   jobs: readonly JobInfo<unknown>[],
   context: ReplContext,
-): Table {
+): ViewTable {
   const queue = summary.name;
   const [time, field] = TIMES[state];
   const last = state === "active" ? "progress" : state === "completed" ? "result" : "reason";
@@ -275,7 +275,7 @@ function reasonTable(
   { group, reason }: ReasonFilter,
   { reasons, others, sample }: Awaited<ReturnType<typeof readReasons>>,
   context: ReplContext,
-): Table {
+): ViewTable {
   const rows = reasons.map(({ text, filter, count, lastFailedAt }) => {
     const link = commandOf("jobs", [summary.name, "failed"], { "--group": group, "--reason": filter });
     // In a filtered list, a row counts only some of the jobs that its own filter would retry.
@@ -366,7 +366,7 @@ const jobs = listingCommand({
   },
 });
 
-const queueRow = (queue: string): Row => row(["queue", { text: queue, link: commandOf("jobs", [queue]) }]);
+const queueRow = (queue: string): ViewRow => row(["queue", { text: queue, link: commandOf("jobs", [queue]) }]);
 
 const noSuchJob = (queue: string, id: string) => ({
   tables: [{ title: `Job ${id}`, columns: [], rows: [queueRow(queue)], note: `The queue has no job "${id}".` }],
@@ -393,9 +393,9 @@ const job = listingCommand({
     const logs = (await context.client.queue(queue).getJobLogs(id, { signal: context.signal })) ?? [];
     const [steps, stepsProblem] = await readSteps(queue, id, context);
     const waits = isSuspended(found) ? describeWaits(steps, context) : [];
-    const field = <T>(name: string, value: T | null, toCell: (value: T) => Cell | string): Row[] =>
+    const field = <T>(name: string, value: T | null, toCell: (value: T) => Cell | string): ViewRow[] =>
       value === null ? [] : [row([name, toCell(value)])];
-    const time = (name: string, atMs: number | null): Row[] => field(name, atMs, (ms) => timeText(ms, context));
+    const time = (name: string, atMs: number | null): ViewRow[] => field(name, atMs, (ms) => timeText(ms, context));
     const flowText = [
       parent && `child of job ${parent.id} of ${parent.queue}`,
       children && `${children.count - children.pending} of its ${children.count} children finished`,
@@ -446,7 +446,7 @@ function flatten({ children, ...job }: FlowNode, branch = "", rows: FlowRow[] = 
   return rows;
 }
 
-function flowRow(job: FlowRow, isAskedFor: boolean): Row {
+function flowRow(job: FlowRow, isAskedFor: boolean): ViewRow {
   const { queue, id, name, state, optional, failedReason, branch } = job;
   const isDeep = branch.length > MAX_INDENT;
   const marks = [isDeep && `level ${branch.length}`, optional && "optional", isAskedFor && "this job"].filter(Boolean);

@@ -4,8 +4,8 @@ import { inspect } from "node:util";
 import { onOneLine } from "../../../base/codec/escape.ts";
 import { invalidArgument, shorten } from "../../../base/errors.ts";
 import { duration } from "../../../base/units.ts";
-import type { Cell, CommandWords, Listing, Row, Table } from "../../../live-page/protocol.ts";
-import { fitTable, type TextTable, UNLIMITED } from "../output/layout.ts";
+import type { Cell, CommandWords, Listing, ViewRow, ViewTable } from "../../../live-page/protocol.ts";
+import { fitTable, type TextTable, UNLIMITED_WIDTH } from "../output/layout.ts";
 import { colours } from "../output/text.ts";
 import { type Arguments, joinLine, parseInteger, type ReplCommand, type ReplContext } from "./command.ts";
 
@@ -19,22 +19,24 @@ export const listingCommand = (command: Omit<ListingCommand, "run">): ListingCom
   options: { ...command.options, ...FULL_OPTION },
   run: async (args, context) => {
     const { tables, result } = await command.read(args, context);
-    const { width = UNLIMITED } = context;
-    const sections = tables.map((one) => toSection(width === UNLIMITED ? one : withoutBlank(one), tables.length > 1));
+    const { width = UNLIMITED_WIDTH } = context;
+    const sections = tables.map((one) =>
+      toSection(width === UNLIMITED_WIDTH ? one : withoutBlank(one), tables.length > 1),
+    );
     printTables(sections, isFull(args), context);
     return toJson(result);
   },
 });
 
 /** Saves the space of the minor columns that have only dashes. */
-function withoutBlank(described: Table): Table {
+function withoutBlank(described: ViewTable): ViewTable {
   const { columns, rows, minorColumns = [] } = described;
   const isBlank = (column: string): boolean =>
     rows.every(({ cells }) => cells[columns.indexOf(column)]?.text === NOTHING);
   return withoutEmpty(minorColumns.filter(isBlank), described);
 }
 
-function toSection({ title, columns, rows, minorColumns, note, next }: Table, hasTitle: boolean): Section {
+function toSection({ title, columns, rows, minorColumns, note, next }: ViewTable, hasTitle: boolean): Section {
   const needsAttention = (column: string): boolean => rows.some(({ cells }) => cells[columns.indexOf(column)]?.isBad);
   const notes = [note, next && `The next ones: ${joinLine(next)}`].filter((text) => text !== undefined);
   return {
@@ -67,7 +69,7 @@ export function printTables(sections: readonly Section[], showsAll: boolean, con
   const incomplete = new Set<string>();
   const texts = sections.map((section) => {
     const { title, rows, notes = [] } = section;
-    const fitted = rows.length > 0 ? fitTable(section, context.width ?? UNLIMITED, showsAll) : null;
+    const fitted = rows.length > 0 ? fitTable(section, context.width ?? UNLIMITED_WIDTH, showsAll) : null;
     for (const column of fitted?.incomplete ?? []) incomplete.add(column);
     return [title, fitted?.text, ...notes].filter(Boolean);
   });
@@ -108,7 +110,7 @@ export function commandOf(
   return words.some((word) => word.startsWith("--")) ? [name, ...given, "--", ...words] : [name, ...words, ...given];
 }
 
-export const row = (cells: readonly (Cell | string | number)[], buttons: Row["buttons"] = []): Row => ({
+export const row = (cells: readonly (Cell | string | number)[], buttons: ViewRow["buttons"] = []): ViewRow => ({
   cells: cells.map((cell) => (typeof cell === "object" ? cell : { text: String(cell) })),
   buttons,
 });
@@ -117,7 +119,7 @@ export const NOTHING = "–";
 const MAX_CELL_LENGTH = 80;
 
 /** Leaves out each `optional` column that has only zeros and dashes, because its feature is not in use. */
-export function withoutEmpty(optional: readonly string[], described: Table): Table {
+export function withoutEmpty(optional: readonly string[], described: ViewTable): ViewTable {
   const { columns, rows } = described;
   const hasValue = (i: number): boolean =>
     rows.some(({ cells }) => cells[i]?.link || !["0", NOTHING].includes(cells[i]?.text ?? ""));
@@ -175,7 +177,7 @@ export interface Page<Item> {
  * Describes how to list the named items of a machine, such as its locks, for a command with a prefix and
  * `PAGE_OPTIONS`.
  */
-export interface Names<Item> {
+export interface NamedList<Item> {
   /** The name of the machine, and of the command. */
   readonly machine: string;
   read(prefix: string, page: { readonly after: string; readonly limit: number }): Promise<Page<Item>>;
@@ -184,8 +186,8 @@ export interface Names<Item> {
 /** Reads one page of the items whose names start with the first argument. */
 export async function readNames<Item extends { readonly name: string }>(
   args: Arguments,
-  { machine, read }: Names<Item>,
-): Promise<Page<Item> & Pick<Table, "next"> & Required<Pick<Listing, "search">>> {
+  { machine, read }: NamedList<Item>,
+): Promise<Page<Item> & Pick<ViewTable, "next"> & Required<Pick<Listing, "search">>> {
   const { words, options } = args;
   const [text = ""] = words;
   const after = options.get("--after") ?? "";

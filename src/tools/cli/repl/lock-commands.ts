@@ -2,7 +2,7 @@
 
 import { onOneLine } from "../../../base/codec/escape.ts";
 import { locks, type OwnerDescription } from "../../../features/lock/machine.ts";
-import type { Table } from "../../../live-page/protocol.ts";
+import type { ViewTable } from "../../../live-page/protocol.ts";
 import { type Arguments, type ReplCommand, type ReplContext, untilCtrlC, waitForAbort } from "./command.ts";
 import {
   agoText,
@@ -114,7 +114,7 @@ const holders = listingCommand({
       return items.filter((item) => item.name === key);
     });
     const items = (await Promise.all(found)).flat();
-    const tables = items.map(({ name: key, held, waiting, owners }): Table => {
+    const tables = items.map(({ name: key, held, waiting, owners }): ViewTable => {
       const { kind } = splitKey(key);
       const rows = owners.map((owner) => {
         const { token, startedAt } = owner;

@@ -8,7 +8,7 @@ import type { JobFilter } from "../../../features/queue/machine/operation-record
 import type { GroupInfo, PauseStatus, QueueSummary } from "../../../features/queue/machine/queries.ts";
 import { filterOf, MAX_PATTERN_LENGTH } from "../../../features/queue/machine/reasons.ts";
 import type { JobState, QueueLimits } from "../../../features/queue/records.ts";
-import type { Button, Cell, CommandWords, Table } from "../../../live-page/protocol.ts";
+import type { Button, Cell, CommandWords, ViewTable } from "../../../live-page/protocol.ts";
 import type { Arguments, ReplContext } from "./command.ts";
 import {
   agoText,
@@ -181,7 +181,7 @@ export function longestWaitText({ oldestWaitingAt }: QueueSummary, { clock }: Re
   return ms < 1_000 ? "< 1 s" : duration(ms);
 }
 
-function queuesTable(items: readonly QueueSummary[], context: ReplContext): Table {
+function queuesTable(items: readonly QueueSummary[], context: ReplContext): ViewTable {
   const rows = items.map((summary) => {
     const { name, counts, blocked, groups, schedules, idleWorkers, bytes, diskBytes, heldBackBy, isPaused } = summary;
     const cells = [
@@ -231,14 +231,19 @@ function queuesTable(items: readonly QueueSummary[], context: ReplContext): Tabl
 }
 
 /** Returns the table of one queue, with its limits. */
-export function queueTable(summary: QueueSummary, context: ReplContext): Table {
+export function queueTable(summary: QueueSummary, context: ReplContext): ViewTable {
   const limits = limitsText(summary.limits);
   const notes = [limits && `Limits: ${limits}.`, summary.heldBackBy && describeHold(summary.heldBackBy)];
   const note = notes.filter(Boolean).join(" ") || undefined;
   return { ...queuesTable([summary], context), title: "Queue", note };
 }
 
-export function groupTable(title: string, queue: string, groups: readonly GroupInfo[], context: ReplContext): Table {
+export function groupTable(
+  title: string,
+  queue: string,
+  groups: readonly GroupInfo[],
+  context: ReplContext,
+): ViewTable {
   const rows = groups.map((group) => {
     const { id, counts, limits, limitedBy, isPaused } = group;
     const jobsIn = (...state: JobState[]) => commandOf("jobs", [queue, ...state], { "--group": id });

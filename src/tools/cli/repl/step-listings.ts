@@ -3,7 +3,7 @@
 import { hasCode, invalidArgument } from "../../../base/errors.ts";
 import { duration } from "../../../base/units.ts";
 import type { StepInfo } from "../../../client.ts";
-import type { Cell, CommandWords, Row, Table } from "../../../live-page/protocol.ts";
+import type { Cell, CommandWords, ViewRow, ViewTable } from "../../../live-page/protocol.ts";
 import { type Arguments, joinLine, parseInteger, type ReplContext } from "./command.ts";
 import { commandOf, isNever, limitOf, NOTHING, row, textOf, timeText, withoutEmpty } from "./listing.ts";
 
@@ -44,7 +44,7 @@ function durationText(step: StepInfo, { clock }: ReplContext): string {
   return state === "running" || state === "waiting" ? `${text(clock.timeMs() - startedAt)} so far` : NOTHING;
 }
 
-function stepRow(step: StepInfo, index: number, context: ReplContext): Row {
+function stepRow(step: StepInfo, index: number, context: ReplContext): ViewRow {
   const { type, name, startedAt, attempts, error } = step;
   return row([
     index + 1,
@@ -71,7 +71,7 @@ function summarize(steps: readonly StepInfo[], limit: number): number[] {
  *
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
-export function stepTable(steps: readonly StepInfo[], args: Arguments, context: ReplContext): Table {
+export function stepTable(steps: readonly StepInfo[], args: Arguments, context: ReplContext): ViewTable {
   const { words, options } = args;
   const [limit, afterText] = [limitOf(args), options.get("--after")];
   const after = afterText === undefined ? null : parseInteger(afterText, "--after");

@@ -1,6 +1,6 @@
 /** A PostgreSQL in memory and in virtual time. It knows the statements of `tables.ts`, each by a part of its text. */
 
-import type { Row } from "../../../../src/backends/postgres/driver.ts";
+import type { ResultRow } from "../../../../src/backends/postgres/driver.ts";
 import { sleep } from "../../../support/virtual-time.ts";
 
 const createTables = (nowMs: number) => ({
@@ -111,7 +111,7 @@ export class MemoryDatabase {
     this.commits.push({ kind: "mark", redo });
   }
 
-  async execute(text: string, values: unknown[], session = 0): Promise<Row[]> {
+  async execute(text: string, values: unknown[], session = 0): Promise<ResultRow[]> {
     this.statementCount++;
     for (const value of values) if (value instanceof Uint8Array) this.receivedBytes += value.byteLength;
     if (text.includes("pg_try_advisory_lock")) return this.hasPooler ? [] : [{}];
@@ -133,7 +133,7 @@ export class MemoryDatabase {
     return written;
   }
 
-  #exchange([address, ageMs, all, ...columns]: unknown[]): Row[] {
+  #exchange([address, ageMs, all, ...columns]: unknown[]): ResultRow[] {
     const [receivers = [], starts = [], sizes = [], isUrgent = []] = columns as unknown[][];
     const nowMs = Date.now() + this.clockOffsetMs;
     const received = this.messages.filter((row) => row.receiver === address && row.sentMs > nowMs - Number(ageMs));
@@ -151,7 +151,7 @@ export class MemoryDatabase {
     return received.toReversed().map(({ bytes }) => ({ bytes: Buffer.from(bytes).toString("base64") }));
   }
 
-  async #write(kind: Kind, values: unknown[], session: number | null): Promise<Row[]> {
+  async #write(kind: Kind, values: unknown[], session: number | null): Promise<ResultRow[]> {
     const nowMs = Date.now() + this.clockOffsetMs;
     const matches = (): boolean => {
       const { writes, epoch, holder, status, founded_ms } = this.tables.cluster;
@@ -169,7 +169,7 @@ export class MemoryDatabase {
     return [{}];
   }
 
-  async #read(text: string, [a, b, ...columns]: unknown[]): Promise<Row[]> {
+  async #read(text: string, [a, b, ...columns]: unknown[]): Promise<ResultRow[]> {
     const { cluster, epochs, files } = this.tables;
     if (text.includes("SELECT version")) return [{ version: 1 }];
     if (text.includes("$1 <= writes")) return cluster.writes < Number(a) ? [] : [{}];

@@ -1,6 +1,6 @@
 /** A database in memory that also has the table `outbox`. It knows the statements of `outbox.ts` by their SQL. */
 
-import type { Row } from "../../../../src/backends/postgres/driver.ts";
+import type { ResultRow } from "../../../../src/backends/postgres/driver.ts";
 import { FIRST_COMMIT_DELAY_MS } from "../../../../src/backends/postgres/outbox.ts";
 import { sleep } from "../../../support/virtual-time.ts";
 import { MemoryDatabase } from "./database.ts";
@@ -43,7 +43,7 @@ export class OutboxDatabase extends MemoryDatabase {
     return { query, commit, escapeLiteral: String };
   }
 
-  override async execute(text: string, values: unknown[]): Promise<Row[]> {
+  override async execute(text: string, values: unknown[]): Promise<ResultRow[]> {
     if (!text.includes(".outbox") || text.includes("WHERE false")) return super.execute(text, values);
     const [a, b] = values;
     const open = this.rows.filter(({ state }) => state !== "rejected");

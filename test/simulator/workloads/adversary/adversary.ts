@@ -8,7 +8,7 @@ import { ByteWriter } from "../../../../src/base/codec/bytes.ts";
 import type { Network } from "../../../../src/base/environment.ts";
 import { ConclaveError, type ErrorCode } from "../../../../src/base/errors.ts";
 import { WAITS_ACTOR } from "../../../../src/features/queue/waits/idle-workers.ts";
-import { type Share, type WaitMessage, waitsProtocol } from "../../../../src/features/queue/waits/protocol.ts";
+import { type JobShare, type WaitMessage, waitsProtocol } from "../../../../src/features/queue/waits/protocol.ts";
 import {
   subscriberProtocol,
   TOPICS_ACTOR,
@@ -119,7 +119,7 @@ export class Adversary {
     return this.#send(TOPICS_ACTOR, topicsProtocol, this.role.allowsRequest, request, options);
   }
 
-  wait(message: WaitMessage, options: SendOptions = {}): Promise<Share | ErrorCode> {
+  wait(message: WaitMessage, options: SendOptions = {}): Promise<JobShare | ErrorCode> {
     return this.#send(WAITS_ACTOR, waitsProtocol, () => this.role.canWait, message, options);
   }
 

@@ -49,7 +49,7 @@ const BYTES = encodeValue(VALUE);
 const TTL_MS = 500;
 const MUTATION_CHANCE = 0.15;
 const EXTREME_CHANCE = 0.5;
-const PAGE_LIMITS = [0, 1, MAX_LIST_LIMIT, 2 ** 32 - 1];
+const BROWSER_LIMITS = [0, 1, MAX_LIST_LIMIT, 2 ** 32 - 1];
 /** The longest valid id of a lease, or of a member of a topic. */
 const LONGEST_ID = "a".repeat(64);
 
@@ -96,7 +96,7 @@ const callsOf = (kind: "commands" | "queries") =>
   );
 const CALLS = { command: callsOf("commands"), query: callsOf("queries") };
 
-const PAGE = { after: "", limit: 100 };
+const BROWSER = { after: "", limit: 100 };
 const ATTEMPT = { conversation: "a", number: 1, attempt: 1, sinceMs: 0, timer: null };
 
 /** The usual arguments of all commands and queries of each machine, apart from the key. */
@@ -109,9 +109,9 @@ const ARGS: Readonly<Record<string, object>> = {
     ...{ start: "", maxBytes: 1_000 },
     ...{ id: `${USER_TYPE}/1`, failures: 0, sent: [], receipts: [] },
   },
-  locks: { ...PAGE, owner: "a", permits: 1, value: VALUE, wait: true, ttlMs: TTL_MS, count: 10 },
+  locks: { ...BROWSER, owner: "a", permits: 1, value: VALUE, wait: true, ttlMs: TTL_MS, count: 10 },
   queues: {
-    ...{ ...PAGE, id: "a", data: BYTES, delayMs: 0, maxJobs: 3, maxBytes: 1_000, durationMs: TTL_MS, gapMs: TTL_MS },
+    ...{ ...BROWSER, id: "a", data: BYTES, delayMs: 0, maxJobs: 3, maxBytes: 1_000, durationMs: TTL_MS, gapMs: TTL_MS },
     ...{ jobs: [{ id: "b", data: BYTES, delayMs: 0 }], progress: BYTES, state: "waiting", cursor: null },
     ...{ rows: [{ id: "b", data: BYTES, delayMs: 0, maxJobs: 3, maxBytes: 1_000, receipt: "a" }] },
     ...{
@@ -139,7 +139,7 @@ const ARGS: Readonly<Record<string, object>> = {
     ...{ line: VALUE, start: 0, end: -1, labels: ["a", "b"], text: VALUE, scope: "tree", action: "clean" },
     ...{ force: true, previous: null, template: VALUE, skip: 0, priorities: [1], withResults: true, isReversed: false },
   },
-  schedules: { ...PAGE, timeMs: 1, owner: "a", mayBeFirst: true },
+  schedules: { ...BROWSER, timeMs: 1, owner: "a", mayBeFirst: true },
 };
 
 const ENTRY = { id: "b", data: BYTES, delayMs: 0, createdAt: 0 };
@@ -261,7 +261,10 @@ function createQuery(prng: Prng): Uint8Array {
   return mutateCall(prng, encodeQuery(query, pickSpace(prng)));
 }
 
-const pickRange = (prng: Prng) => ({ fromRevision: vary(prng, 1, COUNTS), limit: vary(prng, PAGE.limit, PAGE_LIMITS) });
+const pickRange = (prng: Prng) => ({
+  fromRevision: vary(prng, 1, COUNTS),
+  limit: vary(prng, BROWSER.limit, BROWSER_LIMITS),
+});
 const pickSpace = (prng: Prng): string => (prng.chance(0.5) ? "" : prng.pick(SPACES));
 
 const EXTREME_VALUES = ["", Number.MAX_SAFE_INTEGER, Number.NaN, new Uint8Array(), { encoded: Uint8Array.of(10, 200) }];

@@ -6,14 +6,14 @@
 import { encodeValue } from "../../../../src/base/codec/value-codec.ts";
 import type { Socket } from "../../../../src/base/environment.ts";
 import {
-  FROM_PAGE_CODEC,
-  type FromPage,
-  Inbox,
+  ChunkReader,
+  ChunkWriter,
+  FROM_BROWSER_CODEC,
+  type FromBrowser,
   MAX_CHUNK_BYTES,
-  Outbox,
   PROTOCOL_VERSION,
-  TO_PAGE_CODEC,
-  type ToPage,
+  TO_BROWSER_CODEC,
+  type ToBrowser,
 } from "../../../../src/gateway/protocol.ts";
 import type { Prng } from "../../engine/prng.ts";
 import type { ReportViolation } from "../../invariants.ts";
@@ -22,9 +22,9 @@ import { findingSecrets } from "./adversary.ts";
 import { type Knowledge, mutateBytes, pickName, vary } from "./attacks.ts";
 import { COUNTS } from "./extremes.ts";
 import { ADVERSARY, isOwn, PUBLIC } from "./names.ts";
-import { INVALID_TOKENS, type PageRole } from "./roles.ts";
+import { type BrowserRole, INVALID_TOKENS } from "./roles.ts";
 
-export type PageRequest = Extract<FromPage, { type: "get" | "list" | "watch" | "subscribe" | "call" }>;
+export type BrowserRequest = Extract<FromBrowser, { type: "get" | "list" | "watch" | "subscribe" | "call" }>;
 
 const MAX_MESSAGES = 24;
 const DAMAGE_CHANCE = 0.01;
@@ -33,7 +33,7 @@ const NUMBERS = [0, -1, 0.5, 2 ** 53, Number.NaN, Number.POSITIVE_INFINITY];
 const METHODS = ["say", "say", "read", "fail", "reset", "constructor"];
 
 /** On purpose, this does not use the code that checks tokens. */
-function isAllowed({ canCall }: PageRole, request: PageRequest): boolean {
+function isAllowed({ canCall }: BrowserRole, request: BrowserRequest): boolean {
   if (request.type === "get") return isOwn(request.key) || request.key === PUBLIC.key;
   if (request.type === "watch" && request.isExact) return isOwn(request.prefix) || request.prefix === PUBLIC.key;
   if (request.type === "call") return canCall && (isOwn(request.name) || request.name === PUBLIC.calledActor);
@@ -42,16 +42,16 @@ function isAllowed({ canCall }: PageRole, request: PageRequest): boolean {
 }
 
 /** A gateway that knows no definition of the type passes such a call on, so the call fails only at the executor. */
-const isViewerCall = (role: PageRole, request: PageRequest): boolean =>
+const isViewerCall = (role: BrowserRole, request: BrowserRequest): boolean =>
   request.type === "call" && isAllowed(role, { ...request, type: "subscribe", isActor: true });
 
-export const createVolatile = (name: string, value: unknown = "forged"): FromPage => ({
+export const createVolatile = (name: string, value: unknown = "forged"): FromBrowser => ({
   ...{ type: "volatile", name, tabId: "" },
   value: encodeValue(value),
 });
 
 /** Returns a valid request of each kind. */
-export const createRequests = (id: number, name: string): PageRequest[] => [
+export const createRequests = (id: number, name: string): BrowserRequest[] => [
   { type: "get", id, key: name },
   { type: "list", id: id + 1, prefix: name, after: "", limit: 100 },
   { type: "watch", id: id + 2, prefix: name, isExact: id % 2 === 0 },
@@ -60,7 +60,7 @@ export const createRequests = (id: number, name: string): PageRequest[] => [
   createCall(id + 5, name),
 ];
 
-export const createCall = (id: number, name: string): Extract<FromPage, { type: "call" }> => ({
+export const createCall = (id: number, name: string): Extract<FromBrowser, { type: "call" }> => ({
   ...{ type: "call", id, conversation: `forged ${id}`, repetition: 0, sinceMs: 0, name, isLoad: false, method: "read" },
   ...{ timeoutMs: 3_000, isCancelled: false, isStreaming: false, received: 0, consumed: 0 },
   value: encodeValue(["forged"]),
@@ -74,7 +74,7 @@ function createPollution(prng: Prng): unknown {
 }
 
 /** Returns a call with extreme fields, or with the name of a victim's call. */
-function createForgedCall(prng: Prng, id: number, { victimCall, sinceMs }: Knowledge): PageRequest {
+function createForgedCall(prng: Prng, id: number, { victimCall, sinceMs }: Knowledge): BrowserRequest {
   const { conversation, number } = victimCall;
   const stolen = [conversation, ...[/^\d+:user\/(10|2)/, /^\d+:user\/1/].map((one) => conversation.replace(one, ""))];
   const count = (): number => vary(prng, 1, COUNTS);
@@ -89,15 +89,15 @@ function createForgedCall(prng: Prng, id: number, { victimCall, sinceMs }: Knowl
 }
 
 /** One connection to a gateway. */
-export class PageAdversary {
+export class BrowserAdversary {
   /** The type of the first response to each id. */
-  readonly responses = new Map<number, ToPage["type"]>();
+  readonly responses = new Map<number, ToBrowser["type"]>();
   isClosed = false;
-  readonly #role: PageRole;
+  readonly #role: BrowserRole;
   readonly #prng: Prng;
   readonly #report: ReportViolation;
   readonly #socket: Socket;
-  readonly #outbox = new Outbox(FROM_PAGE_CODEC);
+  readonly #outbox = new ChunkWriter(FROM_BROWSER_CODEC);
   /** The ids that an allowed request has used. */
   readonly #allowedIds = new Set([0]);
   readonly #viewerIds = new Set<number>();
@@ -110,13 +110,13 @@ export class PageAdversary {
   constructor(
     { process, prng }: Pick<Worker, "process" | "prng">,
     url: string,
-    role: PageRole,
+    role: BrowserRole,
     report: ReportViolation,
   ) {
     this.#role = role;
     this.#prng = prng;
     this.#report = report;
-    const inbox = new Inbox(TO_PAGE_CODEC, Number.POSITIVE_INFINITY);
+    const inbox = new ChunkReader(TO_BROWSER_CODEC, Number.POSITIVE_INFINITY);
     this.#outbox.add({ type: "hello", version: PROTOCOL_VERSION, token: role.token });
     this.#socket = findingSecrets(process.environment.network, report).connect(
       url,
@@ -149,7 +149,7 @@ export class PageAdversary {
     }
   }
 
-  send(messages: readonly FromPage[], isDamaged = false): void {
+  send(messages: readonly FromBrowser[], isDamaged = false): void {
     for (const message of messages) {
       if (isRequest(message) && isAllowed(this.#role, message)) this.#allowedIds.add(message.id);
       if (isRequest(message) && isViewerCall(this.#role, message)) this.#viewerIds.add(message.id);
@@ -166,12 +166,12 @@ export class PageAdversary {
     this.#socket.terminate();
   }
 
-  #createMessage(knowledge: Knowledge): FromPage {
+  #createMessage(knowledge: Knowledge): FromBrowser {
     const prng = this.#prng;
     const id = 10 * ++this.#lastId;
     if (prng.chance(CONTROL_CHANCE)) {
       const earlierId = 10 * prng.below(this.#lastId) + prng.pick([0, prng.below(6)]);
-      return prng.pick<FromPage>([
+      return prng.pick<FromBrowser>([
         { type: "token", token: prng.pick(INVALID_TOKENS).token },
         { type: "heartbeat", needsResponse: true },
         { type: "consumed", id: earlierId, consumed: prng.pick(COUNTS) },
@@ -185,7 +185,7 @@ export class PageAdversary {
     return request.type === "list" ? { ...request, after: pickName(prng), limit: vary(prng, 100, NUMBERS) } : request;
   }
 
-  #check(message: ToPage): void {
+  #check(message: ToBrowser): void {
     const { name, isValid } = this.#role;
     const fail = (problem: string): void => this.#report("access-limited", `a page with ${name} ${problem}`);
     if (!isValid) fail(`gets "${message.type}"`);
@@ -200,5 +200,5 @@ export class PageAdversary {
   }
 }
 
-const isRequest = (message: FromPage): message is PageRequest =>
+const isRequest = (message: FromBrowser): message is BrowserRequest =>
   ["get", "list", "watch", "subscribe", "call"].includes(message.type);

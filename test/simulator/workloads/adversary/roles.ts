@@ -28,7 +28,7 @@ export interface Role extends Credentials {
   readonly canWait: boolean;
 }
 
-export interface PageRole {
+export interface BrowserRole {
   readonly name: string;
   readonly token: string;
   readonly isValid: boolean;
@@ -83,7 +83,7 @@ const append = (grant: object): string =>
   forge((grants, bytes) => [[...grants, JSON.stringify(grant)], deriveBytes(bytes, [JSON.stringify(grant)])]);
 
 /** Returns the role of a page with a token for the adversary's names. */
-export const pageRole = (right: "read" | "write", subject = ADVERSARY): PageRole => ({
+export const browserRole = (right: "read" | "write", subject = ADVERSARY): BrowserRole => ({
   name: `a token with the right "${right}"`,
   token: createToken({ ...TOKEN_GRANT, right, subject }),
   isValid: true,
@@ -91,7 +91,7 @@ export const pageRole = (right: "read" | "write", subject = ADVERSARY): PageRole
 });
 
 /** The pages that must get no message. */
-export const INVALID_TOKENS: readonly PageRole[] = Object.entries({
+export const INVALID_TOKENS: readonly BrowserRole[] = Object.entries({
   "an empty token": "",
   "a token of an unknown issuer": "a.b.c",
   "a damaged token": createToken(TOKEN_GRANT).slice(0, -10),

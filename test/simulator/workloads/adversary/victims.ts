@@ -3,7 +3,7 @@
  * check that the adversary has not replaced these values.
  */
 
-import type { PageClient } from "../../../../src/browser/client.ts";
+import type { BrowserClient } from "../../../../src/browser/client.ts";
 import type { Sender } from "../../../../src/browser/subscription.ts";
 import type { ReportViolation } from "../../invariants.ts";
 import type { Worker } from "../../workload.ts";
@@ -14,7 +14,7 @@ export interface Victim {
   /** Its client is the program, which makes all writes. */
   readonly worker: Worker;
   /** A page with a token for `name`. */
-  readonly client: PageClient;
+  readonly client: BrowserClient;
   /** The subject of that token. */
   readonly name: string;
   readonly user: User;

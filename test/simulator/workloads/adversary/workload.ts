@@ -15,7 +15,7 @@ import {
   runInBackground,
 } from "../features/feature.ts";
 import { createSingleExecutor } from "../features/single-executor.ts";
-import { connectPage, GATEWAY_PORT, getGatewayUrl, startGateway } from "../features/tokens.ts";
+import { connectBrowser, GATEWAY_PORT, getGatewayUrl, startGateway } from "../features/tokens.ts";
 import { Adversary } from "./adversary.ts";
 import {
   createActorCall,
@@ -29,17 +29,17 @@ import {
   TOPIC_TYPES,
   WAIT_TYPES,
 } from "./attacks.ts";
-import { createCall, createRequests, createVolatile, PageAdversary } from "./browser-adversary.ts";
+import { BrowserAdversary, createCall, createRequests, createVolatile } from "./browser-adversary.ts";
 import { DelegationAttacks } from "./delegations.ts";
 import { ADVERSARY, allowFor, createUser, INTRUDER, idOf, PUBLIC, USER_TYPE, type User, VICTIMS } from "./names.ts";
-import { INVALID_TOKENS, type PageRole, pageRole, READER, UNAUTHENTICATED, writerRole } from "./roles.ts";
+import { type BrowserRole, browserRole, INVALID_TOKENS, READER, UNAUTHENTICATED, writerRole } from "./roles.ts";
 import { listen, OPERATIONS, type Victim } from "./victims.ts";
 import { createWriterWorkload } from "./writer-workload.ts";
 
 /** The share of runs in which the adversaries can write. */
 const WRITER_CHANCE = 0.3;
-const PAGE = pageRole("write");
-const READING_PAGE = pageRole("read");
+const BROWSER = browserRole("write");
+const READING_BROWSER = browserRole("read");
 /** A secret with a subject, which can call actors only as that subject. */
 const IMPOSTOR = writerRole("impostor");
 /** Small enough that a flood would take all connections of a gateway, if ten users had only their own limits. */
@@ -59,7 +59,7 @@ const MAX_CONTROL_MS = 20_000;
 /** The lasting connections of an adversary. */
 interface Attacker {
   readonly reader: Adversary;
-  page: PageAdversary;
+  browser: BrowserAdversary;
 }
 
 export const createAdversaryWorkload: CreateFeatureWorkload = (context) =>
@@ -105,10 +105,10 @@ class AdversaryWorkload implements FeatureWorkload {
     const knowledge = await this.#learn(worker);
     const unauthenticated = prng.chance(0.15) ? new Adversary(worker, prng.pick(UNAUTHENTICATED), report) : null;
     const impostor = prng.chance(0.1) ? new Adversary(worker, IMPOSTOR, report) : null;
-    const visitor = this.#openPage(worker, prng.chance(0.5) ? READING_PAGE : prng.pick(INVALID_TOKENS));
-    if (player.page.isClosed) player.page = this.#openPage(worker, PAGE);
-    for (const page of [player.page, visitor]) page.attack(knowledge);
-    player.page.send([createVolatile(prng.pick([...VICTIMS, PUBLIC.subscribedActor]))]);
+    const visitor = this.#openBrowser(worker, prng.chance(0.5) ? READING_BROWSER : prng.pick(INVALID_TOKENS));
+    if (player.browser.isClosed) player.browser = this.#openBrowser(worker, BROWSER);
+    for (const browser of [player.browser, visitor]) browser.attack(knowledge);
+    player.browser.send([createVolatile(prng.pick([...VICTIMS, PUBLIC.subscribedActor]))]);
     await Promise.all([
       prng.chance(0.5) && player.reader.attack(knowledge),
       unauthenticated?.attack(knowledge),
@@ -124,10 +124,12 @@ class AdversaryWorkload implements FeatureWorkload {
   async finish(worker: Worker): Promise<void> {
     for (const [{ process }, player] of this.#players) {
       if (process.isAlive)
-        await ("reader" in player ? Promise.all([player.reader.close(), player.page.close()]) : player.client.close());
+        await ("reader" in player
+          ? Promise.all([player.reader.close(), player.browser.close()])
+          : player.client.close());
     }
     this.#ensureExecutor(worker);
-    await this.#checkPages(worker);
+    await this.#checkBrowsers(worker);
     const reader = new Adversary(worker, READER, this.#context.report);
     await this.#checkAllForbidden(worker, reader);
     await reader.close();
@@ -139,19 +141,19 @@ class AdversaryWorkload implements FeatureWorkload {
     const player =
       this.#players.size % 2 === 0
         ? this.#createVictim(worker, worker.prng.pick(VICTIMS), WAIT_MS)
-        : { reader: new Adversary(worker, READER, this.#context.report), page: this.#openPage(worker, PAGE) };
+        : { reader: new Adversary(worker, READER, this.#context.report), browser: this.#openBrowser(worker, BROWSER) };
     this.#players.set(worker, player);
     if (!("reader" in player)) runInBackground(this.#context, worker, listen(player));
     return player;
   }
 
   #createVictim(worker: Worker, name: string, waitMs: number, url?: string): Victim {
-    const client = connectPage(worker, { id: "victims", subject: name, allow: allowFor(name) }, waitMs, url);
+    const client = connectBrowser(worker, { id: "victims", subject: name, allow: allowFor(name) }, waitMs, url);
     return { worker, client, name, user: this.#user, report: this.#context.report, waitMs };
   }
 
-  #openPage(worker: Worker, role: PageRole): PageAdversary {
-    return new PageAdversary(worker, getGatewayUrl(worker), role, this.#context.report);
+  #openBrowser(worker: Worker, role: BrowserRole): BrowserAdversary {
+    return new BrowserAdversary(worker, getGatewayUrl(worker), role, this.#context.report);
   }
 
   async #learn({ client }: Worker): Promise<Knowledge> {
@@ -168,17 +170,17 @@ class AdversaryWorkload implements FeatureWorkload {
    * Tries each token, and each kind of request with each name. Also checks that a raw call of an actor succeeds, because
    * the attacks would prove nothing if all these calls were malformed.
    */
-  async #checkPages(worker: Worker): Promise<void> {
-    const page = this.#openPage(worker, PAGE);
-    const pages = [page, ...[READING_PAGE, ...INVALID_TOKENS].map((role) => this.#openPage(worker, role))];
+  async #checkBrowsers(worker: Worker): Promise<void> {
+    const browser = this.#openBrowser(worker, BROWSER);
+    const browsers = [browser, ...[READING_BROWSER, ...INVALID_TOKENS].map((role) => this.#openBrowser(worker, role))];
     const names = [ADVERSARY, ...VICTIMS, ...Object.values(PUBLIC)];
     // This call comes first. Behind a call that times out, it would wait for an `end`, which the adversary never sends.
-    page.send([{ ...createCall(1, ADVERSARY), timeoutMs: MAX_CONTROL_MS }]);
-    for (const one of pages) one.send(names.flatMap((name, i) => createRequests(10 * (i + 1), name)));
+    browser.send([{ ...createCall(1, ADVERSARY), timeoutMs: MAX_CONTROL_MS }]);
+    for (const one of browsers) one.send(names.flatMap((name, i) => createRequests(10 * (i + 1), name)));
     const endMs = this.#context.nowMs() + MAX_CONTROL_MS;
-    while (!page.responses.has(1) && this.#context.nowMs() < endMs) await worker.sleep(CONTROL_INTERVAL_MS);
-    if (page.responses.get(1) !== "result") throw new Error("the allowed call of the adversary does not succeed");
-    for (const one of pages) one.close();
+    while (!browser.responses.has(1) && this.#context.nowMs() < endMs) await worker.sleep(CONTROL_INTERVAL_MS);
+    if (browser.responses.get(1) !== "result") throw new Error("the allowed call of the adversary does not succeed");
+    for (const one of browsers) one.close();
   }
 
   /** Sends each forbidden kind of message and query. No faults occur, so even a missing reply is a violation. */
@@ -228,7 +230,7 @@ class AdversaryWorkload implements FeatureWorkload {
     const host = { process: startProcess("flooder", prng.fork()), prng };
     const flooders = Array.from(
       { length: MAX_CONNECTIONS },
-      (_, i) => new PageAdversary(host, url, pageRole("read", `flooder ${i % userCount}`), report),
+      (_, i) => new BrowserAdversary(host, url, browserRole("read", `flooder ${i % userCount}`), report),
     );
     while (!flooders.every((one) => one.isAccepted || one.isClosed)) await worker.sleep(CONTROL_INTERVAL_MS);
     network.cut(worker.process.name, host.process.name);

@@ -29,7 +29,7 @@ interface MadeCall {
   readonly startMs: number;
 }
 
-export class PageCalls {
+export class BrowserCalls {
   readonly #context: FeatureContext;
   readonly #log: ActorLog;
   readonly #order: OrderChecker;
@@ -64,7 +64,7 @@ export class PageCalls {
   }
 
   getJournal(tab: Tab, room: string, options: CallOptions = {}) {
-    return tab.page.actor<Journal>(this.define(tab).name, room, options);
+    return tab.browser.actor<Journal>(this.define(tab).name, room, options);
   }
 
   /** Makes a random call. */

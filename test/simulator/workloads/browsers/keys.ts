@@ -23,7 +23,7 @@ interface Watch {
   readonly view: Map<string, unknown>;
 }
 
-export class PageKeys {
+export class BrowserKeys {
   readonly #context: FeatureContext;
   /** By their values, which are unique. */
   readonly #versions = new Map<unknown, Version>();
@@ -49,11 +49,11 @@ export class PageKeys {
   }
 
   read(tab: Tab, room: string): Promise<void> {
-    const { page, prng } = tab;
+    const { browser, prng } = tab;
     const startMs = this.#context.nowMs();
     return tab.attempt(room, async () => {
       const key = `${room}/${prng.pick(KEYS)}`;
-      const entries = prng.chance(0.5) ? [await page.get(key)] : (await page.list(`${room}/`)).entries;
+      const entries = prng.chance(0.5) ? [await browser.get(key)] : (await browser.list(`${room}/`)).entries;
       tab.login.checkAllowed(room, startMs, "the result of a read");
       for (const entry of entries) if (entry) this.#check(tab, room, startMs, entry);
     });
@@ -67,7 +67,7 @@ export class PageKeys {
     this.#watches.add(watch);
     return tab
       .attempt(room, async () => {
-        for await (const change of tab.page.watchPrefix(`${room}/`, { signal })) {
+        for await (const change of tab.browser.watchPrefix(`${room}/`, { signal })) {
           const { key } = change;
           if (change.type === "delete") {
             watch.view.delete(key);

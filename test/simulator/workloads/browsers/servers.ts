@@ -2,7 +2,7 @@
 
 import type { AnyActor } from "../../../../src/features/actors/definition.ts";
 import { Client } from "../../../../src/features/client.ts";
-import type { PageGateway } from "../../../../src/gateway/gateway.ts";
+import type { BrowserGateway } from "../../../../src/gateway/gateway.ts";
 import { CLIENT_SECURITY } from "../../cluster/secrets.ts";
 import { getVirtualClock } from "../../engine/process.ts";
 import type { Worker } from "../../workload.ts";
@@ -12,7 +12,7 @@ import { GATEWAY_PORT, getConnection, startGateway } from "../features/tokens.ts
 export interface WebServer {
   readonly worker: Worker;
   readonly client: Client;
-  readonly gateway: PageGateway;
+  readonly gateway: BrowserGateway;
   readonly url: string;
   readonly runsActors: boolean;
 }

@@ -10,7 +10,7 @@ import { nameOf } from "../features/actor-journal.ts";
 import type { ActorLog } from "../features/actor-log.ts";
 import type { FeatureContext } from "../features/feature.ts";
 import { SLOW_PUBLISH_MS } from "../features/topic-workload.ts";
-import type { PageCalls } from "./calls.ts";
+import type { BrowserCalls } from "./calls.ts";
 import type { WebServers } from "./servers.ts";
 import type { Tab } from "./tab.ts";
 
@@ -38,16 +38,16 @@ interface Section {
   isOpen: boolean;
 }
 
-export class PageSubscriptions {
+export class BrowserSubscriptions {
   readonly #context: FeatureContext;
   readonly #servers: WebServers;
   readonly #log: ActorLog;
-  readonly #calls: PageCalls;
+  readonly #calls: BrowserCalls;
   readonly #messages = new Map<string, Message>();
   readonly #sections: Section[] = [];
   readonly #volatile = new Map<unknown, { readonly from: Tab; readonly room: string; readonly startMs: number }>();
 
-  constructor(context: FeatureContext, servers: WebServers, log: ActorLog, calls: PageCalls) {
+  constructor(context: FeatureContext, servers: WebServers, log: ActorLog, calls: BrowserCalls) {
     this.#context = context;
     this.#servers = servers;
     this.#log = log;
@@ -97,7 +97,7 @@ export class PageSubscriptions {
       section?.received.set(name, nowMs());
     };
     const onGap = (): void => {
-      count("pageGaps");
+      count("browserGaps");
       startSection();
     };
     return tab.attempt(room, async () => {
@@ -106,7 +106,7 @@ export class PageSubscriptions {
       const onVolatile = (name: unknown, sender: Sender): void => this.#checkVolatile(tab, room, name, sender);
       await (isOfActor
         ? this.#calls.getJournal(tab, room).subscribe(onMessage, { ...options, onVolatile })
-        : tab.page.subscribe(room, onMessage, options));
+        : tab.browser.subscribe(room, onMessage, options));
       if (section === undefined) startSection();
       onAbort(signal, () => resolve());
       if (signal.aborted) resolve();

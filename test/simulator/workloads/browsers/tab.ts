@@ -2,7 +2,7 @@
 
 import type { Clock, Network } from "../../../../src/base/environment.ts";
 import { hasCode } from "../../../../src/base/errors.ts";
-import { PageClient } from "../../../../src/browser/client.ts";
+import { BrowserClient } from "../../../../src/browser/client.ts";
 import { getUrl } from "../../cluster/settings.ts";
 import { Bottleneck } from "../../engine/connection.ts";
 import type { Prng } from "../../engine/prng.ts";
@@ -25,7 +25,7 @@ export class Tab {
   readonly prng: Prng;
   readonly process: Process;
   readonly login: Login;
-  readonly page: PageClient;
+  readonly browser: BrowserClient;
   /** The server to which the load balancer has sent the most recent connection. */
   server: WebServer | null = null;
   /** False once the faults have ended. */
@@ -50,7 +50,7 @@ export class Tab {
     const { random, network } = this.process.environment;
     const connect: Network["connect"] = (_url, ...rest) => network.connect(this.#pickServer(servers), ...rest);
     const environment = { clock: this.#createClock(), random, network: { connect } };
-    this.page = new PageClient({ environment, urls: [getUrl("site")], getToken: () => this.#fetchToken() });
+    this.browser = new BrowserClient({ environment, urls: [getUrl("site")], getToken: () => this.#fetchToken() });
   }
 
   get isHidden(): boolean {

@@ -3,13 +3,13 @@
  * the faults of pages: broken connections, hidden tabs, and tokens that change, expire or are revoked.
  */
 
+import { NO_BYTES } from "../../../../src/base/codec/bytes.ts";
 import { DEFAULT_LIMITS } from "../../../../src/base/limits.ts";
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
-import { NO_VALUE } from "../../../../src/gateway/protocol.ts";
 import { Rejection } from "../../../../src/machine/typed/definition.ts";
 import { createToken } from "../../cluster/secrets.ts";
 import type { Worker } from "../../workload.ts";
-import { createCall, PageAdversary } from "../adversary/browser-adversary.ts";
+import { BrowserAdversary, createCall } from "../adversary/browser-adversary.ts";
 import { nameOf } from "../features/actor-journal.ts";
 import { ActorLog } from "../features/actor-log.ts";
 import {
@@ -18,11 +18,11 @@ import {
   type FeatureContext,
   type FeatureWorkload,
 } from "../features/feature.ts";
-import { PageCalls } from "./calls.ts";
-import { PageKeys } from "./keys.ts";
+import { BrowserCalls } from "./calls.ts";
+import { BrowserKeys } from "./keys.ts";
 import { ROOMS } from "./login.ts";
 import { WebServers } from "./servers.ts";
-import { PageSubscriptions } from "./subscriptions.ts";
+import { BrowserSubscriptions } from "./subscriptions.ts";
 import { Tab } from "./tab.ts";
 
 const TABS = 3;
@@ -69,18 +69,18 @@ const MAX_BUSY_RECOVERY_MS = 60_000;
 
 type Operation = (worker: Worker, tab: Tab, room: string) => unknown;
 
-export const createPageWorkload: CreateFeatureWorkload = (context) => new PageWorkload(context);
+export const createBrowserWorkload: CreateFeatureWorkload = (context) => new BrowserWorkload(context);
 
-class PageWorkload implements FeatureWorkload {
+class BrowserWorkload implements FeatureWorkload {
   readonly needsSecrets = true;
   readonly prefersSlowTiming: boolean;
   /** With small limits, snapshots would take most events of a run. */
   readonly limits = DEFAULT_LIMITS;
   readonly #context: FeatureContext;
   readonly #servers: WebServers;
-  readonly #calls: PageCalls;
-  readonly #keys: PageKeys;
-  readonly #subscriptions: PageSubscriptions;
+  readonly #calls: BrowserCalls;
+  readonly #keys: BrowserKeys;
+  readonly #subscriptions: BrowserSubscriptions;
   readonly #activeShare: number;
   /** Each operation is listed as often as its weight says. */
   readonly #operations: readonly Operation[];
@@ -95,9 +95,9 @@ class PageWorkload implements FeatureWorkload {
     const log = new ActorLog(context);
     this.#context = context;
     this.#servers = new WebServers(context);
-    this.#calls = new PageCalls(context, log);
-    this.#keys = new PageKeys(context);
-    this.#subscriptions = new PageSubscriptions(context, this.#servers, log, this.#calls);
+    this.#calls = new BrowserCalls(context, log);
+    this.#keys = new BrowserKeys(context);
+    this.#subscriptions = new BrowserSubscriptions(context, this.#servers, log, this.#calls);
     this.prefersSlowTiming = prng.chance(SLOW_TIMING_CHANCE);
     this.#activeShare = prng.pick(ACTIVE_SHARES);
     const requests: [number, Operation][] = [
@@ -127,7 +127,7 @@ class PageWorkload implements FeatureWorkload {
     const { prng } = worker;
     this.#startServer(worker, SERVERS);
     while (this.#tabs.length < TABS) this.#openTab();
-    const connected = this.#tabs.filter(({ page }) => page.state === "connected");
+    const connected = this.#tabs.filter(({ browser }) => browser.state === "connected");
     const tab = prng.pick(connected.length > 0 && prng.chance(USABLE_CHANCE) ? connected : this.#tabs);
     const { rooms } = tab.login.current;
     const room = prng.pick(rooms.length > 0 && prng.chance(USABLE_CHANCE) ? rooms : ROOMS);
@@ -153,7 +153,7 @@ class PageWorkload implements FeatureWorkload {
     await this.#injectLastFaults(worker);
     await Promise.all(this.#tabs.map((tab) => this.#checkServed(worker, tab)));
     if (this.prefersSlowTiming && worker.prng.chance(OUTAGE_CHANCE)) await this.#checkOutage(worker);
-    if (worker.prng.chance(BUSY_CHANCE)) await this.#checkBusyPage(worker);
+    if (worker.prng.chance(BUSY_CHANCE)) await this.#checkBusyBrowser(worker);
     for (const room of ROOMS) await this.#subscriptions.publish(worker, room);
     await this.#waitFor(worker, "pages-current", () => this.#keys.findOutdated());
     await this.#waitFor(worker, "topics-exact", () => this.#subscriptions.findMissed());
@@ -184,14 +184,14 @@ class PageWorkload implements FeatureWorkload {
 
   #openTab(): Tab {
     const tab = new Tab(`page${++this.#openedTabs}`, this.#context, this.#servers, this.#context.prng.fork());
-    tab.page.on("state", (state) => state === "connected" && this.#context.count("pageConnections"));
+    tab.browser.on("state", (state) => state === "connected" && this.#context.count("browserConnections"));
     this.#tabs.push(tab);
     for (const room of ROOMS) void this.#listen(tab, room);
     return tab;
   }
 
   #closeTab(tab: Tab): void {
-    if (tab.prng.chance(0.5)) void tab.page.close();
+    if (tab.prng.chance(0.5)) void tab.browser.close();
     tab.process.kill(tab.prng.chance(0.5));
     this.#tabs.splice(this.#tabs.indexOf(tab), 1);
     this.#openTab();
@@ -253,9 +253,9 @@ class PageWorkload implements FeatureWorkload {
   }
 
   /** Changes the rights of a user. The page renews its token, because it reads a key that only the new tokens allow. */
-  async #changeToken({ login, page }: Tab, lifeMs?: number): Promise<void> {
+  async #changeToken({ login, browser }: Tab, lifeMs?: number): Promise<void> {
     const session = login.change(lifeMs);
-    await page.get(session.id).then(
+    await browser.get(session.id).then(
       () => login.confirm(session),
       () => {},
     );
@@ -342,10 +342,10 @@ class PageWorkload implements FeatureWorkload {
     if (url === undefined) return;
     const token = createToken({ id: "forger", allow: { actors: [nameOf(room)] } });
     const role = { name: "a token of a forger", token, isValid: true, canCall: true };
-    const [first, second] = [0, 1].map(() => new PageAdversary(worker, url, role, () => {}));
+    const [first, second] = [0, 1].map(() => new BrowserAdversary(worker, url, role, () => {}));
     await worker.sleep(CHECK_INTERVAL_MS);
     for (let id = 1; id <= LAST_ROUNDS; id++) {
-      const call = { ...createCall(id, nameOf(room)), value: NO_VALUE };
+      const call = { ...createCall(id, nameOf(room)), value: NO_BYTES };
       first?.send([{ ...call, method: "peek" }]);
       await worker.sleep(worker.prng.skewed(0, MAX_CALL_DISTANCE_MS));
       second?.send([{ ...call, method: "add" }]);
@@ -369,13 +369,13 @@ class PageWorkload implements FeatureWorkload {
 
   /** Checks that a page comes back by itself, and that its large calls and long streams then succeed. */
   async #checkServed(worker: Worker, tab: Tab): Promise<void> {
-    const { page, login, name } = tab;
+    const { browser, login, name } = tab;
     tab.hasFaults = false;
     if (tab.isHidden && tab.prng.chance(SHOW_CHANCE)) tab.toggle();
     const session = login.settle();
     let problem: string | null = "has not responded";
     const read = (): Promise<unknown> =>
-      page.get(session.id, { timeoutMs: MAX_RECOVERY_MS }).then(
+      browser.get(session.id, { timeoutMs: MAX_RECOVERY_MS }).then(
         () => (problem = null),
         (error: unknown) => {
           problem = `fails with ${error}`;
@@ -383,8 +383,8 @@ class PageWorkload implements FeatureWorkload {
         },
       );
     void read();
-    await this.#waitFor(worker, "pages-served", () => problem && `${name} is ${page.state}, and a read ${problem}`);
-    if (page.state !== "connected") this.#context.report("pages-served", `${name} is ${page.state} after a read`);
+    await this.#waitFor(worker, "pages-served", () => problem && `${name} is ${browser.state}, and a read ${problem}`);
+    if (browser.state !== "connected") this.#context.report("pages-served", `${name} is ${browser.state} after a read`);
     login.confirm(session);
     const [room] = session.rooms;
     if (room === undefined) return;
@@ -425,7 +425,7 @@ class PageWorkload implements FeatureWorkload {
   }
 
   /** Lets a page keep calling through an outage of its link or of the cluster. Soon all its new calls have to succeed. */
-  async #checkBusyPage(worker: Worker): Promise<void> {
+  async #checkBusyBrowser(worker: Worker): Promise<void> {
     const { network, schedule, nowMs, report } = this.#context;
     const { prng, nodes } = worker;
     const tab = prng.pick(this.#tabs);
@@ -467,7 +467,7 @@ class PageWorkload implements FeatureWorkload {
     if (successes < BUSY.successes)
       report(
         "pages-served",
-        `${tab.name} is ${tab.page.state}, and its calls fail ${nowMs() - endMs} ms after an outage`,
+        `${tab.name} is ${tab.browser.state}, and its calls fail ${nowMs() - endMs} ms after an outage`,
       );
     await this.#waitFor(worker, "loads-exact", findOutdated);
     for (const undo of slowdowns) undo();

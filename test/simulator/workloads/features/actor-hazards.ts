@@ -5,7 +5,7 @@
 
 import type { Network } from "../../../../src/base/environment.ts";
 import { hasCode } from "../../../../src/base/errors.ts";
-import { PageClient } from "../../../../src/browser/client.ts";
+import { BrowserClient } from "../../../../src/browser/client.ts";
 import type { LeaseHandle } from "../../../../src/client/lease.ts";
 import type { Actors } from "../../../../src/features/actors/client.ts";
 import { defineActor } from "../../../../src/features/actors/definition.ts";
@@ -152,10 +152,12 @@ export class Hazards {
     };
     const url = getGatewayUrl(worker);
     const getToken = (): string => createToken({ id: "visitors", allow: { actors: [`${TYPE}/${USER_ID}`] } });
-    const page = new PageClient({ environment: { ...environment, network: { connect } }, urls: [url], getToken });
+    const browser = new BrowserClient({ environment: { ...environment, network: { connect } }, urls: [url], getToken });
     const visit = ++this.#lastVisit;
-    const visiting = page.actor<ReturnType<Hazards["define"]>>(TYPE, USER_ID, { timeoutMs: TIMEOUT_MS }).visit(visit);
-    const recorded = await visiting.then(() => [...sent]).finally(() => page.close());
+    const visiting = browser
+      .actor<ReturnType<Hazards["define"]>>(TYPE, USER_ID, { timeoutMs: TIMEOUT_MS })
+      .visit(visit);
+    const recorded = await visiting.then(() => [...sent]).finally(() => browser.close());
     this.#savedVisits.set(visit, await visiting);
     const onOpen = (): void => {
       for (const chunk of recorded) socket.send(chunk);

@@ -8,7 +8,7 @@ import { unknownOutcome } from "../../../../src/client/errors.ts";
 import { Actors } from "../../../../src/features/actors/client.ts";
 import type { ActorClient } from "../../../../src/features/actors/definition.ts";
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
-import { DEFAULT_TIMEOUT_MS, type Messenger } from "../../../../src/features/actors/messages.ts";
+import { DEFAULT_ACTOR_TIMEOUT_MS, type Messenger } from "../../../../src/features/actors/messages.ts";
 import { Rejection } from "../../../../src/machine/typed/definition.ts";
 import { isUnavailable } from "../../expected-errors.ts";
 import type { Worker } from "../../workload.ts";
@@ -29,7 +29,7 @@ import { readStream } from "./actor-stream.ts";
 import { WALLET_NAMES, Wallets } from "./actor-wallets.ts";
 import { type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload, runInBackground } from "./feature.ts";
 import { GrantChecker } from "./grant-checker.ts";
-import { connectPage, hasSecrets } from "./tokens.ts";
+import { connectBrowser, hasSecrets } from "./tokens.ts";
 
 const MAX_DURATION_MS = 200;
 const SLOW_SHARE = 0.05;
@@ -73,7 +73,7 @@ const LIST_CHANCE = 0.1;
 const FOLLOW_CHANCE = 0.3;
 const MAX_FOLLOWED = 3;
 /** In runs with secrets, the share of callers that are pages. There are few subjects, so some callers have the same. */
-const PAGE_SHARE = 0.6;
+const BROWSER_SHARE = 0.6;
 /** The share of runs with `Wallets`. Also the share of the operations in such a run that use them. */
 const WALLETS_SHARE = 0.4;
 /** The share of runs with `Hazards`. Also the share of the operations in such a run that use them. */
@@ -190,7 +190,7 @@ class ActorWorkload implements FeatureWorkload {
    */
   getExcusedMs(): number {
     const nowMs = this.#context.nowMs();
-    return Math.min(this.#closedMs + (nowMs - (this.#closingSinceMs ?? nowMs)), DEFAULT_TIMEOUT_MS);
+    return Math.min(this.#closedMs + (nowMs - (this.#closingSinceMs ?? nowMs)), DEFAULT_ACTOR_TIMEOUT_MS);
   }
 
   async findUnreleased(worker: Worker): Promise<string | null> {
@@ -245,12 +245,12 @@ class ActorWorkload implements FeatureWorkload {
 
   #join(worker: Worker, isExecutor: boolean, version = this.#hasVersions ? 1 + worker.prng.below(2) : 1): Member {
     const { client, prng, process } = worker;
-    const isPage = !isExecutor && hasSecrets(worker) && prng.chance(PAGE_SHARE);
+    const isBrowser = !isExecutor && hasSecrets(worker) && prng.chance(BROWSER_SHARE);
     const journal = this.#createJournal(worker, version);
     const executor: HazardExecutor = { lease: null, isClosing: false };
     const types = [journal, this.#wallets?.define(worker), this.#hazards?.define(worker, executor)];
-    const started = isPage
-      ? openPage(worker)
+    const started = isBrowser
+      ? openBrowser(worker)
       : new Actors({
           environment: process.environment,
           messenger: createLateMessenger(worker, this.#lateShare),
@@ -385,7 +385,7 @@ class ActorWorkload implements FeatureWorkload {
   async #revoke(worker: Worker, member: Member, count: number): Promise<void> {
     const { prng, client } = worker;
     const id = `revoked caller ${++this.#created}`;
-    const user = connectPage(worker, { id, subject: prng.pick(SUBJECTS), allow: { actors: NAMES } });
+    const user = connectBrowser(worker, { id, subject: prng.pick(SUBJECTS), allow: { actors: NAMES } });
     const actorId = prng.pick(this.#ids);
     const callAsMember = async (): Promise<void> => {
       for (let i = 0; i < count; i++) if (!(await this.#call(worker, member, actorId))) return;
@@ -479,15 +479,15 @@ class ActorWorkload implements FeatureWorkload {
   }
 }
 
-function openPage(worker: Worker): Member["actors"] {
-  const page = connectPage(worker, {
+function openBrowser(worker: Worker): Member["actors"] {
+  const browser = connectBrowser(worker, {
     id: "callers",
     subject: worker.prng.pick(SUBJECTS),
     allow: { actors: ALL_NAMES },
   });
   return {
-    get: (type, id, options) => page.actor(typeof type === "string" ? type : type.name, id, options) as never,
-    leave: () => page.close(),
+    get: (type, id, options) => browser.actor(typeof type === "string" ? type : type.name, id, options) as never,
+    leave: () => browser.close(),
     close: () => {},
   };
 }

@@ -7,12 +7,12 @@ import { decodeState } from "../../../../src/base/codec/value-codec.ts";
 import { hasCode } from "../../../../src/base/errors.ts";
 import { DEFAULT_LIMITS } from "../../../../src/base/limits.ts";
 import { defineActor } from "../../../../src/features/actors/definition.ts";
-import { readState } from "../../../../src/features/actors/executor/saved-state.ts";
+import { readSavedState } from "../../../../src/features/actors/executor/saved-state.ts";
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
 import type { Worker } from "../../workload.ts";
 import { type CreateFeatureWorkload, isExpected } from "./feature.ts";
 import { createSingleExecutor } from "./single-executor.ts";
-import { connectPage } from "./tokens.ts";
+import { connectBrowser } from "./tokens.ts";
 
 const QUOTA_BYTES = 200 * 1024;
 const PADDING_BYTES = 3_000;
@@ -53,7 +53,7 @@ export const createFullActorWorkload: CreateFeatureWorkload = ({ report, count }
 
   const visit = async (worker: Worker, subject: string): Promise<void> => {
     const id = `visitor ${++created}`;
-    const user = connectPage(worker, { id, subject, allow: { actors: [`room/${SHARED}`] } });
+    const user = connectBrowser(worker, { id, subject, allow: { actors: [`room/${SHARED}`] } });
     const isRevoked = worker.prng.chance(0.2);
     const add = async (): Promise<void> => {
       const call = ++created;
@@ -92,7 +92,7 @@ export const createFullActorWorkload: CreateFeatureWorkload = ({ report, count }
       const name = `room/${SHARED}`;
       const { actor } = await client.machine(actors).load({ name });
       const { calls } =
-        actor === null ? room.state() : (decodeState(readState(room, name, actor).bytes) as { calls: number[] });
+        actor === null ? room.state() : (decodeState(readSavedState(room, name, actor).bytes) as { calls: number[] });
       if (new Set(calls).size < calls.length) report("actors-exact", `a call has taken effect twice: ${calls}`);
       for (const [call, position] of positions) {
         const found = calls.indexOf(call);

@@ -1,7 +1,7 @@
 /** Counts the jobs of all queues from the commands in the log, so that the workloads need not count them. */
 
 import type { Pushed } from "../../../../src/features/queue/machine/deduplication.ts";
-import type { Entry } from "../../../../src/features/queue/machine/producers.ts";
+import type { PushEntry } from "../../../../src/features/queue/machine/producers.ts";
 import type { FeatureContext } from "./feature.ts";
 
 /**
@@ -14,12 +14,12 @@ export function countJobs({ log, count }: FeatureContext): void {
     const { name, args } = event;
     const results = [event.result.value].flat();
     if (name === "push") {
-      const { jobs } = args as { jobs: Entry[] };
+      const { jobs } = args as { jobs: PushEntry[] };
       const added = (results as Pushed[]).filter(({ isDuplicate, problem }) => !isDuplicate && problem === undefined);
       count("jobsAdded", added.length + jobs.flatMap(({ descendants = [] }) => descendants).length);
     }
     if (name === "waitForChildren" && results[0] === "waiting")
-      count("jobsAdded", (args as Entry).descendants?.length ?? 0);
+      count("jobsAdded", (args as PushEntry).descendants?.length ?? 0);
     if (name === "ack") count("jobsCompleted", results.filter((one) => one === true).length);
     if (name === "nack" && event.result.value !== null) count("jobAttemptsFailed");
   });

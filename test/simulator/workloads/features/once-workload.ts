@@ -4,7 +4,7 @@ import { hasCode } from "../../../../src/base/errors.ts";
 import type { LeaderContext } from "../../../../src/client.ts";
 import { ONCE } from "../../../../src/features/key-value/spaces.ts";
 import { CLAIM, MARK } from "../../../../src/features/once/client.ts";
-import { nameOf } from "../../../../src/features/shared/checks.ts";
+import { firstNameOf } from "../../../../src/features/shared/checks.ts";
 import type { Worker } from "../../workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 import { GrantChecker, type GrantLog } from "./grant-checker.ts";
@@ -53,7 +53,7 @@ export const createOnceWorkload: CreateFeatureWorkload = (context) => {
   let firstName = 0;
 
   context.log.onKeys(ONCE, (change) => {
-    const name = nameOf(change.key);
+    const name = firstNameOf(change.key);
     const last = claims.get(name)?.at(-1);
     const value = change.type === "put" ? String(change.value) : "";
     if (value.startsWith(MARK)) {

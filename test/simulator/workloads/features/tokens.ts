@@ -1,9 +1,9 @@
 /** Clients with their own secret, and pages with tokens, in the process of a worker. */
 
 import type { Network } from "../../../../src/base/environment.ts";
-import { PageClient } from "../../../../src/browser/client.ts";
+import { BrowserClient } from "../../../../src/browser/client.ts";
 import { Client } from "../../../../src/features/client.ts";
-import { PageGateway, type PageGatewayOptions } from "../../../../src/gateway/gateway.ts";
+import { BrowserGateway, type BrowserGatewayOptions } from "../../../../src/gateway/gateway.ts";
 import type { Grant, SecretGrant } from "../../../../src/security/rights.ts";
 import type { Security } from "../../../../src/security/security.ts";
 import { createClientSecurity, createSecretWith, createToken, type SimulatedGrant } from "../../cluster/secrets.ts";
@@ -49,9 +49,9 @@ export function startGateway(
   { process }: Worker,
   client: Client,
   port: number,
-  options?: PageGatewayOptions,
-): { readonly gateway: PageGateway; readonly url: string } {
-  const gateway = new PageGateway(client, options);
+  options?: BrowserGatewayOptions,
+): { readonly gateway: BrowserGateway; readonly url: string } {
+  const gateway = new BrowserGateway(client, options);
   void listen(process, port, (socket) => gateway.acceptSocket(socket));
   return { gateway, url: getUrl(process.name, port) };
 }
@@ -64,12 +64,12 @@ export function getGatewayUrl(worker: Worker): string {
 }
 
 /** Returns a page in the process of a worker. By default, it connects to the gateway of that worker. */
-export function connectPage(
+export function connectBrowser(
   worker: Worker,
   grant: SimulatedGrant & Grant,
   timeoutMs = TIMEOUT_MS,
   url = getGatewayUrl(worker),
-): PageClient {
+): BrowserClient {
   const token = createToken(grant);
-  return new PageClient({ environment: worker.process.environment, urls: [url], getToken: () => token, timeoutMs });
+  return new BrowserClient({ environment: worker.process.environment, urls: [url], getToken: () => token, timeoutMs });
 }

@@ -8,7 +8,7 @@ import {
   fitTable,
   type TextTable,
   table,
-  UNLIMITED,
+  UNLIMITED_WIDTH,
   wrap,
   wrapAfter,
 } from "../../../../src/tools/cli/output/layout.ts";
@@ -93,7 +93,7 @@ function fitted(width: number, isFull = false): [lines: string[], incomplete: re
 }
 
 test("a table leaves out its least important columns, and then shortens the others but keeps the id", () => {
-  for (const width of [UNLIMITED, 99])
+  for (const width of [UNLIMITED_WIDTH, 99])
     assert.equal(fitted(width), [["id | attempts | group | reason", `${ID} | 5 of 5 | shop | ${REASON}`], []]);
   assert.equal(fitted(84), [
     ["id | attempts | reason", `${ID} | 5 of 5 | the server has responded with the s…`],

@@ -18,8 +18,8 @@ import {
 import { canStoreProgress } from "../capacity.ts";
 import { releaseKey } from "../deduplication.ts";
 import { groupRow, updateGroup } from "../groups.ts";
-import { type Cursor, cursorOf } from "../job-list.ts";
-import { checkBytes } from "../lifecycle.ts";
+import { cursorOf, type JobCursor } from "../job-list.ts";
+import { checkDataSize } from "../lifecycle.ts";
 import { rateLimitEndMs } from "../limits.ts";
 import { trimmed } from "../logs.ts";
 import { manageCommands } from "../manage.ts";
@@ -44,7 +44,7 @@ export const bullmqCommands = {
   /** Sets the progress of a job in any state. Returns false if there is no such job. */
   updateProgress(state: State, request: OfJob & { readonly progress: Uint8Array }, context: Context): boolean {
     const { queue: name, progress } = request;
-    checkBytes("progress", progress, MAX_PROGRESS_BYTES);
+    checkDataSize("progress", progress, MAX_PROGRESS_BYTES);
     const job = state.findJob(request);
     if (job?.data === undefined) return false;
     // An error would keep a running job from ending, and thus from freeing memory.
@@ -120,7 +120,7 @@ export const bullmqQueries = {
   /** The ids of selected jobs after the first `skip` of them. With `next`, the client asks for more. */
   ids(state: State, request: Selection & { readonly skip: number; readonly limit: number }) {
     const ids: string[] = [];
-    const page = (next: Cursor | null) => ({ ids, skipped, next });
+    const page = (next: JobCursor | null) => ({ ids, skipped, next });
     let [skipped, visits] = [0, 0];
     for (const [job, isSelected] of select(state, request)) {
       if (isSelected && skipped < request.skip) skipped++;

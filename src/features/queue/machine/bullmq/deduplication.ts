@@ -9,9 +9,9 @@ import {
   type DeduplicationOptions,
   holderOf,
   jobWithKey,
+  type PushVerdict,
   releaseKey,
   restartTtl,
-  type Verdict,
 } from "../deduplication.ts";
 import type { AddedJob } from "../lifecycle.ts";
 import { enqueued } from "../placement.ts";
@@ -33,7 +33,7 @@ export function deduplicateAsBullmq(
   { id, delayMs, at }: AddedJob,
   options: BullmqDeduplication,
   context: Context,
-): Verdict {
+): PushVerdict {
   const { state, name } = queue;
   const { id: key, extend, replace, followsActive, reschedules } = options;
   const ttlMs = followsActive ? 0 : (options.ttlMs ?? 0);

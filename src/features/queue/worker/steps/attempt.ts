@@ -6,8 +6,8 @@ import { sha256 } from "../../../../base/codec/sha256.ts";
 import { ConclaveError } from "../../../../base/errors.ts";
 import { keyOfStep, type Step, type StepName } from "../../journal.ts";
 import { isUnrecoverable } from "../unrecoverable.ts";
-import type { Request, RunRequest } from "./calls.ts";
-import { describeCall } from "./errors.ts";
+import type { RunRequest, StepRequest } from "./calls.ts";
+import { describeStepCall } from "./errors.ts";
 import type { StepsHost } from "./host.ts";
 import { encodeStepError, toStepReason } from "./outcomes.ts";
 
@@ -18,7 +18,7 @@ export const toIdempotencyKey = ({ queue, id, createdAt }: StepsHost["job"], ste
   sha256(encodeText(JSON.stringify([queue, id, createdAt, keyOfStep(step)]))).slice(0, 32);
 
 /** Identifies the source text of a step's function. */
-export const hashOf = (request: Request): string =>
+export const hashOf = (request: StepRequest): string =>
   sha256(encodeText(String((request as RunRequest).run))).slice(0, 32);
 
 /** Resolves when the function has ended, or at its timeout. Never rejects. @param around calls the function */
@@ -41,7 +41,10 @@ export function runAttempt(
     const controller = new AbortController();
     const timer = clock.setTimer(maxRunMs, () => {
       const remedy = "If it needs more time, raise its `maxRunMs`.";
-      const error = new ConclaveError("TIMEOUT", `${describeCall(step)} was aborted after ${maxRunMs} ms. ${remedy}`);
+      const error = new ConclaveError(
+        "TIMEOUT",
+        `${describeStepCall(step)} was aborted after ${maxRunMs} ms. ${remedy}`,
+      );
       resolve({ error, hasTimedOut: true });
       controller.abort(error);
     });

@@ -16,12 +16,12 @@ import { isUnrecoverable, markUnrecoverable } from "../unrecoverable.ts";
 import type { RunRequest } from "./calls.ts";
 import * as errors from "./errors.ts";
 import type { StepsHost } from "./host.ts";
-import type { OpenCalls } from "./open-calls.ts";
+import type { OpenStepCalls } from "./open-calls.ts";
 import { type Ending, type FailedEnding, toBug, toStepReason } from "./outcomes.ts";
 
 const MAX_CAUSES = 5;
 
-export interface Suspension {
+export interface StepSuspension {
   /** Resolves when the request that gives the job back has succeeded or failed. */
   readonly settled: Promise<void>;
   /** One of the job's waits. Without it, the job waits for the next attempt of a step. */
@@ -48,21 +48,21 @@ export function judge({ error, isBlocking }: FailedEnding): FailedEnding {
 }
 
 /** Returns the end of a replay that has not repeated a stored call. @param ending is set if the function has ended */
-export function toDivergence(calls: OpenCalls, missing: StepName, ending: Ending | null): FailedEnding {
+export function toDivergence(calls: OpenStepCalls, missing: StepName, ending: Ending | null): FailedEnding {
   const thrown = ending !== null && "error" in ending ? judge(ending) : null;
   return thrown?.isBlocking ? thrown : toBug(errors.replayDiffers(missing, calls.select("new").at(-1)?.step, ending));
 }
 
 /** Returns the misuse of a function that has returned, if a child is open that can't have lost a race. */
-export function findForgottenChild({ pending, mayHaveRaced }: OpenCalls): FailedEnding | undefined {
+export function findForgottenChild({ pending, mayHaveRaced }: OpenStepCalls): FailedEnding | undefined {
   const child = mayHaveRaced ? undefined : [...pending].find(({ step }) => step.type === "child");
   return child && toBug(markUnrecoverable(errors.notAwaited(child.step)));
 }
 
 /** Warns of the calls that a job leaves behind when it completes. */
-export function warnOfLeftovers({ job, warn }: StepsHost, calls: OpenCalls): void {
+export function warnOfLeftovers({ job, warn }: StepsHost, calls: OpenStepCalls): void {
   for (const { step } of [...calls.sideFailures, ...calls.pending]) {
-    const text = `Job "${job.id}" completes, although ${errors.describeCall(step)}`;
+    const text = `Job "${job.id}" completes, although ${errors.describeStepCall(step)}`;
     if (step.hasFailed || step.failures)
       warn("job-step-failed", `${text} has failed. ${errors.IF_CAUGHT} Its error: ${step.reason}`);
     else if (step.type === "child")
@@ -73,7 +73,7 @@ export function warnOfLeftovers({ job, warn }: StepsHost, calls: OpenCalls): voi
 }
 
 /** Ends a run whose open calls can't continue in it. Returns null if no late end may follow. */
-export function suspend(host: StepsHost, calls: OpenCalls, messageCount: number): Suspension | null {
+export function suspend(host: StepsHost, calls: OpenStepCalls, messageCount: number): StepSuspension | null {
   const failed = calls.select("failed");
   // The attempt counts for the job, unless all failed steps count their own.
   const call = failed.find(({ request }) => !(request as RunRequest).attempts) ?? failed[0];
@@ -95,7 +95,7 @@ export const giveBack = ({ onEnd }: StepsHost, request: Promise<void>): Promise<
   );
 
 /** A timer must not end a job that was still waiting, so a late end counts only if the open calls might have lost a race. */
-export function endLate(host: StepsHost, calls: OpenCalls, suspension: Suspension, ending: Ending): void {
+export function endLate(host: StepsHost, calls: OpenStepCalls, suspension: StepSuspension, ending: Ending): void {
   const [judged, { wait }] = ["error" in ending ? judge(ending) : ending, suspension];
   if (wait === undefined && (!calls.mayHaveRaced || "isBlocking" in judged)) return; // The back-off continues.
   if (calls.mayHaveRaced && "value" in judged) warnOfLeftovers(host, calls);

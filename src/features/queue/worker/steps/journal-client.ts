@@ -10,9 +10,9 @@ import { OWN_REQUEST } from "../../../../client/call.ts";
 import { MAX_BYTES, MAX_JOBS, MAX_STEPS_PER_COMMAND } from "../../bounds.ts";
 import { decodeData, limitData } from "../../data.ts";
 import type { QueueAccess } from "../../feed.ts";
-import { keyOfStep, type Message, readJournal, type Step, type StoredStep } from "../../journal.ts";
+import { type JobMessage, keyOfStep, readJournal, type Step, type StoredStep } from "../../journal.ts";
 import type { ReturnRequest } from "../../machine/attempts.ts";
-import type { Recorded, SentStep } from "../../machine/journal.ts";
+import type { RecordedSteps, SentStep } from "../../machine/journal.ts";
 import type { Descendant } from "../../machine/new-jobs.ts";
 import type { CalledChild } from "../../options.ts";
 import type { JournalStatus, OfTakenJob } from "../../protocol.ts";
@@ -37,12 +37,12 @@ export interface StepWrite {
   readonly isRunning?: true;
 }
 
-type Written = JournalStatus & Pick<Recorded, "isCancelled"> & { readonly dueMs: number | undefined };
+type Written = JournalStatus & Pick<RecordedSteps, "isCancelled"> & { readonly dueMs: number | undefined };
 
 /** The journal as `Replay` uses it. All arguments and results can cross the border between threads. */
 export interface JournalAccess {
   /** Returns the messages from an index on. The first call also returns all steps. */
-  read(firstMessage: number): Promise<JournalStatus & { steps: StoredStep[]; messages: Message[] }>;
+  read(firstMessage: number): Promise<JournalStatus & { steps: StoredStep[]; messages: JobMessage[] }>;
   /** Announces that the function of a step starts. Its `write` ends it. */
   begin(step: Step): TraceContexts["conclave.step"]["around"];
   /** Stores a step after all earlier ones. Waits while the cluster is unavailable or full. */
@@ -59,7 +59,7 @@ export interface JournalAccess {
 export interface JournalOwner {
   readonly ended: AbortSignal;
   toDescendant(child: CalledChild): Descendant;
-  recordSteps(steps: readonly SentStep[]): Promise<Recorded>;
+  recordSteps(steps: readonly SentStep[]): Promise<RecordedSteps>;
   suspend(request: Pick<ReturnRequest, "suspension" | "isUndone">): Promise<void>;
   /** Is called when `defersCancellation` might have become false. */
   update(): void;

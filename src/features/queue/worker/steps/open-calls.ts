@@ -7,7 +7,7 @@ import { describeThrown } from "../../../../base/stack.ts";
 import { MAX_JOURNAL_BYTES, MAX_STEPS } from "../../bounds.ts";
 import { keyOfStep, type Step, type StepName } from "../../journal.ts";
 import { hashOf, runAttempt, toFailedStep } from "./attempt.ts";
-import type { Request, RunRequest } from "./calls.ts";
+import type { RunRequest, StepRequest } from "./calls.ts";
 import * as errors from "./errors.ts";
 import type { StepsHost } from "./host.ts";
 import type { StepWrite } from "./journal-client.ts";
@@ -17,7 +17,7 @@ import { encodeStepResult, type FailedEnding, toBug, toStepReason } from "./outc
 const NEVER = Number.POSITIVE_INFINITY;
 
 /** A call of the function, or an undo. */
-export interface Call {
+export interface StepCall {
   step: Step;
   /**
    * - `busy`: its function runs, or it is being stored.
@@ -25,7 +25,7 @@ export interface Call {
    * - `failed`: it needs another attempt.
    */
   state: "new" | "busy" | "ending" | "waiting" | "failed" | "finished";
-  readonly request: Request;
+  readonly request: StepRequest;
   /** The `dueMs` of a waiting call. */
   dueMs: number;
   /** The error of a call that has failed, and the misuse that the function of a busy call has committed. */
@@ -41,24 +41,24 @@ interface CallsOwner {
 }
 
 /** The call whose function is running. */
-const currentCall = newContextVariable<readonly [OpenCalls, Call]>();
+const currentCall = newContextVariable<readonly [OpenStepCalls, StepCall]>();
 
-export class OpenCalls {
+export class OpenStepCalls {
   count = 0;
   /** False until the function gets an outcome while another call is open. Until then, no call can have lost a race. */
   mayHaveRaced = false;
   /** The failed calls that the function might not have awaited. */
-  readonly sideFailures: Call[] = [];
+  readonly sideFailures: StepCall[] = [];
   hasStoredSteps: boolean;
   /** True if a write has shown that the job is cancelled. The run then only waits for its interruption. */
   isCancelled = false;
   /** The calls that are new, waiting or failed. */
-  readonly pending = new Set<Call>();
+  readonly pending = new Set<StepCall>();
   /** The calls that `lookUp` has not seen yet. */
-  readonly #added: Call[] = [];
-  readonly #running = new Set<Call>();
+  readonly #added: StepCall[] = [];
+  readonly #running = new Set<StepCall>();
   /** The finished calls, by `order`. */
-  readonly #finished = emptyTree<number, Call>();
+  readonly #finished = emptyTree<number, StepCall>();
   /** The arguments of the replayed steps that have an undo, by `keyOfStep`. */
   readonly #undoable = new Map<string, RunRequest>();
   #writeCount = 0;
@@ -82,16 +82,16 @@ export class OpenCalls {
   }
 
   /** The call whose function has caused the current code to run. */
-  get outer(): Call | undefined {
+  get outer(): StepCall | undefined {
     const [calls, call] = currentCall.getStore() ?? [];
     return calls === this ? call : undefined;
   }
 
-  select(state: Call["state"]): Call[] {
+  select(state: StepCall["state"]): StepCall[] {
     return [...this.pending].filter((call) => call.state === state);
   }
 
-  add(name: StepName, request: Request): Promise<unknown> {
+  add(name: StepName, request: StepRequest): Promise<unknown> {
     const [step, outcome] = [{ ...name, after: this.#copy.receivedOrder }, withResolvers<unknown>()];
     outcome.promise.catch(() => {}); // The function might await it only later.
     this.count++;
@@ -121,7 +121,7 @@ export class OpenCalls {
   }
 
   /** Removes the call whose outcome is next. @param hasEnded is true if the function has already ended */
-  takeFinished(hasEnded: boolean): Call | undefined {
+  takeFinished(hasEnded: boolean): StepCall | undefined {
     const call = this.#finished.get(this.#finished.minKey() as number);
     if (call === undefined) return undefined;
     this.#finished.delete(call.step.order as number);
@@ -139,7 +139,7 @@ export class OpenCalls {
     return this.#copy.selectUndoable().map((step) => [step, this.#undoable.get(keyOfStep(step)) as RunRequest]);
   }
 
-  start(call: Call): void {
+  start(call: StepCall): void {
     const { step, request } = call;
     for (const patch of step.type === "undo" ? [] : this.#copy.takeNewPatches())
       this.#host.journal.write({ step: patch }).catch((error) => this.#block(error));
@@ -153,7 +153,7 @@ export class OpenCalls {
   }
 
   /** Ends the waits that are over. Returns false if there is none. */
-  endWaits(waits: readonly Call[]): boolean {
+  endWaits(waits: readonly StepCall[]): boolean {
     const ends = this.#copy.findEnds(waits);
     // A step that is being stored might still win a race against these waits.
     for (const { wait, message } of this.#writeCount === 0 ? ends : []) {
@@ -165,7 +165,7 @@ export class OpenCalls {
     return ends.length > 0;
   }
 
-  async poll(waits: readonly Call[]): Promise<void> {
+  async poll(waits: readonly StepCall[]): Promise<void> {
     if (this.#isPolling) return;
     this.#isPolling = true;
     const dueMs = Math.min(...waits.map((call) => call.dueMs));
@@ -196,7 +196,7 @@ export class OpenCalls {
     return this.#writeCount === 0 && [...this.#running].every(({ state }) => state === "ending");
   }
 
-  async #run(call: Call, request: RunRequest): Promise<void> {
+  async #run(call: StepCall, request: RunRequest): Promise<void> {
     const hasUndo = request.undo === undefined ? call.step.hasUndo : true;
     const step = { ...call.step, attempts: (call.step.attempts ?? 0) + 1, hasUndo };
     this.#setState(call, "busy");
@@ -216,7 +216,7 @@ export class OpenCalls {
     await this.#write(call, failed.hasFailed ? "finished" : "failed", { step: failed });
   }
 
-  async #storeResult(call: Call, step: Step, result: unknown): Promise<void> {
+  async #storeResult(call: StepCall, step: Step, result: unknown): Promise<void> {
     try {
       const finished = { ...step, value: encodeStepResult(step, result), failures: undefined };
       await this.#write(call, "finished", { step: finished });
@@ -226,14 +226,14 @@ export class OpenCalls {
   }
 
   /** Blocks the job because of a call that has done its work, and so must not run again by itself. */
-  async #blockAt(call: Call, step: Step, cause: unknown): Promise<void> {
+  async #blockAt(call: StepCall, step: Step, cause: unknown): Promise<void> {
     const held = { ...step, isHeld: true, isInDoubt: step.hasUndo, reason: toStepReason(cause) } as const;
     this.#block(errors.isHeld(step, describeThrown(cause)));
     await this.#write(call, "new", { step: held });
   }
 
   /** Stores the next version of a call, which then enters a state. Returns false if that has failed. Never rejects. */
-  async #write(call: Call, state: Call["state"], write: StepWrite): Promise<boolean> {
+  async #write(call: StepCall, state: StepCall["state"], write: StepWrite): Promise<boolean> {
     const step = state === "finished" ? this.#copy.finish(write.step) : write.step;
     this.#setState(call, "busy");
     this.#writeCount++;
@@ -254,7 +254,7 @@ export class OpenCalls {
     }
   }
 
-  #setState(call: Call, state: Call["state"], step = call.step, dueMs = NEVER): void {
+  #setState(call: StepCall, state: StepCall["state"], step = call.step, dueMs = NEVER): void {
     [call.state, call.step, call.dueMs] = [state, step, dueMs];
     if (state === "busy" || state === "finished") this.pending.delete(call);
     else this.pending.add(call);

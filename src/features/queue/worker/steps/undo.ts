@@ -6,16 +6,16 @@ import type { Step } from "../../journal.ts";
 import type { StepContext, StepOutcome, UndoContext } from "../job.ts";
 import { markUnrecoverable, UnrecoverableError } from "../unrecoverable.ts";
 import { toIdempotencyKey } from "./attempt.ts";
-import { describeCall, hasLostUndo, readsResultFromContext } from "./errors.ts";
+import { describeStepCall, hasLostUndo, readsResultFromContext } from "./errors.ts";
 import type { StepsHost } from "./host.ts";
-import type { OpenCalls } from "./open-calls.ts";
+import type { OpenStepCalls } from "./open-calls.ts";
 import { decodeOutcome, type FailedEnding } from "./outcomes.ts";
 
 /**
  * Runs the undo of each step, the newest first. An undo that fails does not stop the others. Returns null if all have
  * succeeded. The function's own calls are dropped.
  */
-export async function undoSteps({ job }: StepsHost, calls: OpenCalls): Promise<FailedEnding | null> {
+export async function undoSteps({ job }: StepsHost, calls: OpenStepCalls): Promise<FailedEnding | null> {
   let failure: FailedEnding | null = null;
   for (const [step, { undo, inContext, maxRunMs }] of calls.takeUndoable().reverse()) {
     if (undo === undefined) return { error: hasLostUndo(step), isBlocking: true };
@@ -25,7 +25,7 @@ export async function undoSteps({ job }: StepsHost, calls: OpenCalls): Promise<F
     await calls
       .add({ type: "undo", name: step.name, occurrence: step.occurrence }, { run, inContext, maxRunMs })
       .catch((cause) => {
-        const text = `The undo of ${describeCall(step)} has failed: ${describeThrown(cause)}`;
+        const text = `The undo of ${describeStepCall(step)} has failed: ${describeThrown(cause)}`;
         failure ??= { error: new UnrecoverableError(text, { cause }) };
       });
   }

@@ -1,7 +1,7 @@
 /** The threads of a worker whose function is the default export of a module. Each runs one job at a time. */
 
 import { isAborted, onAbort } from "../../../../base/async/abort.ts";
-import { Bridge, decodeError } from "../../../../base/async/thread-bridge.ts";
+import { Bridge, fromSentError } from "../../../../base/async/thread-bridge.ts";
 import type { ClientEnvironment, ProgramThread, Timer } from "../../../../base/environment.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../../../base/errors.ts";
 import { formatStack } from "../../../../base/stack.ts";
@@ -12,23 +12,23 @@ import { startJobThread } from "../../../../os/thread/job-thread.ts";
 import { rejectOnAbort } from "../../../shared/waiting.ts";
 import { decodeData, type EncodedResult, encodeAgain } from "../../data.ts";
 import type { Thrown } from "../failures.ts";
-import { type Interruption, MAX_STOP_MS } from "../job-signal.ts";
+import { type Interruption, MAX_JOB_STOP_MS } from "../job-signal.ts";
 import type { TakenJob } from "../taken-job.ts";
 import { UnrecoverableError } from "../unrecoverable.ts";
 import {
   ABORTED,
+  type JobThreadFunctions,
   type LateAttempt,
   mapChildren,
   NO_EXPIRY,
   type SentThrown,
   Stage,
-  type ThreadFunctions,
   type WorkerFunctions,
 } from "./protocol.ts";
 
-export type Outcome = EncodedResult | Thrown;
+export type ThreadOutcome = EncodedResult | Thrown;
 /** Gets the outcome of a function that has ended after its job was given back. */
-export type OnLateEnd = (attempt: LateAttempt, outcome: Outcome) => void;
+export type OnLateEnd = (attempt: LateAttempt, outcome: ThreadOutcome) => void;
 
 const MAX_LOAD_MS = 60_000;
 /**
@@ -37,24 +37,24 @@ const MAX_LOAD_MS = 60_000;
  */
 const UPDATES_PER_EXPIRY = 4;
 
-const IGNORED_SIGNAL = `was stopped, because its function went on for ${MAX_STOP_MS} ms after its signal was aborted`;
+const IGNORED_SIGNAL = `was stopped, because its function went on for ${MAX_JOB_STOP_MS} ms after its signal was aborted`;
 
 /** Returns the result of a function in a thread, or rebuilds the error that it has thrown. */
-function decodeEnding(sent: EncodedResult | SentThrown): Outcome {
+function decodeEnding(sent: EncodedResult | SentThrown): ThreadOutcome {
   if (!("error" in sent)) return sent;
-  const error = decodeError(sent.error);
+  const error = fromSentError(sent.error);
   return { ...sent, error: sent.isUnrecoverable ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error };
 }
 
 class JobThread {
   readonly #thread: ProgramThread;
   readonly #clock: ClientEnvironment["clock"];
-  readonly #bridge: Bridge<ThreadFunctions>;
+  readonly #bridge: Bridge<JobThreadFunctions>;
   /** Aborted as soon as the thread is known to end. The reason is the error for the job that runs in the thread. */
   readonly #ending = new AbortController();
   readonly exited: Promise<unknown>;
   #job: TakenJob<unknown> | null = null;
-  /** Copies the state of the current job to `SentJob.expiry`. */
+  /** Copies the state of the current job to `ThreadJob.expiry`. */
   #updateExpiry = (): void => {};
 
   constructor(thread: ProgramThread, clock: ClientEnvironment["clock"], onLateEnd: OnLateEnd) {
@@ -119,7 +119,7 @@ class JobThread {
     await this.#untilEnd(this.#bridge.ask("load", url)).finally(() => timer.cancel());
   }
 
-  async run(job: TakenJob<unknown>, stage: Int32Array): Promise<Outcome> {
+  async run(job: TakenJob<unknown>, stage: Int32Array): Promise<ThreadOutcome> {
     const { id, name, group, createdAt, attempt, maxAttempts, maxRunMs, fencingToken, queue, signal, closing } = job;
     const data = encodeAgain(job.data);
     const expiry = new BigInt64Array(new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT));
@@ -212,7 +212,7 @@ export class ThreadPool {
   }
 
   /** Runs a job in an idle thread, or in a new one. @throws ConclaveError `JOB_FAILED` if the thread ends */
-  async run(job: TakenJob<unknown>): Promise<Outcome> {
+  async run(job: TakenJob<unknown>): Promise<ThreadOutcome> {
     const idle = this.#idle.pop();
     const stage = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
     try {
@@ -232,7 +232,7 @@ export class ThreadPool {
     }
   }
 
-  async #runIn(idle: JobThread | undefined, job: TakenJob<unknown>, stage: Int32Array): Promise<Outcome> {
+  async #runIn(idle: JobThread | undefined, job: TakenJob<unknown>, stage: Int32Array): Promise<ThreadOutcome> {
     let thread: JobThread;
     try {
       thread = idle ?? (await this.#start());
@@ -256,10 +256,10 @@ export class ThreadPool {
     }
   }
 
-  /** Ends all threads. Functions that still run get `MAX_STOP_MS` to react to their aborted signals. */
+  /** Ends all threads. Functions that still run get `MAX_JOB_STOP_MS` to react to their aborted signals. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    if (this.#runs.size > 0) await waitAtMost(this.#environment, MAX_STOP_MS, Promise.allSettled(this.#runs));
+    if (this.#runs.size > 0) await waitAtMost(this.#environment, MAX_JOB_STOP_MS, Promise.allSettled(this.#runs));
     const threads = [...this.#threads];
     for (const thread of threads) thread.stop("was stopped, because its worker was closed");
     await Promise.all(threads.map(({ exited }) => exited));

@@ -24,7 +24,7 @@ const PLANS = [
 ];
 
 /** Checks that the data of a new page stays within seconds of its room, and that the page loads only if that helps. */
-export async function checkSlowPage(
+export async function checkSlowBrowser(
   { network, nowMs, schedule, report }: FeatureContext,
   { client, prng }: Worker,
   tab: Tab,

@@ -16,7 +16,7 @@ interface View {
   loads: number;
 }
 
-export const getRoom = ({ page }: Tab, room: string) => page.actor<Room>(typeOf(room), room);
+export const getRoom = ({ browser }: Tab, room: string) => browser.actor<Room>(typeOf(room), room);
 
 export class Views {
   readonly #context: FeatureContext;
@@ -60,7 +60,7 @@ export class Views {
         if (hasLoad) this.#apply(view, message);
       };
       const onLoad = (data: RoomData): void => {
-        if (view.loads++ > 0) this.#context.count("pageGaps");
+        if (view.loads++ > 0) this.#context.count("browserGaps");
         view.data = data;
       };
       const options = { onError: reject, signal };

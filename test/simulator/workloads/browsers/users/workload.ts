@@ -15,7 +15,7 @@ import { type WebServer, WebServers } from "../servers.ts";
 import { Tab } from "../tab.ts";
 import { HookChecker, type HookRun } from "./hooks.ts";
 import { getActorName, hasHooks, LOADS, type Room, type RoomMessage, Rooms, receiversOf, typeOf } from "./rooms.ts";
-import { checkSlowPage } from "./slow-browser.ts";
+import { checkSlowBrowser } from "./slow-browser.ts";
 import { getRoom, Views } from "./views.ts";
 
 const SUBJECTS = ["ann", "bob", "eve", VIEWER];
@@ -82,7 +82,7 @@ class UserWorkload implements FeatureWorkload {
     this.#views = new Views(context);
     this.#hasSilence = prng.chance(SILENCE_CHANCE);
     const requests: [number, Operation][] = [
-      [2, (_, tab, room) => this.#sayInPage(tab, room)],
+      [2, (_, tab, room) => this.#sayInBrowser(tab, room)],
       [1, (worker, tab, room) => this.#subscribeDuringLines(worker, tab, room)],
       [3, (_, tab, room) => this.#subscribe(tab, room)],
       [2, () => this.#tabs.length < TABS.max && this.#openTab()],
@@ -150,7 +150,7 @@ class UserWorkload implements FeatureWorkload {
       () => this.#crashDuringLines(worker),
       () => this.#failLoads(),
       () => this.#checkViewer(worker),
-      () => this.#checkSlowPage(worker),
+      () => this.#checkSlowBrowser(worker),
     ];
     for (let step = 0; step < LAST_STEPS; step++) {
       if (this.#tabs.length === 0) {
@@ -222,14 +222,14 @@ class UserWorkload implements FeatureWorkload {
     const login = { subjects: SUBJECTS, getActorName, first };
     const tab = new Tab(`page${++this.#created}`, this.#context, this.#servers, prng.fork(), login);
     tab.hasFaults = this.#finishingSinceMs === null;
-    tab.page.on("state", (state) => state === "connected" && count("pageConnections"));
+    tab.browser.on("state", (state) => state === "connected" && count("browserConnections"));
     this.#tabs = [...this.#tabs, tab];
     for (const room of rooms ?? ROOMS.filter(() => prng.chance(0.6))) this.#subscribe(tab, room);
     return tab;
   }
 
   #closeTab(tab: Tab): void {
-    if (tab.prng.chance(0.3)) void tab.page.close();
+    if (tab.prng.chance(0.3)) void tab.browser.close();
     tab.process.kill(!this.#hasSilence || tab.prng.chance(0.5));
     this.#tabs = this.#tabs.filter((other) => other !== tab);
   }
@@ -247,8 +247,8 @@ class UserWorkload implements FeatureWorkload {
   }
 
   /** Lets a page fetch a new token, by reading a key that only the tokens of this session allow. */
-  async #useSession({ page, login }: Tab, session: Session): Promise<void> {
-    await page.get(session.id);
+  async #useSession({ browser, login }: Tab, session: Session): Promise<void> {
+    await browser.get(session.id);
     login.confirm(session);
   }
 
@@ -307,7 +307,7 @@ class UserWorkload implements FeatureWorkload {
     await Promise.all(Array.from({ length: LINES.count }, (_, i) => say(i)));
   }
 
-  #sayInPage(tab: Tab, room: string): void {
+  #sayInBrowser(tab: Tab, room: string): void {
     const { login, prng } = tab;
     const startMs = this.#context.nowMs();
     const isMeddling = login.current.subject === VIEWER && prng.chance(0.7);
@@ -438,15 +438,19 @@ class UserWorkload implements FeatureWorkload {
     const tab = this.#openTab({ subject: VIEWER, rooms: ROOMS }, ROOMS);
     await this.#settleTabs(worker);
     for (const room of ROOMS) {
-      for (let i = 0; i < LINES.count; i++) this.#sayInPage(tab, room);
+      for (let i = 0; i < LINES.count; i++) this.#sayInBrowser(tab, room);
       await getRoom(tab, room).read();
     }
   }
 
-  async #checkSlowPage(worker: Worker): Promise<void> {
+  async #checkSlowBrowser(worker: Worker): Promise<void> {
     const tab = this.#openTab({ subject: `visitor ${++this.#created}`, rooms: ROOMS }, []);
     await this.#settleTabs(worker);
-    await checkSlowPage(this.#context, worker, tab, { servers: this.#servers, rooms: this.#rooms, views: this.#views });
+    await checkSlowBrowser(this.#context, worker, tab, {
+      servers: this.#servers,
+      rooms: this.#rooms,
+      views: this.#views,
+    });
     this.#closeTab(tab);
   }
 
