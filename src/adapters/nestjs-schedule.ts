@@ -17,8 +17,8 @@
 
 import type { EtcdClient } from "../backends/etcd/client.ts";
 import { checkOptions } from "../base/api/options.ts";
-import { sleep } from "../base/async/abort.ts";
 import { standardClock, toDate } from "../base/async/clock.ts";
+import { sleep } from "../base/async/wait.ts";
 import { invalidArgument } from "../base/errors.ts";
 import type { Client } from "../client.ts";
 import {

@@ -15,9 +15,9 @@
 
 import { EventEmitter } from "node:events";
 import { checkOptions, type OptionTypes } from "../base/api/options.ts";
-import { sleep } from "../base/async/abort.ts";
 import { standardClock, standardRandom } from "../base/async/clock.ts";
 import { retryUntilAvailable } from "../base/async/retry.ts";
+import { sleep } from "../base/async/wait.ts";
 import { brandClass } from "../base/brand.ts";
 import { hasCode, invalidArgument, messageOf } from "../base/errors.ts";
 import type { Client } from "../client.ts";

@@ -148,46 +148,11 @@ export const hasCode = (error: unknown, ...codes: readonly ErrorCode[]): error i
 /** The remedy that every error and warning about the quota includes. */
 export const QUOTA_REMEDY =
   "Remove keys or jobs that you no longer need, give every node more memory, or raise `quotaBytes` if it is set.";
-export const FOLLOW_UP_REMEDY =
-  "If a running job adds these jobs, pass it as `from` of `push`: they then get more capacity, and wait for it.";
-/** Names a call for each API, because `drain` of a BullMQ queue removes the jobs that have not run yet. */
-export const KEPT_JOBS_REMEDY =
-  "Finished jobs count too while they are kept. Set `removeOnComplete` to the number to keep. With BullMQ, " +
-  '`queue.clean(0, 0, "completed")` removes the completed jobs. Without BullMQ, call ' +
-  '`client.queue(name).drain({ states: ["completed"] })`. To remove the failed jobs, pass "failed" instead.';
-/** The text of the event `disk-quota-nearly-used` for a quota of 0, see `server/disk-quota-keeper.ts`. */
-export const NO_DISK_QUOTA =
-  "The disk quota is 0, so new jobs are rejected, because the leader or a majority can't save snapshots. Their logs " +
-  "have the reason. Usually a disk is full.";
 export const DISK_QUOTA_REMEDY =
   "Run the waiting jobs, remove finished jobs, give the nodes more disk space, or raise `diskQuotaBytes` if it is set or you use PostgreSQL. The quota also shrinks if other files fill the disks.";
 
-/** The text of the event `second-cluster`, for logs and warnings. */
-export const describeSecondCluster = ({ id, url }: { readonly id: string; readonly url: string }): string =>
-  `TWO CLUSTERS: ${id} at ${url} belongs to another cluster than this replica. They share neither data nor locks. Stop ` +
-  "the replicas of the wrong one, and keep their data until you are sure.";
-
-/** The text of the event `states-differ`, for logs and warnings. */
-export const describeStatesDiffer = (event: {
-  readonly index: number;
-  readonly groups: readonly (readonly string[])[];
-}): string =>
-  `STATES DIFFER at index ${event.index}, and no majority agrees: ${event.groups.map((ids) => `[${ids.join(", ")}]`).join(", ")}. ` +
-  'Stop the writes, and save the state of the right node with "conclave client backup FILE --node ID". ' +
-  "Then stop all nodes, and restore that backup into empty data directories.";
-
-/** The text of the event `backup-restored`, for logs and warnings. */
-export const describeRestored = (event: {
-  readonly file: string;
-  readonly savedAt: string;
-  readonly index: number;
-}): string =>
-  `RESTORED ${event.file}, which was saved at ${event.savedAt}. Later writes are lost. Revisions and fencing tokens ` +
-  `continue from ${event.index}.`;
-
-export const VOTE_KEPT =
-  "This replica stops without giving its vote away: it has reached no leader, or its process exits too early. Keep its " +
-  "data, and start it again if the cluster has no leader. Let the program await node.close() before it exits.";
+export const abortedError = (signal: AbortSignal): ConclaveError =>
+  new ConclaveError("ABORTED", "The call was aborted.", { cause: signal.reason });
 
 /** Creates an `INVALID_ARGUMENT` error. */
 export const invalidArgument = (message: string, cause?: unknown): ConclaveError =>
@@ -238,17 +203,6 @@ export function messageOf(thrown: unknown): string {
 /** Truncates a text that might come from a client. The result has no lone surrogates, even if the cut is inside a pair. */
 export const shorten = (text: string, maxLength: number): string =>
   (text.length > maxLength ? `${text.slice(0, maxLength)}…` : text).toWellFormed();
-
-/** Follows the description of a damaged payload file. */
-export const DAMAGED_PAYLOADS =
-  "The node replaces the file, and copies the damaged data of jobs from other members. A job fails only if no member " +
-  "has its data. Check the disk of this node.";
-
-/** Returns the text of the event `payloads-unreadable`. */
-export const describeUnreadable = ({ reason, count }: { readonly reason: string; readonly count: number }): string =>
-  `${reason.replace(/\.$/, "")}. ${count > 1 ? `In all, ${count} files can't be read. ` : ""}Jobs wait until their ` +
-  "data can be read, or another member has sent it. Check the disk of this node. If a file is lost for good, replace " +
-  "it by an empty file: its jobs then fail, unless another member has their data.";
 
 /** Like `instanceof Error`, but also for another realm. Under Jest, the errors of Node's modules are from one. */
 export const isError = (value: unknown): value is Error =>

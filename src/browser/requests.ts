@@ -7,7 +7,7 @@ import { Alarm } from "../base/async/alarm.ts";
 import { utf8Length } from "../base/codec/bytes.ts";
 import { decodeValue } from "../base/codec/value-codec.ts";
 import type { Clock } from "../base/environment.ts";
-import { ConclaveError, type ErrorCode, invalidArgument } from "../base/errors.ts";
+import { abortedError, ConclaveError, type ErrorCode, invalidArgument } from "../base/errors.ts";
 import {
   type Failure,
   type FromBrowser,
@@ -72,9 +72,6 @@ const WINDOW_BYTES = 2 * MAX_REQUEST_BYTES;
 const SMALL_CALL_BYTES = 2 * 1024;
 const FIXED_BYTES = 128;
 const MAX_REQUESTS = 100_000;
-
-const abortedError = (signal: AbortSignal): ConclaveError =>
-  new ConclaveError("ABORTED", "The call was aborted.", { cause: signal.reason });
 
 export const logError = (error: ConclaveError): void => console.error(error);
 

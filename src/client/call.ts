@@ -4,8 +4,8 @@ import { onAbort } from "../base/async/abort.ts";
 import { Alarm } from "../base/async/alarm.ts";
 import { List, type ListNode } from "../base/collections/short-lived.ts";
 import type { ClientEnvironment } from "../base/environment.ts";
-import { ConclaveError, invalidArgument } from "../base/errors.ts";
-import { abortedError, closedError } from "./errors.ts";
+import { abortedError, ConclaveError, invalidArgument } from "../base/errors.ts";
+import { closedError } from "./errors.ts";
 
 /** The default timeout of the program's calls. It outlasts a takeover, because few programs catch the error. */
 export const DEFAULT_TIMEOUT_MS = 30_000;

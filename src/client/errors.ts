@@ -1,12 +1,11 @@
 /** The errors that calls of a client fail with. */
 
 import {
+  abortedError,
   ConclaveError,
   DISK_QUOTA_REMEDY,
   type ErrorCode,
-  FOLLOW_UP_REMEDY,
   invalidArgument,
-  KEPT_JOBS_REMEDY,
   messageOf,
   QUOTA_REMEDY,
 } from "../base/errors.ts";
@@ -15,8 +14,14 @@ import { isTransferring } from "../transport/link/index.ts";
 import { CUSTOM_MACHINE } from "../transport/protocol/machine-calls.ts";
 import { describeQuotaOwner, type QuotaOwner } from "../transport/protocol/outcome.ts";
 
-export const abortedError = (signal: AbortSignal): ConclaveError =>
-  new ConclaveError("ABORTED", "The call was aborted.", { cause: signal.reason });
+const FOLLOW_UP_REMEDY =
+  "If a running job adds these jobs, pass it as `from` of `push`: they then get more capacity, and wait for it.";
+
+/** Names a call for each API, because `drain` of a BullMQ queue removes the jobs that have not run yet. */
+const KEPT_JOBS_REMEDY =
+  "Finished jobs count too while they are kept. Set `removeOnComplete` to the number to keep. With BullMQ, " +
+  '`queue.clean(0, 0, "completed")` removes the completed jobs. Without BullMQ, call ' +
+  '`client.queue(name).drain({ states: ["completed"] })`. To remove the failed jobs, pass "failed" instead.';
 
 /**
  * Returns the error for an operation that has failed: the abort reason if its signal was aborted, and otherwise

@@ -13,6 +13,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { exposeSignal, linkAbort } from "../base/async/abort.ts";
+import { waitAtMost } from "../base/async/wait.ts";
 import { ShortLivedSet } from "../base/collections/short-lived.ts";
 import type { ClientEnvironment, Timer } from "../base/environment.ts";
 import { ConclaveError, hasCode, messageOf } from "../base/errors.ts";
@@ -420,7 +421,7 @@ export class LeaseHandle implements Lease {
     if (this.#checkHeld()) this.abort(released);
     if (this.#work !== null) await this.#work;
     const removed = lease.remove(this, this.#attachingCalls > 0 && !this.#isForgotten);
-    await waitAtMost(lease.context.environment, Math.min(lease.ttlMs, MAX_RELEASE_MS), removed);
+    await waitAtMost(lease.context.environment.clock, Math.min(lease.ttlMs, MAX_RELEASE_MS), removed);
   }
 
   #endError(): unknown {
@@ -428,17 +429,3 @@ export class LeaseHandle implements Lease {
     return hasCode(reason, "RELEASED") ? new ConclaveError("LOST", reason.message) : reason;
   }
 }
-
-/** Resolves when the promise does, or after `delayMs` at the latest. The promise must not reject. */
-export const waitAtMost = (
-  { clock }: Pick<ClientEnvironment, "clock">,
-  delayMs: number,
-  promise: Promise<unknown>,
-): Promise<void> =>
-  new Promise((resolve) => {
-    const timer = clock.setTimer(delayMs, resolve);
-    void promise.then(() => {
-      timer.cancel();
-      resolve();
-    });
-  });

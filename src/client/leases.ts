@@ -5,9 +5,10 @@
 
 import { isAborted, linkAbort } from "../base/async/abort.ts";
 import { isRetryable, RetryBackoff } from "../base/async/retry.ts";
+import { waitAtMost } from "../base/async/wait.ts";
 import { ByteReader } from "../base/codec/bytes.ts";
 import type { ClientEnvironment } from "../base/environment.ts";
-import { busy, ConclaveError, hasCode, invalidArgument } from "../base/errors.ts";
+import { abortedError, busy, ConclaveError, hasCode, invalidArgument } from "../base/errors.ts";
 import {
   decodeLeaseResult,
   encodeLeaseCommand,
@@ -17,8 +18,8 @@ import {
   MIN_TTL_MS,
 } from "../transport/protocol/leases.ts";
 import type { Commands } from "./commands.ts";
-import { abortedError, closedError } from "./errors.ts";
-import { type LeaseBackend, type LeaseContext, LeaseHandle, released, SharedLease, waitAtMost } from "./lease.ts";
+import { closedError } from "./errors.ts";
+import { type LeaseBackend, type LeaseContext, LeaseHandle, released, SharedLease } from "./lease.ts";
 import type { CallOptions, Lease, LeaseOptions } from "./options.ts";
 import type { Requests } from "./requests.ts";
 
@@ -189,7 +190,7 @@ export class Leases {
    * leases expire by then anyway.
    */
   waitForEnds(ttlMs: number = this.#defaultTtlMs): Promise<void> {
-    return waitAtMost(this.#context.environment, ttlMs, Promise.all(this.#ending));
+    return waitAtMost(this.#context.environment.clock, ttlMs, Promise.all(this.#ending));
   }
 
   /** Returns the handle for the option `lease` of a call. @throws ConclaveError `INVALID_ARGUMENT` */
@@ -223,7 +224,7 @@ export class Leases {
     };
     if (releases.length + this.#ending.size > 0) {
       const confirmed = Promise.all(releases).then(() => Promise.all(this.#ending));
-      return waitAtMost(this.#context.environment, MAX_CLOSE_MS, confirmed).then(stop);
+      return waitAtMost(this.#context.environment.clock, MAX_CLOSE_MS, confirmed).then(stop);
     }
     stop();
     return null;

@@ -1,12 +1,12 @@
 /** Tracks the functions of the program that a client has started, such as jobs, so that `close` can let them finish. */
 
 import { withResolvers } from "../base/async/resolvers.ts";
+import { waitAtMost } from "../base/async/wait.ts";
 import { ShortLivedSet } from "../base/collections/short-lived.ts";
 import type { ClientEnvironment } from "../base/environment.ts";
 import { ConclaveError, invalidArgument } from "../base/errors.ts";
 import { warn } from "../base/warning.ts";
 import { closedError } from "./errors.ts";
-import { waitAtMost } from "./lease.ts";
 
 /** Leaves time for the rest of `close` within the 10 s after which `docker stop` kills a process. */
 const DEFAULT_MAX_CLOSE_MS = 8_000;
@@ -111,7 +111,7 @@ export class StartedWork {
       const endedOrGivenUp = Promise.race([ended, this.#finished.promise]);
       if (this.#maxCloseMs === Number.POSITIVE_INFINITY) return endedOrGivenUp;
       const leftMs = sinceMs + limitMs - this.#environment.clock.nowMs();
-      return waitAtMost(this.#environment, Math.max(0, leftMs), endedOrGivenUp);
+      return waitAtMost(this.#environment.clock, Math.max(0, leftMs), endedOrGivenUp);
     };
     // Also waits for the functions that start during that wait, such as `onCompleted` of a job.
     const olderWork = this.#whenEnded().then(() => this.#whenEnded());

@@ -10,8 +10,8 @@
  * wait here.
  */
 
-import { sleep } from "../base/async/abort.ts";
 import { isRetryable, RetryBackoff } from "../base/async/retry.ts";
+import { sleep } from "../base/async/wait.ts";
 import { utf8Length } from "../base/codec/bytes.ts";
 import { hasCode, messageOf } from "../base/errors.ts";
 import { warn } from "../base/warning.ts";

@@ -1,7 +1,7 @@
 /** `join` for identical replicas, which find each other by a name, and choose their own ids and addresses. */
 
 import { checkOptions, type OptionTypes } from "../base/api/options.ts";
-import { sleep } from "../base/async/abort.ts";
+import { sleep } from "../base/async/wait.ts";
 import type { Environment, Random, Resolver } from "../base/environment.ts";
 import { ConclaveError, invalidArgument } from "../base/errors.ts";
 import { redact } from "../base/redact.ts";

@@ -1,6 +1,6 @@
 /** The operations on a node between its turns: its start and its stop, and the decisions about links. */
 
-import { sleep } from "../base/async/abort.ts";
+import { sleep } from "../base/async/wait.ts";
 import { ConclaveError, messageOf } from "../base/errors.ts";
 import { getConfiguration, getVoters, hasQuorum } from "../raft/index.ts";
 import { normalizeUrl } from "../transport/actor-system/index.ts";

@@ -2,7 +2,7 @@
  * Starts a node: locks its data directory, opens its identity, and begins a new run whenever it changes its cluster.
  */
 
-import { sleep } from "../base/async/abort.ts";
+import { sleep } from "../base/async/wait.ts";
 import type { Disk, FolderLock } from "../base/environment.ts";
 import type { ConclaveError } from "../base/errors.ts";
 import { fenceDisk, IdentityFile, retryReads, toDiskError, waitForDescriptors } from "../storage/index.ts";

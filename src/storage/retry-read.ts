@@ -1,6 +1,6 @@
 /** Retries a read during a short fault of a volume. That is safe, because a read has no side effects. */
 
-import { sleep } from "../base/async/abort.ts";
+import { sleep } from "../base/async/wait.ts";
 import type { Clock } from "../base/environment.ts";
 import { hasSystemCode } from "../base/errors.ts";
 

@@ -1,6 +1,6 @@
 /** Wraps a disk, so that its operations outlast a lack of file descriptors, and short faults of a volume. */
 
-import { sleep } from "../base/async/abort.ts";
+import { sleep } from "../base/async/wait.ts";
 import type { Clock, Disk, DiskFile } from "../base/environment.ts";
 import { isNoDescriptorError } from "./files.ts";
 import { isPayloadFile } from "./payload-format.ts";

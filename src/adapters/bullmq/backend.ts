@@ -15,9 +15,10 @@ import type {
   StreamReadRaw,
 } from "bullmq";
 import { addAsyncStacks } from "../../base/api/async-stacks.ts";
-import { isAborted, linkAbort, onAbort, sleep } from "../../base/async/abort.ts";
+import { isAborted, linkAbort } from "../../base/async/abort.ts";
 import { programTimeMs } from "../../base/async/clock.ts";
 import { delayAfter, mayHaveEffect } from "../../base/async/retry.ts";
+import { sleep, untilAborted } from "../../base/async/wait.ts";
 import { encodeValue } from "../../base/codec/value-codec.ts";
 import { hasCode } from "../../base/errors.ts";
 import { URGENT_COMMAND } from "../../client/call.ts";
@@ -105,7 +106,7 @@ export class QueueBackend extends Schedulers implements IQueueBackend {
     const { work, environment } = queues;
     const endWork = work.add(`jobs of the queue "${this.queue}"`);
     const stopped = linkAbort(new AbortController(), work.closing, closed);
-    if (!stopped.aborted) await new Promise<void>((resolve) => onAbort(stopped, resolve));
+    await untilAborted(stopped);
     if (!closed.aborted) await this.disconnectBlocking();
     while (!closed.aborted && !isAborted(environment.closed) && this.#isBusy)
       await sleep(environment.clock, CLOSE_CHECK_MS);

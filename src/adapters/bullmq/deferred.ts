@@ -4,8 +4,9 @@
  */
 
 import { withCaller } from "../../base/api/async-stacks.ts";
-import { isAborted, sleep } from "../../base/async/abort.ts";
+import { isAborted } from "../../base/async/abort.ts";
 import { standardClock } from "../../base/async/clock.ts";
+import { sleep } from "../../base/async/wait.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
 import type { Client } from "../../features/client.ts";

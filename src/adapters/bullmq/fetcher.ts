@@ -4,8 +4,8 @@
  */
 
 import type { JobJson, RateLimiterOptions } from "bullmq";
-import { sleep } from "../../base/async/abort.ts";
 import { programTimeMs } from "../../base/async/clock.ts";
+import { sleep, yieldToIo } from "../../base/async/wait.ts";
 import { isMissingPayload } from "../../base/codec/payload.ts";
 import { messageOf } from "../../base/errors.ts";
 import { OWN_REQUEST } from "../../client/call.ts";
@@ -209,7 +209,7 @@ export class Fetcher implements DrainState {
         const jobs = taken.map((job) => ({ job, consumer: consumer.receive() }));
         // One message can carry the responses to this request and to the job's `add`. Programs expect `add` to resolve
         // before the job starts.
-        await new Promise<void>(this.#link.defer);
+        await yieldToIo(this.#link);
         this.#link.defer(() => (this.drained = null));
         for (const [i, request] of requests.splice(0, jobs.length).entries())
           this.#deliver(jobs[i] as ReceivedJob, request);

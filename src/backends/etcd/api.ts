@@ -3,13 +3,14 @@
  * outcome.
  */
 
-import { isAborted, linkAbort, onAbort, sleep } from "../../base/async/abort.ts";
+import { isAborted, linkAbort, onAbort } from "../../base/async/abort.ts";
 import { Alarm } from "../../base/async/alarm.ts";
 import { RetryBackoff } from "../../base/async/retry.ts";
+import { sleep } from "../../base/async/wait.ts";
 import type { ClientEnvironment } from "../../base/environment.ts";
-import { ConclaveError, type ErrorCode, hasCode, invalidArgument, messageOf } from "../../base/errors.ts";
+import { abortedError, ConclaveError, type ErrorCode, hasCode, invalidArgument, messageOf } from "../../base/errors.ts";
 import { checkTimeout } from "../../client/call.ts";
-import { abortedError, closedError } from "../../client/errors.ts";
+import { closedError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { type HttpClient, HttpFailure, type HttpRequest } from "../../os/network/http.ts";
 import { EtcdClock } from "./clock.ts";

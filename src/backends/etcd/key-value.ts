@@ -1,12 +1,13 @@
 /** The key-value store on etcd. */
 
-import { isAborted, onAbort, sleep } from "../../base/async/abort.ts";
+import { isAborted, onAbort } from "../../base/async/abort.ts";
 import { withResolvers } from "../../base/async/resolvers.ts";
 import { retryUntilAvailable } from "../../base/async/retry.ts";
+import { sleep } from "../../base/async/wait.ts";
 import type { ClientEnvironment } from "../../base/environment.ts";
-import { ConclaveError, hasCode, invalidArgument } from "../../base/errors.ts";
+import { abortedError, ConclaveError, hasCode, invalidArgument } from "../../base/errors.ts";
 import { closableIterator } from "../../client/closable-iterator.ts";
-import { abortedError, timeoutError } from "../../client/errors.ts";
+import { timeoutError } from "../../client/errors.ts";
 import type { Leases } from "../../client/leases.ts";
 import type {
   CallOptions,

@@ -7,11 +7,12 @@
  * That key only makes things fair. The counts are correct without it.
  */
 
-import { onAbort, sleep } from "../../base/async/abort.ts";
+import { onAbort } from "../../base/async/abort.ts";
 import { outcomeOf } from "../../base/async/retry.ts";
-import { ConclaveError } from "../../base/errors.ts";
+import { sleep } from "../../base/async/wait.ts";
+import { abortedError, ConclaveError } from "../../base/errors.ts";
 import { checkTimeout } from "../../client/call.ts";
-import { abortedError, timeoutError } from "../../client/errors.ts";
+import { timeoutError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { dueAfter, type Write } from "../../features/key-value/plan.ts";
 import { updateRateLimit } from "../../features/rate-limit/machine.ts";

@@ -7,9 +7,8 @@
 import { onAbort } from "../../base/async/abort.ts";
 import { RetryBackoff } from "../../base/async/retry.ts";
 import type { Environment, Timer } from "../../base/environment.ts";
-import { ConclaveError, hasCode } from "../../base/errors.ts";
+import { abortedError, ConclaveError, hasCode } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
-import { abortedError } from "../../client/errors.ts";
 import type { Driver, DriverClient, ResultRow } from "./driver.ts";
 import { isConflict, isMissingTable, Timeout, toDatabaseError } from "./errors.ts";
 

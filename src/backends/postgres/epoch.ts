@@ -4,7 +4,8 @@
  * database has lost a write. A repeated or delayed write can't take effect twice. None of this depends on a clock.
  */
 
-import { onAbort, sleep } from "../../base/async/abort.ts";
+import { onAbort } from "../../base/async/abort.ts";
+import { sleep } from "../../base/async/wait.ts";
 import type { Clock } from "../../base/environment.ts";
 import { ConclaveError } from "../../base/errors.ts";
 import type { HeldNodeLock } from "../../join/takeover/takeover.ts";

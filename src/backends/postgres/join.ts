@@ -1,7 +1,7 @@
 /** `join` with PostgreSQL, and the client with which scripts reach its node. */
 
-import { onAbort } from "../../base/async/abort.ts";
 import { fromSentError } from "../../base/async/thread-bridge.ts";
+import { untilAborted } from "../../base/async/wait.ts";
 import type { Environment } from "../../base/environment.ts";
 import { type ConclaveError, hasCode, invalidArgument } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
@@ -213,8 +213,7 @@ const nodeStarter =
       graceMs: held.graceMs,
       direct,
       takeEpoch: () => epoch.handOver(),
-      untilClosing: () =>
-        new Promise((resolve) => (held.closing.aborted ? resolve() : onAbort(held.closing, () => resolve()))),
+      untilClosing: () => untilAborted(held.closing),
       onLost: (startSilenceMs) => void epoch.lose(startSilenceMs),
       onDatabaseFailure: (failure) => held.setNodeFailure(failure && (fromSentError(failure) as ConclaveError)),
     };

@@ -15,7 +15,7 @@
  * too. Losing only heartbeats has no effect.
  */
 
-import { sleep } from "../../base/async/abort.ts";
+import { sleep } from "../../base/async/wait.ts";
 import type { Environment, Network } from "../../base/environment.ts";
 import { ConclaveError } from "../../base/errors.ts";
 import type { HeldNodeLock, NodeHolder, NodeLock } from "../../join/takeover/takeover.ts";

@@ -2,14 +2,14 @@
 
 import { checkOptions } from "../../base/api/options.ts";
 import { delayOf } from "../../base/api/when.ts";
-import { onAbort, sleep } from "../../base/async/abort.ts";
+import { onAbort } from "../../base/async/abort.ts";
 import { isRetryable } from "../../base/async/retry.ts";
+import { sleep } from "../../base/async/wait.ts";
 import { decodeUntrusted, encodeValue } from "../../base/codec/value-codec.ts";
 import type { Clock } from "../../base/environment.ts";
-import { hasCode, messageOf, shorten } from "../../base/errors.ts";
+import { abortedError, hasCode, messageOf, shorten } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
 import { OWN_REQUEST } from "../../client/call.ts";
-import { abortedError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { Client } from "../../features/client.ts";
 import { MAX_BYTES, MAX_JOBS, MAX_TEXT_LENGTH } from "../../features/queue/bounds.ts";

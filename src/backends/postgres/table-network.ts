@@ -7,7 +7,7 @@
  * row or a failed statement breaks the link, like a reset in TCP, and the client connects again.
  */
 
-import { sleep } from "../../base/async/abort.ts";
+import { sleep, yieldToIo } from "../../base/async/wait.ts";
 import { ByteReader, ByteWriter } from "../../base/codec/bytes.ts";
 import type { AcceptedSocket, Clock, Environment, Network, SocketHandlers, Timer } from "../../base/environment.ts";
 import type { MemoryListener } from "../../os/network/memory-network.ts";
@@ -144,7 +144,7 @@ export class TableNetwork implements Network {
     this.#timer?.cancel();
     while (this.#isDue && !signal.aborted) {
       // All messages of this turn share a statement.
-      await new Promise<void>((resolve) => this.#clock.defer(resolve));
+      await yieldToIo(this.#clock);
       await this.#exchange(signal).catch(() => {
         this.#breakAll(LOST);
         return sleep(this.#clock, MAX_POLL_MS, signal); // The statement fails for good only if the table is missing.

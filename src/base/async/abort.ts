@@ -1,4 +1,4 @@
-/** Listeners of abort signals, signals that are linked to others, and waits that a signal ends. */
+/** Listeners of abort signals, and signals that are linked to others. */
 
 import { ShortLivedSet } from "../collections/short-lived.ts";
 import type { Clock } from "../environment.ts";
@@ -124,24 +124,6 @@ export function exposeSignal(controller: AbortController, check: () => void): Ab
  */
 function abortWithoutContext(this: AbortController, reason?: unknown): void {
   withoutContext(() => AbortController.prototype.abort.call(this, reason));
-}
-
-/** Resolves after a delay, or as soon as one of the signals is aborted. Never rejects. */
-export function sleep(
-  clock: Pick<Clock, "setTimer">,
-  delayMs: number,
-  ...signals: readonly (AbortSignal | undefined)[]
-): Promise<void> {
-  return new Promise((resolve) => {
-    const done = (): void => {
-      timer.cancel();
-      for (const removeListener of listeners) removeListener?.();
-      resolve();
-    };
-    const timer = clock.setTimer(delayMs, done);
-    const listeners = signals.map((signal) => signal && onAbort(signal, done));
-    if (signals.some(isAborted)) done();
-  });
 }
 
 /** Returns a clock whose timers are cancelled when the signal is aborted. Timers that are set after that never fire. */

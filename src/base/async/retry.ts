@@ -1,8 +1,9 @@
 /** Retries: the table that says for each error code whether to try again, and the back-off that says when. */
 
 import type { ClientEnvironment } from "../environment.ts";
-import { ConclaveError, type ErrorCode, retryAfterMs } from "../errors.ts";
-import { isAborted, sleep } from "./abort.ts";
+import { abortedError, ConclaveError, type ErrorCode, retryAfterMs } from "../errors.ts";
+import { isAborted } from "./abort.ts";
+import { sleep } from "./wait.ts";
 
 /**
  * The outcome of a request that has failed:
@@ -220,6 +221,6 @@ export async function retryUntilAvailable<T>(
       if (!isRetryable(error)) throw error;
       await backoff.wait(error, signal);
     }
-    if (signal?.aborted === true) throw new ConclaveError("ABORTED", "The call was aborted.", { cause: signal.reason });
+    if (signal?.aborted === true) throw abortedError(signal);
   }
 }

@@ -4,8 +4,9 @@
 
 import { keepIdentity, withAsyncStack } from "../../base/api/async-stacks.ts";
 import { type OptionTypes, rejectInvalid } from "../../base/api/options.ts";
-import { isAborted, linkAbort, onAbort, sleep } from "../../base/async/abort.ts";
+import { isAborted, linkAbort, onAbort } from "../../base/async/abort.ts";
 import { withResolvers } from "../../base/async/resolvers.ts";
+import { rejectOnAbort, sleep, withTimeout } from "../../base/async/wait.ts";
 import { encodeProgramValue } from "../../base/codec/program-values.ts";
 import { encodeValue } from "../../base/codec/value-codec.ts";
 import type { ClientEnvironment, Clock } from "../../base/environment.ts";
@@ -22,7 +23,6 @@ import { checkName } from "../shared/checks.ts";
 import { linkExpiringSignal } from "../shared/expiring-signal.ts";
 import { warnOfLateError } from "../shared/late-error.ts";
 import { translateRejections } from "../shared/rejections.ts";
-import { rejectOnAbort, withTimeout } from "../shared/waiting.ts";
 import type { ElectedLeader, GrantedLock, LockBackend } from "./backend.ts";
 import { OwnHolders } from "./own-holders.ts";
 

@@ -7,9 +7,9 @@
 import { keepIdentity } from "../../base/api/async-stacks.ts";
 import { checkOptions, type OptionTypes } from "../../base/api/options.ts";
 import { retryUntilAvailable } from "../../base/async/retry.ts";
-import { invalidArgument } from "../../base/errors.ts";
+import { rejectOnAbort, withTimeout } from "../../base/async/wait.ts";
+import { abortedError, invalidArgument } from "../../base/errors.ts";
 import { OWN_REQUEST } from "../../client/call.ts";
-import { abortedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { AcquireOptions } from "../../client/leases.ts";
 import type { StartedWork } from "../../client/started-work.ts";
@@ -17,7 +17,6 @@ import type { SpaceClientOptions } from "../key-value/client.ts";
 import { prefixOf } from "../key-value/spaces.ts";
 import { createLeaderContext, type LeaderContext } from "../lock/client.ts";
 import { warnOfLateError } from "../shared/late-error.ts";
-import { rejectOnAbort, withTimeout } from "../shared/waiting.ts";
 import { watchPrefix } from "../shared/watch-state.ts";
 
 /** Options of `runOnce`. */

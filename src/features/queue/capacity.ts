@@ -3,8 +3,9 @@
  * with its worker, so its function does not start again. BullMQ's workers use this too.
  */
 
-import { isAborted, sleep } from "../../base/async/abort.ts";
+import { isAborted } from "../../base/async/abort.ts";
 import { RetryBackoff } from "../../base/async/retry.ts";
+import { sleep } from "../../base/async/wait.ts";
 import type { ClientEnvironment } from "../../base/environment.ts";
 import { ConclaveError, checkSize, hasCode } from "../../base/errors.ts";
 import { warnOfQueue } from "./context.ts";

@@ -5,6 +5,7 @@
 import { addAsyncStacks } from "../../base/api/async-stacks.ts";
 import { checkOptions } from "../../base/api/options.ts";
 import { requireDelay } from "../../base/api/when.ts";
+import { withTimeout } from "../../base/async/wait.ts";
 import type { DateObject } from "../../base/codec/plain-value.ts";
 import { ConclaveError, invalidArgument } from "../../base/errors.ts";
 import { closableIterator } from "../../client/closable-iterator.ts";
@@ -19,7 +20,6 @@ import {
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
 import { translateRejections } from "../shared/rejections.ts";
-import { withTimeout } from "../shared/waiting.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../topics/client.ts";
 import { MAX_BYTES, MAX_JOBS } from "./bounds.ts";
 import { finishOperation } from "./caller/batches.ts";

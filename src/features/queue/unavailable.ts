@@ -1,7 +1,7 @@
 /** Handles queries that fail because the node can't read a payload now, or waits for the copy of another member. */
 
-import { sleep } from "../../base/async/abort.ts";
 import { retryUntilAvailable } from "../../base/async/retry.ts";
+import { sleep } from "../../base/async/wait.ts";
 import type { ClientEnvironment } from "../../base/environment.ts";
 import { busy, hasCode, messageOf } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";

@@ -4,10 +4,10 @@
  */
 
 import type { OptionTypes } from "../../base/api/options.ts";
-import { sleep } from "../../base/async/abort.ts";
 import { bindCallbacks } from "../../base/async/async-context.ts";
 import { formatTime, standardClock, standardRandom } from "../../base/async/clock.ts";
 import { isRetryable, RetryBackoff, retryUntilAvailable } from "../../base/async/retry.ts";
+import { sleep } from "../../base/async/wait.ts";
 import type { Clock, Random } from "../../base/environment.ts";
 import { ConclaveError, hasCode, messageOf } from "../../base/errors.ts";
 import { MAX_TIME_MS } from "../../base/limits.ts";

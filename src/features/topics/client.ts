@@ -5,17 +5,17 @@
 import type { OptionTypes } from "../../base/api/options.ts";
 import { onAbort } from "../../base/async/abort.ts";
 import { bindCallbacks } from "../../base/async/async-context.ts";
+import { yieldToIo } from "../../base/async/wait.ts";
 import { encodeProgramValue } from "../../base/codec/program-values.ts";
 import { decodeUntrusted } from "../../base/codec/value-codec.ts";
 import { SeededMap } from "../../base/collections/seeded-map.ts";
 import type { Timer } from "../../base/environment.ts";
-import { invalidArgument } from "../../base/errors.ts";
+import { abortedError, invalidArgument } from "../../base/errors.ts";
 import { checkValueSize, fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../base/limits.ts";
 import { warn } from "../../base/warning.ts";
 import type { OpenOptions } from "../../client/call.ts";
 import { callListener } from "../../client/call-listener.ts";
 import type { LeaderAccess } from "../../client/client-core.ts";
-import { abortedError } from "../../client/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import type { Request } from "../../client/request-queue.ts";
 import type { Peer } from "../../transport/actor-system/index.ts";
@@ -256,8 +256,7 @@ export class Topics {
 
   async #subscribeAgain({ kind, topic, all, cursor }: Listeners, signal: AbortSignal): Promise<void> {
     // The previous leader's `subscribed` arrives before its response, but is handled only at the end of the tick.
-    if (cursor?.hasStarted === false)
-      await new Promise<void>((resolve) => this.#options.environment.clock.defer(resolve));
+    if (cursor?.hasStarted === false) await yieldToIo(this.#options.environment.clock);
     const hasGap = cursor === undefined || (!cursor.hasStarted && hasActive(all));
     await this.#requests.restore({ type: SUBSCRIPTIONS[kind], topic, cursor }, signal);
     if (hasGap) reportGap(all);

@@ -7,6 +7,7 @@
  * which sends them the published messages that they have missed (`replay.ts`).
  */
 
+import { yieldToIo } from "../../base/async/wait.ts";
 import { NO_BYTES } from "../../base/codec/bytes.ts";
 import { counter, gauge, type Metric } from "../../base/codec/prometheus.ts";
 import { encodeValue } from "../../base/codec/value-codec.ts";
@@ -182,7 +183,7 @@ export class LeaderTopics implements SoftState {
   async #continue(work: TurnWork): Promise<void> {
     this.#unfinished = work;
     do {
-      await new Promise<void>((resolve) => this.#host.clock.defer(resolve));
+      await yieldToIo(this.#host.clock);
       this.#sender.startTurn();
     } while (work.next().done !== true);
     this.#unfinished = null;

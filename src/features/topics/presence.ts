@@ -9,10 +9,11 @@ import type { OptionTypes } from "../../base/api/options.ts";
 import { onAbort } from "../../base/async/abort.ts";
 import { Alarm } from "../../base/async/alarm.ts";
 import { bindContext } from "../../base/async/async-context.ts";
+import { yieldToIo } from "../../base/async/wait.ts";
 import { decodeUntrusted } from "../../base/codec/value-codec.ts";
 import type { ClientEnvironment } from "../../base/environment.ts";
+import { abortedError } from "../../base/errors.ts";
 import { callListener } from "../../client/call-listener.ts";
-import { abortedError } from "../../client/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
 import type { Request } from "../../client/request-queue.ts";
 import type { TopicNotification } from "./protocol.ts";
@@ -256,7 +257,7 @@ export class MemberLists {
       next = await ask({ type: "list-members", topic, id: `${serial}` });
     }
     // Waits for the end of the tick. The members arrive before the response, but are handled only then.
-    await new Promise<void>((resolve) => this.#environment.clock.defer(resolve));
+    await yieldToIo(this.#environment.clock);
   }
 
   #reload(list: MemberList, signal: AbortSignal, onLoaded = (): void => {}): void {

@@ -13,7 +13,8 @@
 
 import * as fsp from "node:fs/promises";
 import * as path from "node:path";
-import { linkAbort, sleep } from "../../base/async/abort.ts";
+import { linkAbort } from "../../base/async/abort.ts";
+import { sleep } from "../../base/async/wait.ts";
 import type { Environment } from "../../base/environment.ts";
 import { ConclaveError, hasCode } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";

@@ -10,8 +10,8 @@
 
 import * as fsp from "node:fs/promises";
 import * as path from "node:path";
-import { sleep } from "../../base/async/abort.ts";
 import { standardClock } from "../../base/async/clock.ts";
+import { sleep } from "../../base/async/wait.ts";
 import { parseOwner } from "../../os/disk/data-lock.ts";
 import { claimOwnership, type Owner, ownerState, waitForOwner } from "../../os/disk/data-lock-owner.ts";
 import { retryWhileInUse } from "../../os/disk/folders.ts";

@@ -1,6 +1,6 @@
 /** Starts the node of `node.ts` from the program's thread. It is a separate file, so that the node's thread loads no client. */
 
-import { sleep } from "../../base/async/abort.ts";
+import { sleep } from "../../base/async/wait.ts";
 import { type ConclaveError, hasCode } from "../../base/errors.ts";
 import type { NodeEvent } from "../../server/index.ts";
 import { startEmbeddedNode } from "../embedded-node.ts";

@@ -2,8 +2,8 @@
 
 import * as fsp from "node:fs/promises";
 import * as path from "node:path";
-import { sleep } from "../../base/async/abort.ts";
 import { standardClock } from "../../base/async/clock.ts";
+import { sleep } from "../../base/async/wait.ts";
 import { hasSystemCode } from "../../base/errors.ts";
 import { isPermitted, requirePermissions } from "../process/permissions.ts";
 

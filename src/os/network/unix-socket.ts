@@ -6,8 +6,8 @@
 import * as fsp from "node:fs/promises";
 import * as net from "node:net";
 import * as path from "node:path";
-import { sleep } from "../../base/async/abort.ts";
 import { standardClock } from "../../base/async/clock.ts";
+import { sleep } from "../../base/async/wait.ts";
 import type { Network } from "../../base/environment.ts";
 import { createSocket, withSocketAddress } from "../disk/socket-file.ts";
 import { exists } from "../process/host.ts";

@@ -5,8 +5,8 @@
 
 import type { EventEmitter } from "node:events";
 import { constants } from "node:os";
-import { sleep } from "../../base/async/abort.ts";
 import { standardClock } from "../../base/async/clock.ts";
+import { sleep } from "../../base/async/wait.ts";
 
 export interface StopActions {
   /** Called if the program has its own listener for the signal. The program then decides when it ends. */

@@ -3,7 +3,7 @@
  * cluster.
  */
 
-import { sleep } from "../../base/async/abort.ts";
+import { sleep } from "../../base/async/wait.ts";
 import type { ClientEnvironment, Resolver } from "../../base/environment.ts";
 import { ConclaveError, invalidArgument } from "../../base/errors.ts";
 import { ANY_CLUSTER } from "../../transport/link/index.ts";

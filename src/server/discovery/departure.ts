@@ -3,7 +3,7 @@
  * remove it, and to give its vote to another replica.
  */
 
-import { sleep } from "../../base/async/abort.ts";
+import { sleep } from "../../base/async/wait.ts";
 import { getConfiguration, getLeader, hasQuorum, isVoter } from "../../raft/index.ts";
 import type { NodeContext } from "../context.ts";
 import type { Addresses } from "../membership/addresses.ts";

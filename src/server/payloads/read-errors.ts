@@ -4,7 +4,7 @@
  * needs the file.
  */
 
-import { sleep } from "../../base/async/abort.ts";
+import { sleep } from "../../base/async/wait.ts";
 import type { PayloadHandle } from "../../base/codec/payload.ts";
 import { getConfiguration, isVoter } from "../../raft/index.ts";
 import type { NodeContext } from "../context.ts";

@@ -5,7 +5,7 @@
  * that can't read its copy now has not said that it has none.
  */
 
-import { sleep } from "../../base/async/abort.ts";
+import { sleep } from "../../base/async/wait.ts";
 import type { PayloadHandle } from "../../base/codec/payload.ts";
 import { isContentOf } from "../../base/codec/payload-checksum.ts";
 import { busy } from "../../base/errors.ts";

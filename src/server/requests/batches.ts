@@ -4,7 +4,7 @@
  * of a session are applied in order.
  */
 
-import { sleep } from "../../base/async/abort.ts";
+import { sleep } from "../../base/async/wait.ts";
 import type { ConclaveError } from "../../base/errors.ts";
 import type { Responder } from "../../transport/actor-system/index.ts";
 import { type CommandBatch, encodeBatch, withPrincipal } from "../../transport/protocol/entry.ts";

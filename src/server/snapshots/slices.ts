@@ -1,6 +1,6 @@
 /** Walks through the pieces of a snapshot while the node keeps working. */
 
-import { sleep } from "../../base/async/abort.ts";
+import { sleep, yieldToIo } from "../../base/async/wait.ts";
 import type { SnapshotPiece } from "../../base/codec/payload.ts";
 import type { NodeContext } from "../context.ts";
 
@@ -34,7 +34,7 @@ export async function* inSlices(
     state.check("write-snapshot");
     yield piece;
     if (workedMs >= MAX_SLICE_MS) {
-      await (pace.isUrgent() ? new Promise<void>((resolve) => clock.defer(resolve)) : sleep(clock, PAUSE_MS));
+      await (pace.isUrgent() ? yieldToIo(clock) : sleep(clock, PAUSE_MS));
       workedMs = 0;
     }
     startMs = clock.nowMs();

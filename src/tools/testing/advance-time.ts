@@ -9,8 +9,8 @@
  * about to detect a failure, and in skips otherwise.
  */
 
-import { sleep } from "../../base/async/abort.ts";
 import { standardClock } from "../../base/async/clock.ts";
+import { sleep, yieldToIo } from "../../base/async/wait.ts";
 import { ConclaveError } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
 import type { ClusterTime } from "../../machine/cluster-time.ts";
@@ -103,7 +103,7 @@ export class TimeAdvance {
     /** The real time at which the wait for each handler has begun. */
     const waits = new Map<object, number>();
     for (;;) {
-      await new Promise<void>((resolve) => standardClock.defer(resolve));
+      await yieldToIo(standardClock);
       checkOpen();
       const realMs = standardClock.nowMs();
       if (!clock.isBusy) {

@@ -2,7 +2,7 @@
  * Finds out whether the states of the nodes of a test cluster differ, which means that its `StateMachine` has a bug.
  */
 
-import { sleep } from "../../base/async/abort.ts";
+import { sleep } from "../../base/async/wait.ts";
 import type { SnapshotPiece } from "../../base/codec/payload.ts";
 import type { Clock } from "../../base/environment.ts";
 import { ConclaveError } from "../../base/errors.ts";

@@ -1,7 +1,7 @@
 /** Processes that share a node in virtual time: on one host, or with PostgreSQL. Each has clocks of its own. */
 
-import { sleep } from "../../../src/base/async/abort.ts";
 import { standardClock } from "../../../src/base/async/clock.ts";
+import { sleep } from "../../../src/base/async/wait.ts";
 import type { Clock, Environment, Timer } from "../../../src/base/environment.ts";
 import type { ClusterNode } from "../../../src/index.ts";
 import { startOnThisThread } from "../../../src/join/embedded-node.ts";

@@ -1,6 +1,6 @@
 /** Clients that reach the replicas through a load balancer. They increment a counter, also during deployments. */
 
-import { sleep } from "../../../src/base/async/abort.ts";
+import { sleep } from "../../../src/base/async/wait.ts";
 import { Client } from "../../../src/features/client.ts";
 import { Entrances } from "../cluster/entrances.ts";
 import { CLUSTER, getUrl } from "../cluster/settings.ts";

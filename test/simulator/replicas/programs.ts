@@ -3,7 +3,7 @@
  * and calls actors. With the feature `queues`, it also adds and runs jobs.
  */
 
-import { sleep } from "../../../src/base/async/abort.ts";
+import { sleep } from "../../../src/base/async/wait.ts";
 import { hasCode } from "../../../src/base/errors.ts";
 import { type AnyActor, type Client, defineActor } from "../../../src/client.ts";
 import type { ClusterNode } from "../../../src/join/index.ts";

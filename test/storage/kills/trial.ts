@@ -1,8 +1,8 @@
 /** The nodes and the jobs of one attempt of an operation. The node n1 has the storage under test. */
 
 import * as assert from "uvu/assert";
-import { sleep } from "../../../src/base/async/abort.ts";
 import { withResolvers } from "../../../src/base/async/resolvers.ts";
+import { sleep } from "../../../src/base/async/wait.ts";
 import type { Disk, Environment } from "../../../src/base/environment.ts";
 import { MIN_LOG_BYTES } from "../../../src/base/limits.ts";
 import {

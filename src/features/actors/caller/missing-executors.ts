@@ -1,6 +1,6 @@
 /** Warns about calls that wait because no process runs their type of actors. */
 
-import { sleep } from "../../../base/async/abort.ts";
+import { sleep } from "../../../base/async/wait.ts";
 import { warn } from "../../../base/warning.ts";
 import { splitName } from "../machine/state.ts";
 import type { ActorAccess } from "../messages.ts";

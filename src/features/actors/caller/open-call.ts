@@ -6,9 +6,8 @@
 
 import { onAbort } from "../../../base/async/abort.ts";
 import type { RetryBackoff } from "../../../base/async/retry.ts";
-import { ConclaveError } from "../../../base/errors.ts";
+import { abortedError, ConclaveError } from "../../../base/errors.ts";
 import { type CallStart, OpenCall } from "../../../client/call.ts";
-import { abortedError } from "../../../client/errors.ts";
 import type { MethodRun } from "../executor/method-run.ts";
 import { type ActorCall, type FROM_THIS_PROCESS, idOf } from "../messages.ts";
 import type { StreamReceiver, StreamSource } from "./stream-receiver.ts";

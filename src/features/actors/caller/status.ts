@@ -4,7 +4,7 @@
  */
 
 import { checkOptions } from "../../../base/api/options.ts";
-import { sleep } from "../../../base/async/abort.ts";
+import { sleep } from "../../../base/async/wait.ts";
 import { decodeUntrusted } from "../../../base/codec/value-codec.ts";
 import type { ClientEnvironment } from "../../../base/environment.ts";
 import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../../client/options.ts";

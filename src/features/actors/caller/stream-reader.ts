@@ -4,8 +4,8 @@ import { withAsyncStack } from "../../../base/api/async-stacks.ts";
 import { onAbort } from "../../../base/async/abort.ts";
 import { Alarm } from "../../../base/async/alarm.ts";
 import { decodeValue } from "../../../base/codec/value-codec.ts";
-import { ConclaveError, invalidArgument } from "../../../base/errors.ts";
-import { abortedError, toConclaveError } from "../../../client/errors.ts";
+import { abortedError, ConclaveError, invalidArgument } from "../../../base/errors.ts";
+import { toConclaveError } from "../../../client/errors.ts";
 import { REPORTED_SHARE, WINDOW_BYTES, WINDOW_ITEMS } from "../stream-messages.ts";
 import { StreamReceiver, type StreamSource } from "./stream-receiver.ts";
 

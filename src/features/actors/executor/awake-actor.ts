@@ -3,9 +3,9 @@
  * and when the actor stops. Its `MethodRunner` runs the methods, and its `ActorStore` saves their changes.
  */
 
+import { waitAtMost } from "../../../base/async/wait.ts";
 import { ConclaveError, messageOf } from "../../../base/errors.ts";
 import { warn } from "../../../base/warning.ts";
-import { waitAtMost } from "../../../client/lease.ts";
 import type { ActorTimer, TakenCall } from "../machine/state.ts";
 import {
   type ActorCall,
@@ -277,7 +277,7 @@ export class AwakeActor {
     while (!this.#isLost && this.#store.saving === null) {
       const saving = this.#store.saveJoins(users);
       if (saving === null) return;
-      await waitAtMost(this.#options.environment, MAX_SAVING_JOINS_MS, saving);
+      await waitAtMost(this.#options.environment.clock, MAX_SAVING_JOINS_MS, saving);
     }
   }
 

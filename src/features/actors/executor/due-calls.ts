@@ -3,8 +3,9 @@
  * the machine's side.
  */
 
-import { linkAbort, onAbort, sleep } from "../../../base/async/abort.ts";
+import { linkAbort } from "../../../base/async/abort.ts";
 import { mayHaveEffect, RetryBackoff } from "../../../base/async/retry.ts";
+import { sleep, untilAborted } from "../../../base/async/wait.ts";
 import { warn } from "../../../base/warning.ts";
 import { nextChange } from "../../shared/watch-state.ts";
 import { dueTopic, MAX_TAKEN_ACTORS } from "../machine/due-actors.ts";
@@ -92,7 +93,7 @@ export class DueCalls {
     const signal = linkAbort(waiting, lease.signal, more ? this.#ended.signal : undefined);
     try {
       if (signal.aborted) return;
-      if (more && this.#running >= this.#maxActors) await new Promise<void>((resolve) => onAbort(signal, resolve));
+      if (more && this.#running >= this.#maxActors) await untilAborted(signal);
       else await nextChange(machine(), dueTopic(executor), revision, signal);
     } catch (error) {
       if (!signal.aborted) throw error;

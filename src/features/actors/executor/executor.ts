@@ -3,9 +3,9 @@
  * `machine.ts`.
  */
 
-import { onAbort, sleep } from "../../../base/async/abort.ts";
 import { withoutContext } from "../../../base/async/async-context.ts";
 import { isRetryable, RetryBackoff, retryUntilAvailable } from "../../../base/async/retry.ts";
+import { sleep, untilAborted } from "../../../base/async/wait.ts";
 import { encodeValue } from "../../../base/codec/value-codec.ts";
 import { SeededMap } from "../../../base/collections/seeded-map.ts";
 import { hasCode, messageOf } from "../../../base/errors.ts";
@@ -225,7 +225,7 @@ export class ExecutorRegistration {
       const stopWatching = placement.onChange(update);
       update();
       void this.#dueCalls.run();
-      if (!signal.aborted) await new Promise<void>((resolve) => onAbort(signal, resolve));
+      await untilAborted(signal);
       stopWatching();
     } catch (thrown) {
       const error = signal.aborted ? signal.reason : thrown;

@@ -7,8 +7,9 @@
  */
 
 import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import { waitAtMost } from "../../../base/async/wait.ts";
 import { SeededMap } from "../../../base/collections/seeded-map.ts";
-import { type LeaseHandle, waitAtMost } from "../../../client/lease.ts";
+import { type LeaseHandle } from "../../../client/lease.ts";
 import type { AnyActor } from "../definition.ts";
 import { isKeptSlot, keptSlotOf, MAX_KEPT, type OwnedSlot, splitName } from "../machine/state.ts";
 import { type ActorAccess, KEEP_ALIVE_MS } from "../messages.ts";
@@ -131,7 +132,7 @@ export class RunningSlots {
   async #move(slot: RunningSlot): Promise<void> {
     const drained = drain(slot);
     // Thousands of actors can save their joins at once, and each kept actor would cost a log entry and a new placement.
-    do await waitAtMost(this.#options.environment, SHORT_CALL_MS, drained);
+    do await waitAtMost(this.#options.environment.clock, SHORT_CALL_MS, drained);
     while (slot.actors.size > MAX_KEPT || [...slot.actors.values()].some(({ isSavingJoins }) => isSavingJoins));
     const kept = this.#keepActors(slot);
     await this.#waitForReplies([slot]);
@@ -164,7 +165,7 @@ export class RunningSlots {
 
   #waitForReplies(slots: readonly RunningSlot[]): Promise<void> {
     const replies = slots.flatMap((slot) => [...slot.replies.keys()]);
-    return waitAtMost(this.#options.environment, KEEP_ALIVE_MS, Promise.all(replies));
+    return waitAtMost(this.#options.environment.clock, KEEP_ALIVE_MS, Promise.all(replies));
   }
 
   async #release(drained: readonly OwnedSlot[]): Promise<void> {

@@ -3,8 +3,8 @@
  * caller's side.
  */
 
-import { sleep } from "../../../base/async/abort.ts";
 import { Alarm } from "../../../base/async/alarm.ts";
+import { sleep } from "../../../base/async/wait.ts";
 import { SeededMap } from "../../../base/collections/seeded-map.ts";
 import type { Clock } from "../../../base/environment.ts";
 import { ConclaveError, hasCode } from "../../../base/errors.ts";

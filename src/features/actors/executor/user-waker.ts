@@ -3,8 +3,8 @@
  * actors that have saved joins. Such an actor might never get another call, because all its users might have left.
  */
 
-import { sleep } from "../../../base/async/abort.ts";
 import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import { sleep } from "../../../base/async/wait.ts";
 import type { ActorAccess } from "../messages.ts";
 import type { AwakeActor, AwakeActorOptions } from "./awake-actor.ts";
 

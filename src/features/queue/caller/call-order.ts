@@ -6,10 +6,10 @@
  */
 
 import { withResolvers } from "../../../base/async/resolvers.ts";
+import { rejectOnAbort, withTimeout } from "../../../base/async/wait.ts";
 import type { Clock } from "../../../base/environment.ts";
 import type { CallOptions } from "../../../client/options.ts";
 import { joinNames } from "../../shared/checks.ts";
-import { rejectOnAbort, withTimeout } from "../../shared/waiting.ts";
 import type { OfJob } from "../records.ts";
 
 /**

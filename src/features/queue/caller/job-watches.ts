@@ -5,7 +5,7 @@
 
 import { onAbort } from "../../../base/async/abort.ts";
 import { withoutContext } from "../../../base/async/async-context.ts";
-import { abortedError } from "../../../client/errors.ts";
+import { abortedError } from "../../../base/errors.ts";
 import { joinNames } from "../../shared/checks.ts";
 import { type FeedRequest, followChanges, type QueueAccess } from "../feed.ts";
 import type { Transition } from "../transitions.ts";

@@ -1,12 +1,12 @@
 /** Reads the jobs of a queue, and follows them until they have finished. */
 
 import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import { rejectOnAbort } from "../../../base/async/wait.ts";
 import { decodeText } from "../../../base/codec/bytes.ts";
 import { ConclaveError, invalidArgument, shorten } from "../../../base/errors.ts";
 import { OWN_REQUEST } from "../../../client/call.ts";
 import type { ReadOptions } from "../../../client/options.ts";
 import { translateRejections } from "../../shared/rejections.ts";
-import { rejectOnAbort } from "../../shared/waiting.ts";
 import { listTooLarge, MAX_WHOLE_LIST } from "../../shared/whole-list.ts";
 import { STACK_SEPARATOR } from "../bounds.ts";
 import type { QueueClientOptions } from "../context.ts";

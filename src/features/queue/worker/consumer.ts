@@ -7,10 +7,12 @@
  * call needs no request at all.
  */
 
-import { isAborted, onAbort, sleep } from "../../../base/async/abort.ts";
+import { isAborted, onAbort } from "../../../base/async/abort.ts";
 import { runSoon } from "../../../base/async/clock.ts";
 import { retryUntilAvailable } from "../../../base/async/retry.ts";
-import { abortedError, closedError } from "../../../client/errors.ts";
+import { sleep } from "../../../base/async/wait.ts";
+import { abortedError } from "../../../base/errors.ts";
+import { closedError } from "../../../client/errors.ts";
 import { joinNames } from "../../shared/checks.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";

@@ -1,8 +1,8 @@
 /** Sends the lines of a job's log. Threads use this file too. */
 
+import { waitAtMost } from "../../../base/async/wait.ts";
 import type { ClientEnvironment } from "../../../base/environment.ts";
 import { messageOf, shorten } from "../../../base/errors.ts";
-import { waitAtMost } from "../../../client/lease.ts";
 import { MAX_LINE_LENGTH } from "../bounds.ts";
 
 /** The warnings about a log. Each follows the words `Job "id"`. */
@@ -47,6 +47,6 @@ export function createLog(options: JobLogOptions): (line: string) => Promise<voi
   }
   return async (line) => {
     if (pending === MAX_PENDING_LINES) warnOnce(TOO_FAST);
-    else await waitAtMost(options, MAX_WAIT_MS, send(messageOf(line)));
+    else await waitAtMost(options.clock, MAX_WAIT_MS, send(messageOf(line)));
   };
 }

@@ -3,8 +3,8 @@
  * attached to a lease, so they would otherwise stay active until their visibility timeout.
  */
 
+import { waitAtMost } from "../../../base/async/wait.ts";
 import { ShortLivedSet } from "../../../base/collections/short-lived.ts";
-import { waitAtMost } from "../../../client/lease.ts";
 import { MAX_CLOSE_MS } from "../../../client/leases.ts";
 import type { QueueAccess } from "../feed.ts";
 import type { ReturnRequest } from "../machine/attempts.ts";
@@ -50,6 +50,6 @@ export class OpenJobs {
     this.cancellations.stop();
     return this.#releases.size === 0
       ? null
-      : waitAtMost(this.#client.environment, MAX_CLOSE_MS, Promise.all(this.#releases));
+      : waitAtMost(this.#client.environment.clock, MAX_CLOSE_MS, Promise.all(this.#releases));
   }
 }

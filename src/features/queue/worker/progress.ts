@@ -1,7 +1,7 @@
 /** Sends the progress of a job: only its latest value, and a few times a second. */
 
-import { sleep } from "../../../base/async/abort.ts";
 import { isRetryable } from "../../../base/async/retry.ts";
+import { sleep } from "../../../base/async/wait.ts";
 import type { ClientEnvironment } from "../../../base/environment.ts";
 
 const INTERVAL_MS = 250;

@@ -7,9 +7,9 @@ import { checkOptions } from "../../../base/api/options.ts";
 import { onAbort } from "../../../base/async/abort.ts";
 import { bindCallbacks, bindContext } from "../../../base/async/async-context.ts";
 import { type Resolvers, withResolvers } from "../../../base/async/resolvers.ts";
+import { waitAtMost } from "../../../base/async/wait.ts";
 import { ShortLivedMap, ShortLivedSet } from "../../../base/collections/short-lived.ts";
 import { hasCode, invalidArgument, messageOf } from "../../../base/errors.ts";
-import { waitAtMost } from "../../../client/lease.ts";
 import { Turns } from "../../shared/turns.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { checkMaxRunMs } from "../options.ts";
@@ -171,7 +171,7 @@ export class FunctionWorker<T> implements QueueWorker {
   /** Gives all jobs back. First waits briefly for the responses to completions that are in flight. */
   async #releaseJobs(): Promise<void> {
     const releases = Array.from(this.#jobs.entries(), async ([job, completed]) => {
-      if (completed !== null) await waitAtMost(this.#client.environment, MAX_JOB_STOP_MS, completed);
+      if (completed !== null) await waitAtMost(this.#client.environment.clock, MAX_JOB_STOP_MS, completed);
       await job.release();
     });
     await Promise.all(releases);

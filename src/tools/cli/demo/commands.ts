@@ -1,10 +1,11 @@
 /** The commands that only the demo has: they cause failures and end them, or complete the jobs of a queue. */
 
+import { untilAborted } from "../../../base/async/wait.ts";
 import { onOneLine } from "../../../base/codec/escape.ts";
 import { SHORT_TIMEOUT_MS } from "../../../client/call.ts";
 import { colours, valueText } from "../output/text.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
-import { type ReplCommand, type ReplContext, splitLine, untilCtrlC, waitForAbort } from "../repl/command.ts";
+import { type ReplCommand, type ReplContext, splitLine, untilCtrlC } from "../repl/command.ts";
 import { CLIENT_COMMANDS, runCommand } from "../repl/commands.ts";
 import { toJson } from "../repl/listing.ts";
 import { completeQueue, readQueue } from "../repl/queue-listings.ts";
@@ -46,7 +47,7 @@ const work: ReplCommand = {
         },
       });
       print(colours.dim(onOneLine(`waiting for the jobs of ${queue}`)));
-      await waitForAbort(signal, failed.signal);
+      await untilAborted(signal, failed.signal);
       await worker.close({ timeoutMs: SHORT_TIMEOUT_MS }); // Without a majority, its last job would never end.
       if (!signal.aborted) throw failed.signal.reason;
     }),

@@ -2,21 +2,20 @@
 
 import type { BackupProgress } from "../../../backup.ts";
 import { onOneLine } from "../../../base/codec/escape.ts";
+import { DISK_QUOTA_REMEDY, QUOTA_REMEDY } from "../../../base/errors.ts";
+import { byteSize } from "../../../base/units.ts";
+import type { DirectoryEvent } from "../../../directory/directory.ts";
+import { describeFailure } from "../../../machine/failure-reports.ts";
+import { describeWarning } from "../../../machine/warnings.ts";
 import {
   DAMAGED_PAYLOADS,
-  DISK_QUOTA_REMEDY,
   describeRestored,
   describeSecondCluster,
   describeStatesDiffer,
   describeUnreadable,
   NO_DISK_QUOTA,
-  QUOTA_REMEDY,
   VOTE_KEPT,
-} from "../../../base/errors.ts";
-import { byteSize } from "../../../base/units.ts";
-import type { DirectoryEvent } from "../../../directory/directory.ts";
-import { describeFailure } from "../../../machine/failure-reports.ts";
-import { describeWarning } from "../../../machine/warnings.ts";
+} from "../../../server/event-texts.ts";
 import type { NodeEvent } from "../../../server/index.ts";
 import type { ActorEvent } from "../../../transport/actor-system/index.ts";
 import { describeQuotaOwner } from "../../../transport/protocol/outcome.ts";

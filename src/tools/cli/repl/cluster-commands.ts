@@ -2,6 +2,7 @@
 
 import type { BackupProgress } from "../../../backup.ts";
 import { throttleProgress } from "../../../base/async/progress.ts";
+import { untilAborted } from "../../../base/async/wait.ts";
 import { onOneLine } from "../../../base/codec/escape.ts";
 import { byteSize } from "../../../base/units.ts";
 import type { MembershipChange, MemberView, NodeReport, SharedNodeStatus } from "../../../client.ts";
@@ -20,7 +21,6 @@ import {
   type ReplCommand,
   type ReplContext,
   untilCtrlC,
-  waitForAbort,
 } from "./command.ts";
 import { FULL_OPTION, isFull, printTables, type Section, timeText } from "./listing.ts";
 
@@ -53,7 +53,7 @@ async function watchLeader({ client, print, emit }: ReplContext, signal: AbortSi
     print(leaderText(found));
     emit?.(found);
   });
-  await waitForAbort(signal);
+  await untilAborted(signal);
   stopListening();
 }
 

@@ -1,7 +1,6 @@
 /** The type of the REPL's commands, and the parsing of a typed line. */
 
 import { nearestName } from "../../../base/api/options.ts";
-import { linkAbort, onAbort } from "../../../base/async/abort.ts";
 import type { Clock, Disk } from "../../../base/environment.ts";
 import { hasCode, invalidArgument } from "../../../base/errors.ts";
 import type { Client } from "../../../client.ts";
@@ -81,10 +80,6 @@ export async function untilCtrlC(context: ReplContext, run: (signal: AbortSignal
     if (!hasCode(error, "ABORTED")) throw error;
   }
 }
-
-/** Resolves when one of the signals is aborted. */
-export const waitForAbort = (...signals: readonly AbortSignal[]): Promise<void> =>
-  new Promise((resolve) => onAbort(linkAbort(new AbortController(), ...signals), resolve));
 
 export const isQuit = ([name, option]: readonly string[]): boolean =>
   (name === "quit" || name === "exit") && option !== "--help";

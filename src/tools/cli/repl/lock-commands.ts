@@ -1,9 +1,10 @@
 /** Commands that take a lock, and show which processes hold or wait for locks, permits of semaphores and leaderships. */
 
+import { untilAborted } from "../../../base/async/wait.ts";
 import { onOneLine } from "../../../base/codec/escape.ts";
 import { locks, type OwnerDescription } from "../../../features/lock/machine.ts";
 import type { ViewTable } from "../../../live-page/protocol.ts";
-import { type Arguments, type ReplCommand, type ReplContext, untilCtrlC, waitForAbort } from "./command.ts";
+import { type Arguments, type ReplCommand, type ReplContext, untilCtrlC } from "./command.ts";
 import {
   agoText,
   commandOf,
@@ -156,7 +157,7 @@ export const lock: ReplCommand = {
       held ??= await client.lock(name, { signal });
       const { fencingToken } = held;
       report(`holding the lock ${name}, with the fencing token ${fencingToken}`, { state: "held", fencingToken });
-      await waitForAbort(signal, held.signal);
+      await untilAborted(signal, held.signal);
       if (!signal.aborted) throw held.signal.reason;
       await held.release();
       const rest = client.leader === null ? ". The cluster frees it when it has a leader again" : "";

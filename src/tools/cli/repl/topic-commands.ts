@@ -1,8 +1,9 @@
 /** Commands that send and receive the messages of topics. */
 
+import { untilAborted } from "../../../base/async/wait.ts";
 import { onOneLine } from "../../../base/codec/escape.ts";
 import { colours, parseValue, valueText } from "../output/text.ts";
-import { type ReplCommand, untilCtrlC, waitForAbort } from "./command.ts";
+import { type ReplCommand, untilCtrlC } from "./command.ts";
 import { toJson } from "./listing.ts";
 
 const subscribe: ReplCommand = {
@@ -27,7 +28,7 @@ const subscribe: ReplCommand = {
       await client.subscribe(topic, onMessage, { onGap, signal });
       print(colours.dim(onOneLine(`subscribed to ${topic}`)));
       emit?.({ type: "subscribed", topic });
-      await waitForAbort(signal);
+      await untilAborted(signal);
     }),
 };
 

@@ -8,8 +8,9 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { standardClock } from "../../../../src/base/async/clock.ts";
+import { untilAborted } from "../../../../src/base/async/wait.ts";
 import type { Client } from "../../../../src/client.ts";
-import { type ReplCommand, untilCtrlC, waitForAbort } from "../../../../src/tools/cli/repl/command.ts";
+import { type ReplCommand, untilCtrlC } from "../../../../src/tools/cli/repl/command.ts";
 import { type Repl, startRepl } from "../../../../src/tools/cli/repl/repl.ts";
 import { MemoryDisk } from "../../../../src/tools/testing/memory-disk.ts";
 import { suite } from "../../../support/suite.ts";
@@ -59,7 +60,7 @@ async function start(): Promise<{ screen: Screen; repl: Repl; endWait: () => voi
     complete: async () => ["hi you"],
     run: async ({ words: [word = ""] }, { print }) => print(word),
   };
-  const hold: ReplCommand = { ...wait, name: "hold", run: (_args, context) => untilCtrlC(context, waitForAbort) };
+  const hold: ReplCommand = { ...wait, name: "hold", run: (_args, context) => untilCtrlC(context, untilAborted) };
   const client = { on: () => () => {} } as unknown as Client;
   const repl = startRepl({
     context: { client, clock: standardClock, disk: new MemoryDisk(), nodes: [] },

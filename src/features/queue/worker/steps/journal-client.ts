@@ -1,8 +1,8 @@
 /** Reads and writes the journal of a taken job. It runs in the main thread, even if the job runs in another thread. */
 
 import { delayOf, type When } from "../../../../base/api/when.ts";
-import { sleep } from "../../../../base/async/abort.ts";
 import { type Resolvers, withResolvers } from "../../../../base/async/resolvers.ts";
+import { sleep } from "../../../../base/async/wait.ts";
 import type { Timer } from "../../../../base/environment.ts";
 import { ConclaveError } from "../../../../base/errors.ts";
 import { type TraceContexts, tracing } from "../../../../base/tracing.ts";

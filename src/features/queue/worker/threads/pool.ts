@@ -2,14 +2,13 @@
 
 import { isAborted, onAbort } from "../../../../base/async/abort.ts";
 import { Bridge, fromSentError } from "../../../../base/async/thread-bridge.ts";
+import { rejectOnAbort, waitAtMost } from "../../../../base/async/wait.ts";
 import type { ClientEnvironment, ProgramThread, Timer } from "../../../../base/environment.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../../../base/errors.ts";
 import { formatStack } from "../../../../base/stack.ts";
 import { warn } from "../../../../base/warning.ts";
 import { closedError } from "../../../../client/errors.ts";
-import { waitAtMost } from "../../../../client/lease.ts";
 import { startJobThread } from "../../../../os/thread/job-thread.ts";
-import { rejectOnAbort } from "../../../shared/waiting.ts";
 import { decodeData, type EncodedResult, encodeAgain } from "../../data.ts";
 import type { Thrown } from "../failures.ts";
 import { type Interruption, MAX_JOB_STOP_MS } from "../job-signal.ts";
@@ -259,7 +258,7 @@ export class ThreadPool {
   /** Ends all threads. Functions that still run get `MAX_JOB_STOP_MS` to react to their aborted signals. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    if (this.#runs.size > 0) await waitAtMost(this.#environment, MAX_JOB_STOP_MS, Promise.allSettled(this.#runs));
+    if (this.#runs.size > 0) await waitAtMost(this.#environment.clock, MAX_JOB_STOP_MS, Promise.allSettled(this.#runs));
     const threads = [...this.#threads];
     for (const thread of threads) thread.stop("was stopped, because its worker was closed");
     await Promise.all(threads.map(({ exited }) => exited));
