@@ -13,15 +13,32 @@ import { createCommand, fail, integerOption } from "../../src/tools/cli/processe
 import { judge, nameOf, type Report, type Run } from "./verdict.ts";
 
 /** The files that BullMQ shares between its backends. The others test Redis, its clients, or the SQL of PostgreSQL. */
-// biome-ignore format: a list
 const CORE = [
-  "bulk", "clean", "concurrency", "deduplication", "delay", "events", "flow", "getters", "job", "job_scheduler", "pause",
-  "queue", "rate_limiter", "stalled_jobs", "worker",
+  "bulk",
+  "clean",
+  "concurrency",
+  "deduplication",
+  "delay",
+  "events",
+  "flow",
+  "getters",
+  "job",
+  "job_scheduler",
+  "pause",
+  "queue",
+  "rate_limiter",
+  "stalled_jobs",
+  "worker",
 ];
-// biome-ignore format: a list
 const FURTHER = [
-  "job_cancellation", "job_cancellation_advanced", "job_scheduler_stress", "lock_manager", "metrics", "obliterate",
-  "sandboxed_process", "telemetry_interface",
+  "job_cancellation",
+  "job_cancellation_advanced",
+  "job_scheduler_stress",
+  "lock_manager",
+  "metrics",
+  "obliterate",
+  "sandboxed_process",
+  "telemetry_interface",
 ];
 
 const PREPARE =

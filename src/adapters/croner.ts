@@ -119,9 +119,11 @@ export function runInOneProcess<Job extends CronerJob>(
   });
   const trigger = job.trigger.bind(job);
   const triggerFor = (given: typeof reason, timeMs?: number): Promise<void> => {
-    [reason, givenMs] = [given, timeMs];
+    reason = given;
+    givenMs = timeMs;
     const ended = trigger();
-    [reason, givenMs] = ["due", undefined];
+    reason = "due";
+    givenMs = undefined;
     return ended;
   };
   job.trigger = () => triggerFor("triggered");

@@ -112,8 +112,19 @@ export class GatewayRequests implements ConnectionUser {
     const onAbort = (): void => this.cancel(request, abortedError(signal as AbortSignal));
     const request: GatewayRequest = {
       ...options,
-      ...{ id: ++this.#lastId, handler, serial: connection.fetchCount, onAbort, phase: "unsent", refusal: null },
-      ...{ waitsSinceMs: null, wasOpen: false, hasEnded: false, isExpired: false, repetition: 0, sinceMs: 0, user: "" },
+      id: ++this.#lastId,
+      handler,
+      serial: connection.fetchCount,
+      onAbort,
+      phase: "unsent",
+      refusal: null,
+      waitsSinceMs: null,
+      wasOpen: false,
+      hasEnded: false,
+      isExpired: false,
+      repetition: 0,
+      sinceMs: 0,
+      user: "",
     };
     this.#all.set(request.id, request);
     signal?.addEventListener("abort", onAbort);

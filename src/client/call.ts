@@ -185,7 +185,8 @@ export class Calls {
     return new Promise((resolve, reject) => {
       checkTimeout(givenMs);
       const startMs = environment.clock.nowMs();
-      const [client, isOwn] = [this.#options, IS_OWN in options];
+      const client = this.#options;
+      const isOwn = IS_OWN in options;
       const call = create({ startMs, givenMs, client, isShort, isOwn, resolve, reject, onEnd: this.#onEnd });
       call.openEntry = this.#open.add(call);
       if (signal !== undefined) this.#listen(call, signal);

@@ -95,7 +95,10 @@ export function directoryActor(
       }
       for (const old of cluster.peers) linkLost(old);
       incarnations.clear();
-      [cluster, nodes, view, leaderOfTerm] = [null, null, NO_LEADER, null];
+      cluster = null;
+      nodes = null;
+      view = NO_LEADER;
+      leaderOfTerm = null;
     }
     cluster ??= { id, peers: new Set() };
     cluster.peers.add(peer);

@@ -178,7 +178,8 @@ export class BrowserSession implements Requester {
   }
 
   use(resource: Resource, amount = 1): () => void {
-    const [limit, subject] = [this.shared.limits[resource], this.subject];
+    const limit = this.shared.limits[resource];
+    const subject = this.subject;
     limit.add(subject, amount);
     return () => limit.add(subject, -amount);
   }

@@ -133,7 +133,8 @@ export class ClusterView {
     const options = { ...OWN_REQUEST, signal: this.#signal };
     if (!this.isCurrent) {
       // Subscribing again proves that the current leader has the subscription before the list is read.
-      const [before, channel] = [this.#subscription, { kind: "broadcast", topic: REVOCATIONS } as const];
+      const before = this.#subscription;
+      const channel = { kind: "broadcast", topic: REVOCATIONS } as const;
       const add = (revocation: Revocation): void => this.#add([revocation]);
       this.#subscription = await client.messenger.listen(channel, add, { ...options, onGap: () => this.#handleGap() });
       void before?.close();

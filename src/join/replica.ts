@@ -48,9 +48,9 @@ export interface ReplicaOptions
 
 const FIXED_OPTIONS = ["id", "peers", "joinUrls", "forceNewCluster"] as const;
 
-export const REPLICA_OPTIONS: OptionTypes<ReplicaOptions> = {
+export const REPLICA_OPTIONS: OptionTypes<ReplicaOptions & { id?: string }> = {
   ...FIXED_HOSTS_OPTIONS,
-  ...{ id: "string?" },
+  id: "string?", // `prepareReplica` rejects it, with a remedy.
   discover: "string or string[]",
   claim: "function?",
   dataDir: "string?",

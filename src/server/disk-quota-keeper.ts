@@ -43,7 +43,8 @@ export class DiskQuotaKeeper {
     if (this.#context.diskQuotaBytes === Number.POSITIVE_INFINITY) return;
     this.#measuring = this.#measuring.then(async () => {
       const { raft, peers, state, requestMaintenance } = this.#context;
-      const [offer, before] = [await this.#getOffer(), this.#offers.get(raft.config.id)];
+      const offer = await this.#getOffer();
+      const before = this.#offers.get(raft.config.id);
       const { maxBytes, bytes } = before ?? { maxBytes: 0, bytes: 0 };
       const isSimilar =
         offer.bytes === bytes || (offer.bytes > bytes && offer.bytes < Math.min(MIN_RISE * bytes, maxBytes));

@@ -185,7 +185,8 @@ async function inspectLog(
   numbers: readonly number[],
   onEntry: RecordHandler["entry"],
 ): Promise<LogInspection> {
-  const [salt, recorded] = [nodeSaltOf(identity), identity.newestSegment];
+  const salt = nodeSaltOf(identity);
+  const recorded = identity.newestSegment;
   const segments: SegmentReport[] = [];
   const entries = new ValidEntries();
   const index = new WalIndex();

@@ -83,7 +83,8 @@ export function checkRecords(bytes: Uint8Array): IntactRecords {
   const reader = new ByteReader(bytes);
   for (let end = 0; ; end = bytes.byteLength - reader.remaining) {
     if (reader.remaining < RECORD_HEADER_BYTES) return { end, neededBytes: end + RECORD_HEADER_BYTES };
-    const [checksum, length] = [reader.u32() | 0, reader.u32()];
+    const checksum = reader.u32() | 0;
+    const length = reader.u32();
     if (length === 0 || length > MAX_CONTENT_BYTES) return { end, neededBytes: null };
     if (length > reader.remaining) return { end, neededBytes: end + RECORD_HEADER_BYTES + length };
     if (checksumOfBytes(reader.raw(length)) !== checksum) return { end, neededBytes: null };
@@ -148,7 +149,10 @@ export function decodePlaces(content: Uint8Array, files: readonly PayloadFileInf
   // `Math.floor` makes V8 store a small integer. Without it, V8 allocates a heap number.
   const count = (): number => Math.floor(reader.count());
   while (reader.remaining > 0) {
-    const [id, byteLength, checksum, number] = [count(), count(), reader.u32() | 0, count()];
+    const id = count();
+    const byteLength = count();
+    const checksum = reader.u32() | 0;
+    const number = count();
     const home = number === 0 ? null : files[number - 1]?.name;
     if (home === undefined) throw new RangeError(`the snapshot lists no payload file with the number ${number}`);
     payloads.push(new PayloadHandle(id, byteLength, home, count(), checksum));

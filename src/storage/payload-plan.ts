@@ -75,7 +75,8 @@ export interface SnapshotSizes {
 /** Measures a snapshot without writing it. */
 export async function countSizes(pieces: AsyncIterable<SnapshotPiece>): Promise<SnapshotSizes> {
   const liveBytes = new Map<string, number>();
-  let [snapshotBytes, unwrittenBytes] = [0, 0];
+  let snapshotBytes = 0;
+  let unwrittenBytes = 0;
   for await (const piece of pieces) {
     snapshotBytes += CHUNK_HEADER_BYTES + piece.length * (piece instanceof Uint8Array ? 1 : MAX_PLACE_BYTES);
     if (piece instanceof Uint8Array) continue;

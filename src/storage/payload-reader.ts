@@ -99,7 +99,8 @@ export class PayloadReader {
   }
 
   #nextBatch(): Request[] {
-    let [count, bytes] = [0, 0];
+    let count = 0;
+    let bytes = 0;
     for (; count < this.#requests.length && bytes < MAX_BATCH_BYTES; count++) {
       for (const { start, end } of (this.#requests[count] as Request).wanted) bytes += end - start;
     }

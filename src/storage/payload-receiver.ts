@@ -69,7 +69,8 @@ export class PayloadReceiver {
 
   /** Flushes the file, and gives it its final name. The caller has to flush the folder. @throws what the disk throws */
   async finish(): Promise<void> {
-    const [disk, draft] = [this.#disk, `${this.#folder}/${RECEIVED_DRAFT}`];
+    const disk = this.#disk;
+    const draft = `${this.#folder}/${RECEIVED_DRAFT}`;
     try {
       await disk.rename(`${this.#path}.part`, draft);
       await this.#file.sync();

@@ -105,7 +105,8 @@ function narrow(whole: FileCopy, byOffset: ReadonlyMap<number, PayloadHandle> | 
   const ranges: Range[] = [];
   let bytes = 0;
   for (const payload of payloads) {
-    const [start, last] = [toSourceOffset(whole, payload.offset), ranges.at(-1)];
+    const start = toSourceOffset(whole, payload.offset);
+    const last = ranges.at(-1);
     const end = start + recordBytesOf(payload);
     if (last?.end === start) last.end = end;
     else ranges.push({ start, end, offset: bytes });
@@ -168,7 +169,8 @@ function keepSpans(whole: FileCopy, spans: readonly Span[]): FileCopy {
 
 /** The inverse of `toSourceOffset`. It searches by bisection, because it is called for each payload. */
 function toCopyOffset({ ranges }: FileCopy, sourceOffset: number): number {
-  let [low, high] = [0, ranges.length];
+  let low = 0;
+  let high = ranges.length;
   while (high - low > 1) {
     const middle = (low + high) >> 1;
     if ((ranges[middle]?.start ?? 0) <= sourceOffset) low = middle;

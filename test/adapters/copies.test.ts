@@ -19,8 +19,18 @@ import { suite } from "../support/suite.ts";
 import { decorate, withApplications } from "./nest-applications.ts";
 
 const ADAPTERS = [
-  ...[bullmq, croner, nodeCron, nestjsSchedule, keyv, expressRateLimit, fastifyRateLimit, rateLimiterFlexible],
-  ...[redlock, socketIo, lockSpans, commandSpans],
+  bullmq,
+  croner,
+  nodeCron,
+  nestjsSchedule,
+  keyv,
+  expressRateLimit,
+  fastifyRateLimit,
+  rateLimiterFlexible,
+  redlock,
+  socketIo,
+  lockSpans,
+  commandSpans,
 ];
 
 const test = suite("adapters: copies of the package");

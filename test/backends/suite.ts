@@ -15,8 +15,18 @@ import { OWN_FEATURES } from "./own-features.ts";
 
 /** In the order of the table. */
 export const ADAPTERS: readonly Feature[] = [
-  ...[bullmq, croner, nodeCron, nestjsSchedule, keyv, expressRateLimit, fastifyRateLimit, rateLimiterFlexible],
-  ...[redlock, socketIo, lockSpans, commandSpans],
+  bullmq,
+  croner,
+  nodeCron,
+  nestjsSchedule,
+  keyv,
+  expressRateLimit,
+  fastifyRateLimit,
+  rateLimiterFlexible,
+  redlock,
+  socketIo,
+  lockSpans,
+  commandSpans,
 ];
 
 export const FEATURES = [...OWN_FEATURES, ...ADAPTERS];
@@ -34,8 +44,20 @@ export const POSTGRES: Backend = { title: "[PostgreSQL](use-postgresql.md)", lac
 export const ETCD: Backend = {
   title: "[etcd](use-etcd.md)",
   lacks: [
-    ...[queues, queueGroups, queueFlows, queueSchedules, queueWorkers, bullmq],
-    ...[actors, stateMachine, topics, presence, tokens, backups, status],
-    ...[socketIo, commandSpans],
+    queues,
+    queueGroups,
+    queueFlows,
+    queueSchedules,
+    queueWorkers,
+    bullmq,
+    actors,
+    stateMachine,
+    topics,
+    presence,
+    tokens,
+    backups,
+    status,
+    socketIo,
+    commandSpans,
   ],
 };

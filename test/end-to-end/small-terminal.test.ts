@@ -50,8 +50,19 @@ async function fill(client: Client): Promise<void> {
 }
 
 const LISTING_LINES = [
-  ...["queues", `groups ${LONG}`, `schedules ${LONG}`, `jobs ${LONG}`, `job ${LONG} failed`, `flow ${LONG} ${LONG}`],
-  ...["locks", `holders ${LONG}`, "actors cart", `actor cart/${LONG}`, `rows cart/${LONG}`, "list", "logs"],
+  "queues",
+  `groups ${LONG}`,
+  `schedules ${LONG}`,
+  `jobs ${LONG}`,
+  `job ${LONG} failed`,
+  `flow ${LONG} ${LONG}`,
+  "locks",
+  `holders ${LONG}`,
+  "actors cart",
+  `actor cart/${LONG}`,
+  `rows cart/${LONG}`,
+  "list",
+  "logs",
 ];
 
 test.slow("the help and every listing fit, also with long names, with a dead node, and after a resize", () =>

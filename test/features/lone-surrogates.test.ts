@@ -181,8 +181,20 @@ test("a receiver rejects a control message with a lone surrogate in any string",
 
 test("an executor drops a call with a lone surrogate in any string, because its save would fail other calls", () => {
   const call = {
-    ...{ kind: "call", conversation: "a", number: 1, attempt: 1, sinceMs: 0, timer: null, place: null, version: 1 },
-    ...{ method: "a", args: encodeValue([]), token: 1, timeoutMs: 1, chain: [], traceparent: null },
+    kind: "call",
+    conversation: "a",
+    number: 1,
+    attempt: 1,
+    sinceMs: 0,
+    timer: null,
+    place: null,
+    version: 1,
+    method: "a",
+    args: encodeValue([]),
+    token: 1,
+    timeoutMs: 1,
+    chain: [],
+    traceparent: null,
   };
   const read = (fields: object) => readCall({ body: encodeValue({ ...call, ...fields }) } as never);
   const variantsOf = (text: string) => [

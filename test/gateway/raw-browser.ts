@@ -33,14 +33,29 @@ export type RawCall = Extract<FromBrowser, { type: "call" }>;
 
 /** The first attempt of a call without arguments. */
 export const CALL: RawCall = {
-  ...{ type: "call", id: 1, conversation: "a", repetition: 0, sinceMs: 0, name: "", isLoad: false, method: "" },
-  ...{ timeoutMs: 30_000, isCancelled: false, isStreaming: false, received: 0, consumed: 0, value: encodeValue([]) },
+  type: "call",
+  id: 1,
+  conversation: "a",
+  repetition: 0,
+  sinceMs: 0,
+  name: "",
+  isLoad: false,
+  method: "",
+  timeoutMs: 30_000,
+  isCancelled: false,
+  isStreaming: false,
+  received: 0,
+  consumed: 0,
+  value: encodeValue([]),
 };
 
 /** Returns the first attempt of a call. */
 export const callOf = (name: string, method: string, args: unknown[] = [], conversation = "a"): RawRequest => ({
   ...CALL,
-  ...{ name, method, conversation, value: encodeValue(args) },
+  name,
+  method,
+  conversation,
+  value: encodeValue(args),
 });
 
 /** The page's end of a connection to a gateway, without a network between them. */

@@ -42,7 +42,13 @@ const RULES: Record<FromBrowser["type"], readonly Rule[]> = {
   // This message has no response, so `volatile.test.ts` checks it.
   volatile: [],
   // These concern only the connection, and the requests that it has started.
-  ...{ hello: [], token: [], heartbeat: [], consumed: [], end: [], mark: [], confirm: [] },
+  hello: [],
+  token: [],
+  heartbeat: [],
+  consumed: [],
+  end: [],
+  mark: [],
+  confirm: [],
 };
 
 const NAMES = ["a/1", "a/", ""];

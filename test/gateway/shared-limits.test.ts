@@ -86,9 +86,23 @@ const describe = (response: ActorResponse): string =>
 const subscribe = (name: string, isActor = false): RawRequest => ({ type: "subscribe", name, isActor });
 
 const CALL: ActorCall = {
-  ...{ kind: "call", conversation: "", number: 1, attempt: 1, sinceMs: 0, timer: null, place: null, version: 1 },
-  ...{ name: "room/1", method: "read", args: encodeValue([]), token: 0, timeoutMs: 0, chain: [], traceparent: null },
-  ...{ caller: null, ...FROM_THIS_PROCESS },
+  kind: "call",
+  conversation: "",
+  number: 1,
+  attempt: 1,
+  sinceMs: 0,
+  timer: null,
+  place: null,
+  version: 1,
+  name: "room/1",
+  method: "read",
+  args: encodeValue([]),
+  token: 0,
+  timeoutMs: 0,
+  chain: [],
+  traceparent: null,
+  caller: null,
+  ...FROM_THIS_PROCESS,
 };
 const READ = { type: "done", result: new Uint8Array(), isSaved: false } as const;
 

@@ -35,10 +35,16 @@ test(
     const token = tokenFor("eve", { keys: ["a"] });
     const ofEve = secretFor({ right: "write", subject: "eve" });
     const forged = [
-      ...["", "invented", token.slice(0, -9), deriveSecret(parseSecret(createSecret()), { allow: ALL })],
+      "",
+      "invented",
+      token.slice(0, -9),
+      deriveSecret(parseSecret(createSecret()), { allow: ALL }),
       ...[[], parseSecret(tokenFor("eve", ALL)).grants].map((grants) => withFields(token, { grants })),
       ...[{ right: "write", allow: "all" }, { allow: ALL }, { subject: "ann" }].map((grant) => append(token, grant)),
-      ...[SECRET, ofEve, append(ofEve, { subject: "ann" }), append(ofEve, { right: "admin", allow: ALL })],
+      SECRET,
+      ofEve,
+      append(ofEve, { subject: "ann" }),
+      append(ofEve, { right: "admin", allow: ALL }),
     ];
     for (const text of forged) assert.is(await greet(text), "WRONG_SECRET", text);
     for (const text of [token, append(ofEve, { allow: ALL })]) assert.is(await greet(text), "accepted");

@@ -15,16 +15,33 @@ import { applyEntry, createMachine, digestOf, type EntryDigests, openDataDir } f
 /** Lists the members of a union. The compiler reports a missing member. */
 const membersOf = <Name extends string>(names: Record<Name, 0>): string[] => Object.keys(names);
 
-// biome-ignore format: a list
 const ENTRY_TYPES = membersOf<EntryData["type"]>({
-  commands: 0, "open-session": 0, "expire-sessions": 0, tick: 0, "renew-leases": 0, "end-processes": 0,
-  "support-version": 0, "activate-version": 0, "activate-machine": 0,
-  "set-quota": 0, "set-disk-quota": 0, compare: 0, "record-backup": 0, "revoke-secret": 0,
+  commands: 0,
+  "open-session": 0,
+  "expire-sessions": 0,
+  tick: 0,
+  "renew-leases": 0,
+  "end-processes": 0,
+  "support-version": 0,
+  "activate-version": 0,
+  "activate-machine": 0,
+  "set-quota": 0,
+  "set-disk-quota": 0,
+  compare: 0,
+  "record-backup": 0,
+  "revoke-secret": 0,
 });
 const LEASE_COMMANDS = membersOf<LeaseCommand["type"]>({ open: 0, call: 0, release: 0, end: 0, token: 0 });
-// biome-ignore format: a list
 const KEY_COMMANDS = membersOf<Exclude<Command["op"], "update"> | "expire">({
-  put: 0, delete: 0, cas: 0, increment: 0, append: 0, deletePrefix: 0, deleteFirst: 0, transaction: 0, expire: 0,
+  put: 0,
+  delete: 0,
+  cas: 0,
+  increment: 0,
+  append: 0,
+  deletePrefix: 0,
+  deleteFirst: 0,
+  transaction: 0,
+  expire: 0,
 });
 
 /** The only purpose of this command is to fail. */

@@ -21,8 +21,17 @@ const UNUSED_MAC = "02:00:00:00:00:00";
 
 const ENTER_NAMESPACES = [
   ...(process.getuid?.() === 0 ? [] : ["unshare", "--map-root-user"]),
-  ...["setpriv", "--pdeathsig", "KILL"],
-  ...["unshare", "--net", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"],
+  "setpriv",
+  "--pdeathsig",
+  "KILL",
+  "unshare",
+  "--net",
+  "--mount",
+  "--uts",
+  "--pid",
+  "--fork",
+  "--kill-child",
+  "--mount-proc",
 ];
 const CREATE_NETWORK = `
   mount -t tmpfs tmpfs /run

@@ -39,8 +39,20 @@ const room = defineActor({
 });
 
 const CALL: CallMessage = {
-  ...{ kind: "call", conversation: "a", number: 1, attempt: 1, sinceMs: 0, timer: null, place: null, version: 1 },
-  ...{ method: "add", args: encodeValue([]), token: 0, timeoutMs: 5_000, chain: [], traceparent: null },
+  kind: "call",
+  conversation: "a",
+  number: 1,
+  attempt: 1,
+  sinceMs: 0,
+  timer: null,
+  place: null,
+  version: 1,
+  method: "add",
+  args: encodeValue([]),
+  token: 0,
+  timeoutMs: 5_000,
+  chain: [],
+  traceparent: null,
 };
 
 /** Replaces a method that adds a key. Returns a function that restores the method. */

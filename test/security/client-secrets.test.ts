@@ -79,8 +79,14 @@ test("a process with a client secret can't register at a directory, or claim to 
     const url = `ws://127.0.0.1:${port}`;
     const directory = await startDirectory({
       environment: { ...realEnvironment, security: createSecurity({ secret: SECRET }) },
-      ...{ cluster: "conclave", url, host: "127.0.0.1", port, members: [{ id: "n1", url: "ws://127.0.0.9:1" }] },
-      ...{ allowedOrigins: [], limits: DEFAULT_LIMITS, onEvent: () => {} },
+      cluster: "conclave",
+      url,
+      host: "127.0.0.1",
+      port,
+      members: [{ id: "n1", url: "ws://127.0.0.9:1" }],
+      allowedOrigins: [],
+      limits: DEFAULT_LIMITS,
+      onEvent: () => {},
     });
     const own = { url: "ws://127.0.0.9:1" };
     const messages: DirectoryMessage[] = [

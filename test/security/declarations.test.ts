@@ -81,9 +81,16 @@ function callOf(machine: string, type: Target["type"], name: string): Call {
   return { to: machine || "keys", name: name || type, actor: NODE_ACTOR, protocol: nodeProtocol, messages };
 }
 
-// biome-ignore format: a table
 const KEY_COMMANDS: Record<Command["op"], 0> = {
-  put: 0, delete: 0, cas: 0, increment: 0, append: 0, transaction: 0, update: 0, deletePrefix: 0, deleteFirst: 0,
+  put: 0,
+  delete: 0,
+  cas: 0,
+  increment: 0,
+  append: 0,
+  transaction: 0,
+  update: 0,
+  deletePrefix: 0,
+  deleteFirst: 0,
 };
 const KEY_QUERIES: Record<KeyValueQuery["op"], 0> = { get: 0, list: 0, changes: 0 };
 

@@ -29,12 +29,39 @@ const test = suite("security: replaced fields");
 
 /** The replacements as JSON, because `JSON.stringify` can't write some of them. */
 const VALUES = [
-  ...["null", "true", "0", '""', '"a"', "[]", "{}", "[null]", '["a"]', "[[]]", '{"a":"a"}'],
-  ...['{"length":40000000}', '{"length":1,"0":"a"}', '{"length":1e999}', '[{"length":40000000}]'],
-  ...['{"type":"Buffer","data":[1]}', '{"type":"Buffer","data":{"length":40000000}}', '{"byteLength":32}'],
-  ...['{"toString":0,"valueOf":0}', '{"__proto__":{"length":40000000}}', '{"constructor":{"name":{}}}'],
-  ...["-1", "-0", "0.5", "4294967296", "1e999", "9".repeat(5_000), '"\\ud800"', '"\\u0000"', `"${"A".repeat(9_000)}"`],
-  ...[`[${"0,".repeat(4_000)}0]`, `[${'"a",'.repeat(2_000)}"a"]`, "[".repeat(4_000) + "]".repeat(4_000)],
+  "null",
+  "true",
+  "0",
+  '""',
+  '"a"',
+  "[]",
+  "{}",
+  "[null]",
+  '["a"]',
+  "[[]]",
+  '{"a":"a"}',
+  '{"length":40000000}',
+  '{"length":1,"0":"a"}',
+  '{"length":1e999}',
+  '[{"length":40000000}]',
+  '{"type":"Buffer","data":[1]}',
+  '{"type":"Buffer","data":{"length":40000000}}',
+  '{"byteLength":32}',
+  '{"toString":0,"valueOf":0}',
+  '{"__proto__":{"length":40000000}}',
+  '{"constructor":{"name":{}}}',
+  "-1",
+  "-0",
+  "0.5",
+  "4294967296",
+  "1e999",
+  "9".repeat(5_000),
+  '"\\ud800"',
+  '"\\u0000"',
+  `"${"A".repeat(9_000)}"`,
+  `[${"0,".repeat(4_000)}0]`,
+  `[${'"a",'.repeat(2_000)}"a"]`,
+  "[".repeat(4_000) + "]".repeat(4_000),
 ];
 
 /** Returns the JSON of a value, with the value itself, or one field or element at any depth, replaced or left out. */
@@ -181,8 +208,17 @@ test.slow("a node handles each variant of the path and of the headers that it re
     const upgrade = upgradeFrom();
     const names = [
       ...Object.keys(upgrade),
-      ...["host", "origin", "authorization", "content-length", "expect", "x-forwarded-for", "x-forwarded-host"],
-      ...["sec-websocket-protocol", "sec-websocket-extensions", "__proto__", "constructor"],
+      "host",
+      "origin",
+      "authorization",
+      "content-length",
+      "expect",
+      "x-forwarded-for",
+      "x-forwarded-host",
+      "sec-websocket-protocol",
+      "sec-websocket-extensions",
+      "__proto__",
+      "constructor",
     ];
     const repeated = [",", " ,", "/", "%", "%e4%b8%80", "[", ":", "a.", "1.1.1.1,"].map((part) => part.repeat(1_500));
     const values = ["", ...VALUES, ...repeated, ...repeated.map((text) => `http://xn--${text}`)];

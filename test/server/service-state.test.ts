@@ -9,7 +9,7 @@ const test = suite("node: service states");
 const STATES = ["replaying", "serving", "stuck", "restoring", "stopping", "stopped"] as const;
 
 /** The next state for each state in `STATES`. */
-// biome-ignore format: a table
+// biome-ignore format: a column for each state
 const EXPECTED: Readonly<Record<ServiceEvent, readonly ServiceState[]>> = {
   "caught-up":       ["serving",   "serving",   "stuck",     "restoring", "stopping", "stopped"],
   "snapshots-fail":  ["stuck",     "stuck",     "stuck",     "restoring", "stopping", "stopped"],

@@ -295,7 +295,8 @@ export class QueueBackend extends Schedulers implements IQueueBackend {
     fetchesNext: boolean,
   ): Promise<{ result: NextJob | undefined; finishedOn: number }> {
     const { id = "" } = job;
-    const [json, at] = [JSON.stringify(value), programTimeMs()];
+    const json = JSON.stringify(value);
+    const at = programTimeMs();
     const ack = (_: QueuesClient, held: Held): Promise<boolean> => {
       const request = { ...held.attempt, at, ...this.#keepOf(held, "removeOnComplete", retention) };
       return this.#ack(request, json, job.parentKey !== undefined);

@@ -128,7 +128,8 @@ export abstract class Schedulers extends Producer {
     timeMs: number,
     options: JobsOptions & { readonly repeat?: RepeatableOptions },
   ): Omit<SchedulerJobRequest, "previous"> {
-    const [jobId, timestamp] = [`repeat:${id}:${timeMs}`, programTimeMs()];
+    const jobId = `repeat:${id}:${timeMs}`;
+    const timestamp = programTimeMs();
     const repeat = { ...options.repeat, offset: options.repeat?.offset ?? undefined }; // Redis stores no null.
     // For a pattern, the worker computes the next time from `prevMillis`.
     const previous = options.prevMillis !== undefined && { prevMillis: timeMs };

@@ -72,7 +72,8 @@ export async function copyState(options: CopyOptions): Promise<Copied> {
     firstKey: "",
   });
   const store = { environment, source: source.store, target: target.store, firstKey: KEY_START };
-  const [once, caches] = [spaceOf(ONCE), spaceOf(CACHES)];
+  const once = spaceOf(ONCE);
+  const caches = spaceOf(CACHES);
 
   // These calls are not repeated, so that a wrong address is reported.
   for (const one of [store, once, caches]) {
@@ -141,7 +142,8 @@ async function copyRuns({ environment, source, target }: CopyOptions): Promise<{
     });
     return new Map(entries.map(({ key, doneMs }) => [key, Math.max(0, doneMs)]));
   };
-  const [existing, all] = [await read(target), await read(source)];
+  const existing = await read(target);
+  const all = await read(source);
   const later = [...all].filter(([name, doneMs]) => doneMs > (existing.get(name) ?? -1));
   await callAll(environment, later, ([name, timeMs]) => target.runBackend.finish({ name, timeMs }));
   return { keys: all.size, different: later.length };
@@ -152,7 +154,8 @@ async function copyRuns({ environment, source, target }: CopyOptions): Promise<{
  * contains a time by the clock of its backend.
  */
 async function copyRateLimits({ environment, source, target, replace }: CopyOptions): Promise<number> {
-  const [from, to] = [source.space(RATE_LIMITS), target.space(RATE_LIMITS)];
+  const from = source.space(RATE_LIMITS);
+  const to = target.space(RATE_LIMITS);
   if (replace) await retryUntilAvailable(environment, () => to.clear(""));
   const requestFor = async ({ key, value, ttlMs }: KeyValueEntry<Value>): Promise<RateLimitRequest | null> => {
     const limit = limitOfKey(key);

@@ -121,7 +121,8 @@ export class EtcdKeyValue implements KeyValueStore {
         if (entries.length > limit) return { entries: entries.slice(0, limit), more: true, revision };
         if (entries.length > 0 || !more) return { entries, more, revision };
         // All keys of the page have expired, and many more expired keys might follow.
-        [from, count] = [last, Math.min(2 * count, MAX_LIST_LIMIT)];
+        from = last;
+        count = Math.min(2 * count, MAX_LIST_LIMIT);
       } catch (error) {
         // Early releases of etcd 3.4 limit a response to 4 MiB.
         if (!hasCode(error, "TOO_LARGE") || count === 1) throw error;

@@ -119,7 +119,8 @@ export class RateLimitUpdates {
       if (result instanceof Map) return result;
       if (result === "wait") await sleep(clock, random.next() * MAX_POLL_MS);
       else {
-        [ownId, attempts] = [random.id(), 0];
+        ownId = random.id();
+        attempts = 0;
         await this.#store.put(turn, ownId, { ...rest(), ttlMs: TURN_MS });
       }
     }

@@ -84,7 +84,8 @@ export async function startHolder(
   tables.connection.graceMs = options.graceMs;
   // Separate connections, so that messages do not wait for the flush of a write, and so that neither waits while a
   // transaction of the program has locked the outbox.
-  const [forMessages, forOutbox] = [tables.connectAgain(), tables.connectAgain()];
+  const forMessages = tables.connectAgain();
+  const forOutbox = tables.connectAgain();
   const tableNetwork = new TableNetwork(new MessageTable(forMessages, tables.schema, environment.clock), environment);
   const port = direct && { network: environment.network, url: direct.url, id: environment.random.id() };
   const onEvent = (event: NodeEvent): void => {

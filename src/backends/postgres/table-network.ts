@@ -269,20 +269,25 @@ class End implements AcceptedSocket {
   close(code: number, reason: string): void {
     if (!this.isOpen) return;
     this.#closing = { code, reason };
-    if (code === CloseCode.abnormal) [this.#waiting, this.bufferedBytes] = [[], 0];
+    if (code === CloseCode.abnormal) {
+      this.#waiting = [];
+      this.bufferedBytes = 0;
+    }
     this.#onChange(true);
     this.#clock.defer(() => this.#handlers?.onClose(code, reason));
   }
 
   /** Also drops the messages that an earlier `close` has left to send. */
   terminate(): void {
-    [this.#waiting, this.bufferedBytes] = [[], 0];
+    this.#waiting = [];
+    this.bufferedBytes = 0;
     this.close(CloseCode.abnormal, "");
   }
 
   /** Takes messages until they have `maxBytes`. */
   takePacket(sender: string, maxBytes: number): Packet {
-    let [count, bytes] = [0, 0];
+    let count = 0;
+    let bytes = 0;
     while (count < this.#waiting.length && bytes < maxBytes) bytes += this.#waiting[count++]?.byteLength ?? 0;
     this.bufferedBytes -= bytes;
     const messages = this.#waiting.splice(0, count);
@@ -312,13 +317,11 @@ function encodePacket({ sender, link, number, messages, closing }: Packet): Uint
 function decodePacket(bytes: Uint8Array): Packet | null {
   try {
     const reader = new ByteReader(bytes);
-    const [sender, link, number, code, reason] = [
-      reader.text(),
-      reader.u32(),
-      reader.u53(),
-      reader.u16(),
-      reader.text(),
-    ];
+    const sender = reader.text();
+    const link = reader.u32();
+    const number = reader.u53();
+    const code = reader.u16();
+    const reason = reader.text();
     const messages: Uint8Array[] = [];
     while (reader.remaining > 0) messages.push(reader.bytes());
     return IS_ADDRESS.test(sender)

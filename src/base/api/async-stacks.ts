@@ -29,7 +29,8 @@ export function withCaller(error: unknown): unknown {
   if (!isOwnError(error) || programErrors.has(error)) return error;
   const copy = new Error();
   Error.captureStackTrace?.(copy, withCaller);
-  const [origin, callers] = [error.stack, copy.stack];
+  const origin = error.stack;
+  const callers = copy.stack;
   // A program can replace `Error.prepareStackTrace`, so that stacks are not strings.
   if (typeof origin !== "string" || typeof callers !== "string") return error;
   // Drops the async frames of the origin, because they might be those of another call.

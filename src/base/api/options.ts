@@ -112,7 +112,8 @@ export function rejectCloseOptions([options]: readonly unknown[]): Promise<never
 }
 
 /** As a time, a number in this range is between 2020 and 2065. Delays of 50 or 100 years, which mean "never", are not. */
-const [MIN_TIME_LIKE_MS, MAX_TIME_LIKE_MS] = [1.6e12, 3e12];
+const MIN_TIME_LIKE_MS = 1.6e12;
+const MAX_TIME_LIKE_MS = 3e12;
 
 const isTimeLike = (ms: number): boolean => ms > MIN_TIME_LIKE_MS && ms < MAX_TIME_LIKE_MS;
 
@@ -261,7 +262,8 @@ function editDistance(a: string, b: string): number {
       const swap = isSwap ? (earlier[j - 2] ?? 0) + 1 : replace;
       next.push(Math.min(replace, swap, (row[j] ?? 0) + 1, (next[j - 1] ?? 0) + 1));
     }
-    [earlier, row] = [row, next];
+    earlier = row;
+    row = next;
   }
   return row.at(-1) ?? 0;
 }

@@ -87,7 +87,8 @@ export function requireDelay<Options extends When>(
     if (delayMs !== undefined) return [delayMs, others];
   }
   const isNumber = typeof when === "number";
-  const [delay, time] = [isNumber && when < MIN_TIME_MS ? when : "…", isNumber && when >= MIN_TIME_MS ? when : "…"];
+  const delay = isNumber && when < MIN_TIME_MS ? when : "…";
+  const time = isNumber && when >= MIN_TIME_MS ? when : "…";
   throw invalidArgument(
     `The time of ${owner} must be { delayMs: ${delay} } for a delay, or { at: ${time} } for a time of day.`,
   );

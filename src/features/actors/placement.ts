@@ -50,7 +50,8 @@ export class Placement {
   /** Returns a `find` for one actor. It hashes the id only once, because thousands of them can run after each change. */
   createFinder(name: string): () => SlotOwner | null {
     const [type, id] = splitName(name);
-    const [slots, slot] = [this.slotsOf(type), slotOf(id)];
+    const slots = this.slotsOf(type);
+    const slot = slotOf(id);
     let kept: string | undefined;
     return () => {
       if (slots.size > SLOTS) kept ??= keptSlotOf(id);

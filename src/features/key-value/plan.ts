@@ -184,7 +184,8 @@ export function findTypeMismatch(condition: Condition, entry: StoredEntry | unde
   const { key, value } = entry;
   if (isOrdering(condition)) return typeof value === "number" ? null : notANumber(key);
   if (!isNumberAndItsText(value, condition.value) && !isNumberAndItsText(condition.value, value)) return null;
-  const [stored, given] = [JSON.stringify(value), JSON.stringify(condition.value)];
+  const stored = JSON.stringify(value);
+  const given = JSON.stringify(condition.value);
   const problem = `${quoteKey(key)} has the value ${stored}, but is compared with ${given}.`;
   return { code: "WRONG_TYPE", message: `${problem} Use a number on both sides, or a string on both sides.` };
 }
@@ -197,7 +198,8 @@ export function holds(condition: Condition, entry: StoredEntry | undefined): boo
   if ("revision" in condition) return isInRelation(relation, (entry?.revision ?? 0) - condition.revision);
   // A key that does not exist has no value: no comparison holds, not even "not".
   if (entry === undefined) return false;
-  const [left, right] = [entry.value, condition.value];
+  const left = entry.value;
+  const right = condition.value;
   if (typeof left === "number" && typeof right === "number") return isInRelation(relation, left - right);
   return !isOrdering(condition) && areEqual(left, right) === (relation === "equal");
 }

@@ -123,7 +123,10 @@ export function findLatest(next: ScheduledJobOptions["next"], untilMs: number): 
     const middleMs = Math.floor((found + highMs) / 2);
     const later = next(middleMs);
     if (later !== null && later <= untilMs) found = later;
-    else [found, highMs] = [following, middleMs];
+    else {
+      found = following;
+      highMs = middleMs;
+    }
   }
 }
 

@@ -45,7 +45,8 @@ export function inTimeZone(local: LocalTimes, timeZone: string | undefined): (af
   const findChange = (startMs: number, endMs: number): number | null => {
     const offsetMs = offsetAt(startMs);
     if (offsetAt(endMs) === offsetMs) return null;
-    let [lowMs, highMs] = [startMs, endMs];
+    let lowMs = startMs;
+    let highMs = endMs;
     while (highMs - lowMs > 1_000) {
       const middleMs = toSecond((lowMs + highMs) / 2);
       if (offsetAt(middleMs) === offsetMs) lowMs = middleMs;

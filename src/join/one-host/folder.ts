@@ -236,7 +236,8 @@ export class HostFolder implements NodeLock<HeldFolder> {
    * holder's loopback interface, because in another container, an unrelated program might listen on the same ports.
    */
   async #findRoute(owner: Owner, address: Address): Promise<Pick<Address, "url" | "offer">> {
-    const [own, other] = [await getNetworkNamespace(), address.networkNamespace];
+    const own = await getNetworkNamespace();
+    const other = address.networkNamespace;
     if (own !== undefined && own === other) return address;
     const sockets = socketsOf(this.path, owner);
     if (sockets !== null) {

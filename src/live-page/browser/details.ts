@@ -77,7 +77,8 @@ function drawEntry(history: History, moment: ClusterMoment, isMoving: boolean): 
       <text x="${width}" y="${y + 4}" text-anchor="end">${duration(ms)}</text>`;
   });
   const height = moment.nodes.length * ROW + 22;
-  const [onDisk, all] = [writtenMs.length, voters.length];
+  const onDisk = writtenMs.length;
+  const all = voters.length;
   // The commit time is not always exact, because the states of the nodes are only samples.
   const isExact = committedMs !== null && committedMs - (writtenMs[majority - 1] ?? scaleMs) < EXACT_MS;
   const x = committedMs === null ? left : xOf(committedMs);

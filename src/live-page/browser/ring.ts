@@ -43,7 +43,8 @@ function drawLinks({ nodes, leader }: ClusterMoment, places: ReadonlyMap<string,
   const running = nodes.filter(isUp);
   return running.flatMap((from, i) =>
     running.slice(i + 1).flatMap((to) => {
-      const [a, b] = [places.get(from.id), places.get(to.id)];
+      const a = places.get(from.id);
+      const b = places.get(to.id);
       if (a === undefined || b === undefined) return [];
       return [(from === leader || to === leader ? NODES.leaderLink : NODES.link)(a, b)];
     }),
@@ -124,7 +125,8 @@ function drawMessages(
     const message = messages[i];
     if (message === undefined || message.atMs < atMs - visibilityTimeoutMs - 1_000) break;
     const endMs = Math.max(message.receivedMs ?? 0, message.atMs + visibilityTimeoutMs);
-    const [from, to] = [places.get(message.from), places.get(message.to)];
+    const from = places.get(message.from);
+    const to = places.get(message.to);
     if (endMs < atMs || from === undefined || to === undefined) continue;
     const progress = isStill ? 0.6 : (atMs - message.atMs) / (endMs - message.atMs);
     drawn.push(drawMessage(message, from, to, 0.13 + progress * 0.74));
@@ -133,7 +135,8 @@ function drawMessages(
 }
 
 function drawMessage({ message }: MessageAt, from: Point, to: Point, progress: number): TemplateResult {
-  const [dx, dy] = [to.x - from.x, to.y - from.y];
+  const dx = to.x - from.x;
+  const dy = to.y - from.y;
   const length = Math.hypot(dx, dy) || 1;
   // A response returns on the same side of the link on which its request came.
   const direction = message.type === "request-vote-response" ? -1 : 1;

@@ -165,7 +165,8 @@ function drawNode(
     }
   }
   for (const { fromMs, toMs } of outages) {
-    const [from, to] = [chart.x(fromMs), chart.x(Math.min(toMs ?? untilMs, untilMs))];
+    const from = chart.x(fromMs);
+    const to = chart.x(Math.min(toMs ?? untilMs, untilMs));
     // Nothing is known about the time before the first start.
     if (to <= 0 || fromMs === 0 || fromMs > untilMs) continue;
     TIMELINE.outage(chart, from, middle, to - from);
@@ -205,7 +206,8 @@ function drawGaps(
   leaderships.forEach(({ toMs }, i) => {
     const nextMs = leaderships[i + 1]?.fromMs ?? newestMs;
     if (toMs === null || nextMs <= toMs) return;
-    const [from, to] = [chart.x(toMs), chart.x(nextMs)];
+    const from = chart.x(toMs);
+    const to = chart.x(nextMs);
     if (to <= 0 || from >= chart.width) return;
     TIMELINE.gap(chart, from, 0, to - from, height);
     if (textY !== null && to - from > 62) chart.text("no leader", "var(--bad)", from + 6, textY, true);

@@ -268,7 +268,8 @@ export class Tables {
     this.#journal.isOpen = true;
     try {
       const result = run(this);
-      let [growth, payloadGrowth] = [0, 0];
+      let growth = 0;
+      let payloadGrowth = 0;
       for (const change of journal) {
         if (change.table.options.isEvictable === true) continue;
         growth += change.growth;
@@ -380,7 +381,8 @@ export class Tables {
   load(payloads: PayloadHandle[] = []): TablesLoader {
     const plainFormats = this.#tables.map(() => plainFormat<Row>(payloads));
     let addRow: ((reader: ByteReader) => void) | null = null;
-    let [count, isComplete] = [0, false];
+    let count = 0;
+    let isComplete = false;
     const beginPart = (number: number, name: string): void => {
       const table = this.#tables[number];
       const format = table?.options.newFormat?.(payloads) ?? plainFormats[number];

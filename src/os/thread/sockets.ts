@@ -49,7 +49,8 @@ export class ThreadSockets {
   /** Only one of the two threads connects. @param accept passes the other end to `attach` of the other thread */
   connect(handlers: SocketHandlers, accept: (end: SocketEnd) => void): Socket {
     const id = ++this.#lastId;
-    const [outgoing, incoming] = [createCounter(), createCounter()];
+    const outgoing = createCounter();
+    const incoming = createCounter();
     const socket = this.attach({ id, outgoing, incoming });
     socket.handle(handlers);
     accept({ id, outgoing: incoming, incoming: outgoing });

@@ -113,7 +113,11 @@ class JobDelay {
   /** Returns the time for which the fault has lasted, within the limits. So a job's delay doubles with each try. */
   next(payload: PayloadHandle): number {
     const nowMs = this.#clock.nowMs();
-    if (nowMs > this.#endMs) [this.#payloads, this.#count, this.#startMs] = [new WeakSet(), 0, nowMs];
+    if (nowMs > this.#endMs) {
+      this.#payloads = new WeakSet();
+      this.#count = 0;
+      this.#startMs = nowMs;
+    }
     if (!this.#payloads.has(payload)) this.#count++;
     this.#payloads.add(payload);
     const maxMs = MAX_BASE_MS + this.#count * MAX_MS_PER_PAYLOAD;

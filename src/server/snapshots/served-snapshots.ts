@@ -128,7 +128,8 @@ export class ServedSnapshots {
   async #readPart(reader: Reader, offset: number): Promise<SnapshotPart> {
     const bytes = await reader.read(offset, this.#snapshots.maxPartBytes);
     const { info } = reader;
-    const [total, end] = [totalBytesOf(info), offset + bytes.byteLength];
+    const total = totalBytesOf(info);
+    const end = offset + bytes.byteLength;
     return {
       type: "chunks",
       bytes,

@@ -299,7 +299,8 @@ export class MemoryDisk implements Disk {
   }
 
   async rename(source: string, target: string): Promise<void> {
-    const [from, to] = [normalize(source), normalize(target)];
+    const from = normalize(source);
+    const to = normalize(target);
     await this.#begin("rename", from);
     this.freeBytes += this.#names.get(to)?.content.length ?? 0;
     this.#change("rename", from, [

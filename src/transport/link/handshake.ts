@@ -199,7 +199,8 @@ export class Handshake {
   }
 
   #receiveProof(proof: Uint8Array): void {
-    const [remote, verifier] = [this.claimed, this.#verifier];
+    const remote = this.claimed;
+    const verifier = this.#verifier;
     if (remote === null || verifier === null) return;
     this.hasProof = proof.byteLength > 0;
     this.#verify(async () => {
@@ -215,7 +216,8 @@ export class Handshake {
 
   /** The relay receives the node's request for the delegation, and the node receives the delegation. */
   #receiveDelegation(body: Uint8Array): void {
-    const [remote, own] = [this.claimed, ownField(this.#owner, "delegation")];
+    const remote = this.claimed;
+    const own = ownField(this.#owner, "delegation");
     if (own !== undefined) {
       this.#step = "accepted";
       this.#send("delegation", encodeDelegation(own));

@@ -270,7 +270,8 @@ export class Link {
 
   #deliver(message: Uint8Array): void {
     const forOwner: Frame[] = [];
-    let [isPinged, isMarked] = [false, false];
+    let isPinged = false;
+    let isMarked = false;
     for (const frame of parseFrames(message)) {
       switch (frame.kind) {
         case LinkKind.ping:

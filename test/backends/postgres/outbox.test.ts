@@ -305,9 +305,16 @@ slow("while a committed job waits for capacity, no push overtakes it, and calls 
   await client.queue("parents").push(0);
   const parent = await client.queue("parents").take();
   const calls = [
-    ...[large.push("late"), flow(), parent.waitForChildren([{ queue: large, data: "late" }])],
-    ...[large.getJob("c"), large.remove("b"), large.cancel("c"), large.getJobLogs("c"), large.changePriority("c", 1)],
-    ...[large.send("c", "approval", true), large.getJobSteps("c")],
+    large.push("late"),
+    flow(),
+    parent.waitForChildren([{ queue: large, data: "late" }]),
+    large.getJob("c"),
+    large.remove("b"),
+    large.cancel("c"),
+    large.getJobLogs("c"),
+    large.changePriority("c", 1),
+    large.send("c", "approval", true),
+    large.getJobSteps("c"),
   ];
   const [others, result] = [Promise.all([client.queue("other").push(1), client.put("a", "b")]), large.result("c")];
   for (const error of await Promise.all(calls.map((call) => call.catch((error) => error)))) {

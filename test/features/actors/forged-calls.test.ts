@@ -53,9 +53,20 @@ const room = defineActor({
 /** A call as a gateway sends it to the executor. */
 const FORWARDED: CallMessage = {
   conversation: conversationOf("eve", "room/eve", "a"),
-  ...{ kind: "call", number: 1, attempt: 1, sinceMs: 0, timer: null },
-  ...{ place: null, version: 1, method: "visit", args: encodeValue([0]), token: 0, timeoutMs: 5_000, chain: [] },
-  ...{ traceparent: null, onBehalfOf: { subject: "eve", secretIds: [] } },
+  kind: "call",
+  number: 1,
+  attempt: 1,
+  sinceMs: 0,
+  timer: null,
+  place: null,
+  version: 1,
+  method: "visit",
+  args: encodeValue([0]),
+  token: 0,
+  timeoutMs: 5_000,
+  chain: [],
+  traceparent: null,
+  onBehalfOf: { subject: "eve", secretIds: [] },
 };
 
 interface Scene {

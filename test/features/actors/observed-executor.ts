@@ -64,8 +64,21 @@ export const withObservedExecutor = (
           replies.set(conversation, resolve);
           const token = slots[slotOf(id)]?.token ?? 0;
           const stated: CallMessage = {
-            ...{ kind: "call", conversation, number: 1, attempt: 1, sinceMs: 0, timer: null, place: null, version: 1 },
-            ...{ method, args: encodeValue([]), token, timeoutMs: 30_000, chain: [], traceparent: null, ...fields },
+            kind: "call",
+            conversation,
+            number: 1,
+            attempt: 1,
+            sinceMs: 0,
+            timer: null,
+            place: null,
+            version: 1,
+            method,
+            args: encodeValue([]),
+            token,
+            timeoutMs: 30_000,
+            chain: [],
+            traceparent: null,
+            ...fields,
           };
           const name = `${definition.name}/${id}`;
           const ids = { conversation: conversationOf(user, name, stated.conversation), number: stated.number };

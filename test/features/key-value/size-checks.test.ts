@@ -19,7 +19,12 @@ const test = suite("key-value: size checks");
 
 const LIMITS = { maxKeyBytes: 10, maxValueBytes: 20 };
 const transaction = (changes: Partial<TransactionCommand>): TransactionCommand => ({
-  ...{ op: "transaction", compare: [], success: [], failure: [], maxValueBytes: 20, maxBytes: 1_000 },
+  op: "transaction",
+  compare: [],
+  success: [],
+  failure: [],
+  maxValueBytes: 20,
+  maxBytes: 1_000,
   ...changes,
 });
 

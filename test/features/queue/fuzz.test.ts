@@ -104,7 +104,10 @@ async function addFlow(prng: Prng, send: Send): Promise<void> {
   const descendants = range(prng.pick([bounds.MAX_FLOW_DEPTH, bounds.MAX_FLOW_SIZE]) - 1, (i) => ({
     ...job,
     ...bounds.LARGEST_QUEUE,
-    ...{ queue: prng.pick(QUEUES), id: `flow ${prefix} ${i}`, parent: i % depth === 0 ? -1 : i - 1, isOptional: false },
+    queue: prng.pick(QUEUES),
+    id: `flow ${prefix} ${i}`,
+    parent: i % depth === 0 ? -1 : i - 1,
+    isOptional: false,
   }));
   await send("push", {
     queue: QUEUES[0],
@@ -122,7 +125,9 @@ async function addDependencies(prng: Prng, send: Send): Promise<void> {
     const idOf = (i: number): string => `${root} ${isChain} ${batch} ${i}`;
     const children = range(isChain ? bounds.MAX_FLOW_DEPTH - 1 : MAX_BULK_SIZE, (i) => ({
       ...job,
-      ...{ queue, id: idOf(i), awaitsChildren: isChain },
+      queue,
+      id: idOf(i),
+      awaitsChildren: isChain,
       parent: isChain && i > 0 ? { ...parent, queue, id: idOf(i - 1) } : parent,
     }));
     const jobs = [{ ...job, id: root, awaitsChildren: true }, ...children];

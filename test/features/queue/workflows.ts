@@ -43,7 +43,11 @@ export async function withWorkflow(body: (tools: Tools) => Promise<void>, quotaB
     return worker;
   };
   await body({
-    ...{ cluster, queue, ran, timeline, warnings: collectWarnings(name) },
+    cluster,
+    queue,
+    ran,
+    timeline,
+    warnings: collectWarnings(name),
     step: (job, name, delayMs) =>
       job.step(name, async () => {
         ran.push(name);

@@ -202,7 +202,11 @@ function callActor(log: ScriptedLog, prng: Prng, number: number): void {
     }
   };
   prng.pick<() => unknown>([
-    ...[change, change, change, change, runDueCalls],
+    change,
+    change,
+    change,
+    change,
+    runDueCalls,
     () => call("keepCall", { name, call: attempt() }),
     () => times(2, () => call("closeCall", { name, call: attempt() })),
     () => log.tick(prng.pick([200, 60_000])),

@@ -100,7 +100,13 @@ function coordinate(log: ScriptedLog, prng: Prng): void {
   const tick = () => log.tick(prng.pick([100, 200, 500]));
   if (log.state.leases.ttlMsOf(id) === null && prng.chance(0.8)) log.lease({ type: "open", id, ttlMs: 4 * ttlMs });
   prng.pick<() => unknown>([
-    ...[acquire, acquire, acquire, claim, claim, tick, tick],
+    acquire,
+    acquire,
+    acquire,
+    claim,
+    claim,
+    tick,
+    tick,
     () => lock("acquireFor", { ...owner, ttlMs }),
     () => lock("extend", { ...owner, ttlMs }),
     () => lock("update", { ...owner, value: new Map([[`${id}\ud83d`, new Date(ttlMs)]]) }),

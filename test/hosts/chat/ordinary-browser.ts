@@ -10,8 +10,14 @@ import type { ConnectOverCDPTransport, Page } from "playwright-core";
 import { PAGE_TIMEOUT_MS } from "../../support/browser.ts";
 
 const ARGUMENTS = [
-  ...["--headless", "--no-sandbox", "--disable-dev-shm-usage", "--no-first-run", "--disable-background-networking"],
-  ...["--remote-debugging-pipe", "--ignore-certificate-errors", "--window-size=1280,800"],
+  "--headless",
+  "--no-sandbox",
+  "--disable-dev-shm-usage",
+  "--no-first-run",
+  "--disable-background-networking",
+  "--remote-debugging-pipe",
+  "--ignore-certificate-errors",
+  "--window-size=1280,800",
   // Chromium otherwise waits up to five minutes before it limits the timers of a hidden tab to one run a minute.
   "--enable-features=IntensiveWakeUpThrottling:grace_period_seconds/1",
 ];

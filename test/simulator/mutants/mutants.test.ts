@@ -26,13 +26,31 @@ test("there are at least 20 mutants with different names", () => {
 });
 
 /** No mutant names these invariants. Most mutants of the core name none, because they violate several at once. */
-// biome-ignore format: one line for each name would be long
 const UNNAMED_INVARIANTS: readonly Invariant[] = [
-  "election-safety", "one-vote-per-term", "vote-durable", "leader-completeness", "check-quorum",
-  "messages-before-election", "leader-append-only", "acknowledged-durable", "committed-durable", "current-term-commit",
-  "committed-forever", "commit-survives-elections", "no-stale-commit", "applied-in-order", "wrong-disk-detected",
-  "admission-durable", "lease-exclusive", "client-order", "monotonic-stale-reads", "presence-exact", "status-exact",
-  "elapsed-time-monotonic", "upgrade-without-outage", "directory-monotonic",
+  "election-safety",
+  "one-vote-per-term",
+  "vote-durable",
+  "leader-completeness",
+  "check-quorum",
+  "messages-before-election",
+  "leader-append-only",
+  "acknowledged-durable",
+  "committed-durable",
+  "current-term-commit",
+  "committed-forever",
+  "commit-survives-elections",
+  "no-stale-commit",
+  "applied-in-order",
+  "wrong-disk-detected",
+  "admission-durable",
+  "lease-exclusive",
+  "client-order",
+  "monotonic-stale-reads",
+  "presence-exact",
+  "status-exact",
+  "elapsed-time-monotonic",
+  "upgrade-without-outage",
+  "directory-monotonic",
 ];
 
 test("each invariant is in the `caughtBy` of a detected mutant, unless it is listed as an exception", () => {

@@ -16,8 +16,12 @@ const UNDO = "features/queue/worker/steps/undo.ts";
 const COPY = "features/queue/worker/steps/journal-copy.ts";
 
 const define = (name: string, rule: string, invariant: Invariant, edit: Edit, feature = "queue-workflows"): Mutant => ({
-  ...{ name, rule, profile: "calm" },
-  ...{ features: [feature], caughtBy: [invariant], edits: [edit] },
+  name,
+  rule,
+  profile: "calm",
+  features: [feature],
+  caughtBy: [invariant],
+  edits: [edit],
 });
 
 export const WORKFLOW_MUTANTS: readonly Mutant[] = [

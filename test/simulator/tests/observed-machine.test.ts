@@ -22,7 +22,11 @@ test("an entry that only ages the history may change the state, but an entry wit
     checkState: (digest) => states.checkState("n1", digest),
     applied: (index, command, result) => states.applied("n1", index, index, command, result),
     shouldApplyTwice: () => false,
-    ...{ payloadsAdded: ignore, rejected: ignore, exceeded: ignore, diverged: ignore, restored: ignore },
+    payloadsAdded: ignore,
+    rejected: ignore,
+    exceeded: ignore,
+    diverged: ignore,
+    restored: ignore,
   });
   const endEntry = (index: number): void => {
     machine.trim(UNLIMITED.capacity, () => contextAt(index));

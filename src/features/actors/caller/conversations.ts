@@ -34,7 +34,8 @@ export class Conversations {
 
   async readGeneration(signal: AbortSignal): Promise<void> {
     const { clock } = this.#client.environment;
-    const [nowMs, timeMs] = [clock.nowMs(), clock.timeMs()];
+    const nowMs = clock.nowMs();
+    const timeMs = clock.timeMs();
     this.#generation = { sinceMs: await this.#client.machine().generation(undefined, { signal }), nowMs, timeMs };
   }
 

@@ -154,11 +154,13 @@ export class CallContext implements ActorContext<object> {
    * ends.
    */
   takeEffects(): CallEffects {
-    const [hasTimers, sentBytes] = [this.#hasTimers, this.#sentBytes];
+    const hasTimers = this.#hasTimers;
+    const sentBytes = this.#sentBytes;
     this.#hasTimers = false;
     this.#sentBytes = 0;
     this.#bytesLeft = MAX_RESPONSE_BYTES;
-    const [broadcasts, sent] = [this.#broadcasts.splice(0), this.#sent.splice(0)];
+    const broadcasts = this.#broadcasts.splice(0);
+    const sent = this.#sent.splice(0);
     const rowChanges = this.#rows?.takeChanges() ?? null;
     return { timers: this.#timers, hasTimers, rowChanges, isDestroyed: false, broadcasts, sent, sentBytes };
   }

@@ -123,13 +123,11 @@ class Blocks {
 
   /** Returns the first copy between `min` and `max` in the target that contains a block; null if there is none. */
   find(target: Uint8Array, min: number, max: number): Copy | null {
-    const [size, power, unusedBits, hashes, ends] = [
-      this.#size,
-      this.#power,
-      this.#unusedBits,
-      this.#hashes,
-      this.#ends,
-    ];
+    const size = this.#size;
+    const power = this.#power;
+    const unusedBits = this.#unusedBits;
+    const hashes = this.#hashes;
+    const ends = this.#ends;
     if (max - min < size) return null;
     for (let start = min, hash = hashOf(target, min, min + size); ; start++) {
       const slot = slotOf(hash, unusedBits);

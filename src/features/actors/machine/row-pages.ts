@@ -148,7 +148,8 @@ function groupByPage(pages: Pages, changes: readonly EncodedRow[]): ChangedPage[
 function merge(page: Uint8Array, changes: readonly EncodedRow[]): { bytes: Uint8Array; addedRows: number } {
   const offsets = offsetsOf(page);
   const parts: Uint8Array[] = [];
-  let [kept, addedRows] = [0, 0];
+  let kept = 0;
+  let addedRows = 0;
   for (const change of changes) {
     const { index, exists } = search(page, offsets, change[0]);
     const isDeletion = change[1].length === 0;
@@ -177,7 +178,8 @@ function split(bytes: Uint8Array): Uint8Array[] {
   if (bytes.length <= PAGE_BYTES) return bytes.length === 0 ? [] : [bytes];
   const evenBytes = bytes.length / Math.ceil(bytes.length / PAGE_BYTES);
   const pages: Uint8Array[] = [];
-  let [start, end] = [0, 0];
+  let start = 0;
+  let end = 0;
   for (const next of offsetsOf(bytes)) {
     if (end > start && (end - start >= evenBytes || next - start > PAGE_BYTES)) {
       pages.push(bytes.slice(start, end));
@@ -208,7 +210,8 @@ function offsetsOf(page: Uint8Array): number[] {
 
 /** Returns the index of the row with this key, or the index at which that row belongs. */
 function search(page: Uint8Array, offsets: readonly number[], key: string): { index: number; exists: boolean } {
-  let [low, high] = [0, offsets.length - 1];
+  let low = 0;
+  let high = offsets.length - 1;
   while (low < high) {
     const middle = (low + high) >> 1;
     const order = compareKey(page, offsets[middle] ?? 0, key);

@@ -61,7 +61,8 @@ export class JobWatches {
     const topic = this.#watches.has(queue) || this.#watches.size < MAX_WATCHES ? queue : null;
     const watch = this.#watches.get(topic) ?? new QueueWatch(this.#client, { queue, topic });
     this.#watches.set(topic, watch);
-    const [key, listener] = [joinNames(queue, id), { isWanted, seen: null, wake: null }];
+    const key = joinNames(queue, id);
+    const listener = { isWanted, seen: null, wake: null };
     watch.add(key, listener);
     return {
       next: (revision, signal) => watch.next(listener, revision, signal),

@@ -172,11 +172,13 @@ export class JobReader<T> {
 
   async getFlow(id: string, { fromRoot, ...options }: GetFlowOptions): Promise<FlowNode | null> {
     const read = (queue: string, id: string) => this.#readInFlow({ queue, id }, options);
-    let [queue, root] = [this.#queue, isJobId(id) ? await read(this.#queue, id) : null];
+    let queue = this.#queue;
+    let root = isJobId(id) ? await read(this.#queue, id) : null;
     while (fromRoot && root?.parent !== undefined) {
       const parent = await read(root.parent.queue, root.parent.id);
       if (parent?.children?.key !== root.parent.key) break; // An unrelated job might have reused the parent's id.
-      [queue, root] = [root.parent.queue, parent];
+      queue = root.parent.queue;
+      root = parent;
     }
     return root && this.#toFlowNode(queue, root, false, options);
   }

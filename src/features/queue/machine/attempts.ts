@@ -264,7 +264,8 @@ export type Start = AttemptOptions & Dated & Pick<OpenJob, "processedBy">;
 export function assign(queue: QueueState, job: OpenJob, consumer: string, options: Start, context: Context): OpenJob {
   const { visibilityTimeoutMs, defaultAttempts, label, process } = options;
   const { processedBy = job.processedBy, at = context.loggedAt } = options;
-  const [attempts, token] = [(job.attempts ?? 0) + 1, context.fencingToken()];
+  const attempts = (job.attempts ?? 0) + 1;
+  const token = context.fencingToken();
   const isUnconfirmed = needsConfirmation(stallRiskOf(job, attempts, options));
   const taken = { consumer, token, visibilityTimeoutMs, defaultAttempts, isUnconfirmed, label, process };
   const active = { ...job, taken, attempts, processedAt: at };

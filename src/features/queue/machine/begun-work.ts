@@ -120,7 +120,8 @@ export class BegunWork {
   #updateAwaitedFlow(queue: Queue, group: string): void {
     const key = joinNames(queue.name, group);
     const first = this.#waitingCounts.has(key) ? queue.ordered.firstOf(group) : undefined;
-    const [before, after] = [this.#awaitedFlows.get(key), first && flowOf(first)];
+    const before = this.#awaitedFlows.get(key);
+    const after = first && flowOf(first);
     if (after === undefined) this.#awaitedFlows.delete(key);
     else this.#awaitedFlows.set(key, after);
     if (after !== undefined) this.#countFlow(after, 1);

@@ -33,7 +33,8 @@ export function hasLostResult({ state, name }: QueueState, { children }: OpenJob
  * its steps. If the child can't be retried, its earlier report stays. Returns the next version of the parent.
  */
 export function retryChild({ state, name }: QueueState, job: OpenJob, step: StoredStep, context: Context): OpenJob {
-  const [before, index] = [job.children as Children, step.childIndex as number];
+  const before = job.children as Children;
+  const index = step.childIndex as number;
   const link = state.children.get(name, before.key, index);
   const child = findChild(state, link, before.key, index);
   if (child === undefined) return job;

@@ -23,10 +23,15 @@ interface OutcomeRow extends Row, ChildOutcome {
 
 /** The memory of a `Children` object. */
 export const CHILDREN_BYTES = 160;
-// biome-ignore format: one line for each kind of field
 const NO_OUTCOMES = {
-  pending: 0, completed: 0, failed: 0, aborts: 0, ignored: 0,
-  outcomeBytes: 0, resultBytes: 0, payloadBytes: 0,
+  pending: 0,
+  completed: 0,
+  failed: 0,
+  aborts: 0,
+  ignored: 0,
+  outcomeBytes: 0,
+  resultBytes: 0,
+  payloadBytes: 0,
 };
 
 export function newChildren(key: number, delayMs: number): Children {

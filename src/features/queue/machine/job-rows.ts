@@ -36,11 +36,22 @@ export function toOptionsText(settings: JobSettings, createdAt: number): string 
   const { schedule, mayOverlap, metadata, retention, isBegunWork } = settings;
   const priority = ordered === true ? undefined : settings.priority;
   const epochMs = createdAt - (createdAt % EPOCH_MS);
-  // biome-ignore format: one line for each kind of option
   return JSON.stringify({
-    name, group, ordered, priority,
-    attempts, backoff, maxRunMs, removeOnComplete, removeOnFail, retention,
-    schedule, mayOverlap, metadata, isBegunWork, epochMs,
+    name,
+    group,
+    ordered,
+    priority,
+    attempts,
+    backoff,
+    maxRunMs,
+    removeOnComplete,
+    removeOnFail,
+    retention,
+    schedule,
+    mayOverlap,
+    metadata,
+    isBegunWork,
+    epochMs,
   });
 }
 
@@ -160,12 +171,35 @@ type AnyJob = OpenJob & FinishedJob;
 type OptionalField = Exclude<keyof AnyJob, "id" | "data" | "options" | "serial" | "createdMs" | "dueMs" | "dueAfterMs">;
 
 /** The fields that `newJob` does not set. The compiler checks that none is missing. */
-// biome-ignore format: a table
 const OPTIONAL_FIELDS = Object.keys({
-  position: 0, attempts: 0, processedAt: 0, progress: 0, reason: 0, stack: 0, cause: 0, deduplicationId: 0, traceparent: 0,
-  parent: 0, children: 0, taken: 0, isBehind: 0, hasStalled: 0, stalledConsumer: 0, hasSuccessor: 0,
-  state: 0, token: 0, result: 0, resultError: 0, finishedAt: 0, sinceMs: 0,
-  starts: 0, stalls: 0, processedBy: 0, log: 0, delayMs: 0, journal: 0,
+  position: 0,
+  attempts: 0,
+  processedAt: 0,
+  progress: 0,
+  reason: 0,
+  stack: 0,
+  cause: 0,
+  deduplicationId: 0,
+  traceparent: 0,
+  parent: 0,
+  children: 0,
+  taken: 0,
+  isBehind: 0,
+  hasStalled: 0,
+  stalledConsumer: 0,
+  hasSuccessor: 0,
+  state: 0,
+  token: 0,
+  result: 0,
+  resultError: 0,
+  finishedAt: 0,
+  sinceMs: 0,
+  starts: 0,
+  stalls: 0,
+  processedBy: 0,
+  log: 0,
+  delayMs: 0,
+  journal: 0,
 } satisfies Record<OptionalField, 0>) as OptionalField[];
 const FIELD_NUMBERS = new Map<string, number>(OPTIONAL_FIELDS.map((field, i) => [field, i]));
 
@@ -195,7 +229,8 @@ export function newJobFormat<Job extends OpenJob | FinishedJob>(payloads: Payloa
       // Visits only the fields that the job has, because a lookup of a missing field is slow.
       let mask = 0;
       for (const field in job) {
-        const [i, value] = [FIELD_NUMBERS.get(field), job[field as OptionalField]];
+        const i = FIELD_NUMBERS.get(field);
+        const value = job[field as OptionalField];
         if (i === undefined || value === undefined) continue;
         values[i] = value;
         mask |= 1 << i;

@@ -98,12 +98,34 @@ function moveToHistory(queue: QueueState, job: OpenJob, outcome: Outcome, contex
   const isCompleted = outcome.state === "completed";
   const unneeded = isCompleted && job.children?.dependencies === 0 ? job.children : undefined;
   const children = unneeded === undefined ? job.children : state.children.discardOutcomes(name, unneeded, context);
-  // biome-ignore format: one line for each kind of field
   const finished: FinishedJob = {
-    id, data, options, serial, createdMs, parent, children, deduplicationId, hasSuccessor,
-    attempts, starts, stalls, processedAt, processedBy, progress, log, reason, stack, cause, traceparent,
-    state: outcome.state, token, result, resultError,
-    position: context.fencingToken(), finishedAt: at, sinceMs: context.elapsedMs,
+    id,
+    data,
+    options,
+    serial,
+    createdMs,
+    parent,
+    children,
+    deduplicationId,
+    hasSuccessor,
+    attempts,
+    starts,
+    stalls,
+    processedAt,
+    processedBy,
+    progress,
+    log,
+    reason,
+    stack,
+    cause,
+    traceparent,
+    state: outcome.state,
+    token,
+    result,
+    resultError,
+    position: context.fencingToken(),
+    finishedAt: at,
+    sinceMs: context.elapsedMs,
   };
   if (job.journal !== undefined) Object.assign(finished, { journal: { ...job.journal, isBlocked: undefined } });
   transition(queue, outcome.state, finished, context, outcome);

@@ -34,12 +34,35 @@ import { take } from "./take.ts";
  * These commands move or remove jobs, so they have to work in a full queue. They add at most a small, fixed amount for
  * each job. `admission.ts` checks the capacity before a job starts, and `capacity.ts` before a report is stored.
  */
-// biome-ignore format: one line for each kind of command
 const BOOKKEEPING = [
-  "take", "takeAgain", "extend", "giveBack", "progress", "ack", "nack", "jobExpired",
-  "changeDelay", "resume", "wake", "continueSchedule", "deduplicationExpired", "deleteReceipts",
-  "cancel", "cancelChildren", "remove", "retry", "sweep", "continueOperation", "operationDue", "operationExpired",
-  "detach", "removeJobScheduler", "obliterate", "deleteGarbage", "historyExpired", "historyFull",
+  "take",
+  "takeAgain",
+  "extend",
+  "giveBack",
+  "progress",
+  "ack",
+  "nack",
+  "jobExpired",
+  "changeDelay",
+  "resume",
+  "wake",
+  "continueSchedule",
+  "deduplicationExpired",
+  "deleteReceipts",
+  "cancel",
+  "cancelChildren",
+  "remove",
+  "retry",
+  "sweep",
+  "continueOperation",
+  "operationDue",
+  "operationExpired",
+  "detach",
+  "removeJobScheduler",
+  "obliterate",
+  "deleteGarbage",
+  "historyExpired",
+  "historyFull",
 ];
 
 const hasJobs = (state: State, queue: string): boolean =>

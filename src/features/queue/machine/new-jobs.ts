@@ -43,7 +43,8 @@ export interface Bounds {
 
 /** Runs a function that adds jobs. @throws Rejection `BUSY` if the queue has grown, and now exceeds its bounds */
 export function withinBounds<T>(queue: QueueState, { maxJobs, maxBytes }: Bounds, add: () => T): T {
-  const [items, bytes] = [queue.size, queue.dataBytes];
+  const items = queue.size;
+  const bytes = queue.dataBytes;
   const result = add();
   if (queue.size > Math.max(items, maxJobs) || queue.dataBytes > Math.max(bytes, maxBytes)) {
     const remedy = "Add workers, or raise `maxJobs` and `maxBytes`.";
@@ -136,7 +137,8 @@ export class FlowAdder {
   addChildren({ state, name }: QueueState, job: AddedParent, position: number, above: readonly string[]): Children {
     const context = this.#context;
     let { children } = job;
-    const [flow, queues] = [job.parent?.flow ?? children.key, [name, ...above]];
+    const flow = job.parent?.flow ?? children.key;
+    const queues = [name, ...above];
     for (const [child, at] of this.#byParent.get(position) ?? []) {
       const of = openQueue(state, child.queue);
       const { step } = child;

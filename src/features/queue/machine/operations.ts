@@ -176,7 +176,10 @@ function continueSweep(
   const sweep = { ...(operation.sweep as Sweep) };
   let { count } = operation;
   for (; ; [sweep.index, sweep.cursor] = [sweep.index + 1, null]) {
-    if (sweep.index === sweep.states.length && sweep.mustRepeat) [sweep.index, sweep.mustRepeat] = [0, false];
+    if (sweep.index === sweep.states.length && sweep.mustRepeat) {
+      sweep.index = 0;
+      sweep.mustRepeat = false;
+    }
     const jobState = sweep.states[sweep.index];
     if (jobState === undefined) break;
     const place = { queue, state: jobState, cursor: sweep.cursor };

@@ -52,7 +52,8 @@ export function overview(state: State, { limit }: { readonly limit: number }, co
   const labelOf = (name: string): string => (name === OTHER_QUEUES ? "" : name); // That row is not the queue's own.
   // The names decide within a rank, so that the queues do not change their places with every job.
   const ranks = Array.from({ length: RANKS }, (): string[] => []);
-  let [failedCount, blockedCount] = [0, 0];
+  let failedCount = 0;
+  let blockedCount = 0;
   for (const name of names) {
     ranks[rankOf(state, name, recent.get(labelOf(name)), context)]?.push(name);
     failedCount += state.history.listOf(name, "failed")?.size ?? 0;
@@ -87,7 +88,8 @@ function rankOf(state: State, name: string, ends: Ends | undefined, { nowMs, quo
   const hasFailure = lastFailed !== undefined && lastFailed.cause !== "cancelled";
   if (failed > 0 || (hasFailure && nowMs - lastFailed.sinceMs < RECENT_MS)) return 2;
   if (retried > 0) return 3;
-  const [waiting, active] = [queue?.lists.waiting.size ?? 0, queue?.lists.active.size ?? 0];
+  const waiting = queue?.lists.waiting.size ?? 0;
+  const active = queue?.lists.active.size ?? 0;
   if (waiting > 0 && completed === 0 && active === 0) return 4;
   return waiting + active + completed > 0 || hasFailure ? 5 : 6;
 }

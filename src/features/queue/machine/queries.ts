@@ -223,7 +223,8 @@ export const queueQueries = {
   jobs(state: State, request: JobsRequest, { quota }: QueryContext) {
     const jobs: (JobView & { readonly cursor: JobCursor })[] = [];
     const maxVisits = request.reason === undefined ? MAX_PAGE_VISITS : MAX_REASON_VISITS;
-    let [bytes, visits] = [0, 0];
+    let bytes = 0;
+    let visits = 0;
     for (const [job, isSelected] of select(state, request)) {
       const cursor = cursorOf(job);
       if (isSelected) {
@@ -388,7 +389,8 @@ export function countsOf({ queues, history }: State, name: string): JobCounts {
 export function oldestWaitingAt(queue: QueueState | undefined): number | null {
   if (queue === undefined || queue.lists.waiting.size === 0) return null;
   const { waiting } = queue.lists;
-  let [oldestAt, visits] = [Number.POSITIVE_INFINITY, 0];
+  let oldestAt = Number.POSITIVE_INFINITY;
+  let visits = 0;
   for (const [group, { waiting: count }] of queue.counts) {
     for (let job = count > 0 ? waiting.firstOf(group) : undefined; job !== undefined; ) {
       oldestAt = Math.min(oldestAt, dueAtOf(job));

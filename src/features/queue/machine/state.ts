@@ -368,7 +368,8 @@ export class QueueState {
     if (before === undefined && after !== undefined) this.groupIds.set(after.id, undefined);
     if (before !== undefined && after === undefined) this.groupIds.delete(before.id);
     const { id } = (after ?? before) as GroupRow;
-    const [from, to] = [before?.turn ?? null, after?.turn ?? null];
+    const from = before?.turn ?? null;
+    const to = after?.turn ?? null;
     if (from !== to && from !== null) this.turns.delete(from);
     if (from !== to && to !== null) this.turns.set(to, id);
     if ((from === null) !== (to === null)) for (const jobs of [this.ownWork, this.foreignWork]) jobs.updateGroup(id);
@@ -388,7 +389,8 @@ export class QueueState {
   }
 
   #listJob(job: OpenJob, sign: 1 | -1): void {
-    const [state, group] = [stateOf(job), groupOf(job)];
+    const state = stateOf(job);
+    const group = groupOf(job);
     this.lists[state].update(job, sign);
     if (job.options.ordered === true) this.ordered.update(job, sign);
     if (hasIdentity(job)) this.identified.update(job, sign);

@@ -38,11 +38,19 @@ export interface StatisticsRow extends Readonly<Record<FailureCause, number>> {
   readonly hour: readonly number[];
 }
 
-// biome-ignore format: one line for each kind of field
 const newRow = (id: string, atMs: number): StatisticsRow => ({
-  id, atMs, completed: 0, retried: 0, evicted: 0,
-  error: 0, timeout: 0, stalled: 0, child: 0, cancelled: 0,
-  recent: [0, 0, 0], hour: [0, 0, 0],
+  id,
+  atMs,
+  completed: 0,
+  retried: 0,
+  evicted: 0,
+  error: 0,
+  timeout: 0,
+  stalled: 0,
+  child: 0,
+  cancelled: 0,
+  recent: [0, 0, 0],
+  hour: [0, 0, 0],
 });
 
 export class Statistics {

@@ -32,7 +32,8 @@ export function transition(
   const { state, name } = queue;
   const before = (type === "added" ? queue.job(job.id) : state.findJob({ queue: name, id: job.id })) ?? null;
   const after = type === "removed" || type === "skipped" ? null : job;
-  const [from, to] = [before && stateOfAny(before), after && stateOfAny(after)];
+  const from = before && stateOfAny(before);
+  const to = after && stateOfAny(after);
   if (!isAllowed(type, from, to)) throw new RangeError(`"${type}" can't move a job from ${from} to ${to}`);
   const attempt = (type === "returned" || type === "attempt-failed" ? before : job)?.attempts ?? 0;
   const event = [type, job.id, job.serial, job.options.name ?? "", from, to, attempt] as const;

@@ -50,7 +50,8 @@ export const newWalk = (queue: string, { id, serial }: StoredJob): Walk => ({
 export function continueWalk(state: State, walk: Walk, visitor: Visitor): Walked {
   const { root } = walk;
   const path = [...walk.path];
-  let [isChecked, count] = [walk.isChecked || visitor.check === undefined, 0];
+  let isChecked = walk.isChecked || visitor.check === undefined;
+  let count = 0;
   do {
     state.batch.visits++;
     const { job, ...place } = path.length === 0 ? findRoot(state, root) : takeChild(state, path, visitor);

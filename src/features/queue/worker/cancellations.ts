@@ -77,7 +77,8 @@ export class Cancellations {
   stop(): void {
     this.#watch?.ended.abort();
     this.#timer?.cancel();
-    [this.#watch, this.#timer] = [null, null];
+    this.#watch = null;
+    this.#timer = null;
   }
 
   #setTimer(delayMs: number): void {

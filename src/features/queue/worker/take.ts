@@ -77,7 +77,8 @@ export async function prepareStart(
   job: UnstartedJob,
   isWanted: () => boolean,
 ): Promise<boolean> {
-  let [isDue, problem] = [true, job.dataProblem];
+  let isDue = true;
+  let problem = job.dataProblem;
   try {
     isDue = await continueSchedule(client, queue, job);
   } catch (error) {

@@ -64,12 +64,14 @@ const UNBREAKABLE = new RegExp(`${COLOUR.source}|.\\p{M}*`, "gsu");
 
 /** Yields the pieces of a word, each as wide as possible. */
 function* breakWord(word: string, width: number): Generator<string> {
-  let [start, used] = [0, 0];
+  let start = 0;
+  let used = 0;
   for (const { 0: part, index } of word.matchAll(UNBREAKABLE)) {
     const partWidth = widthOf(part);
     if (used > 0 && used + partWidth > width) {
       yield word.slice(start, index);
-      [start, used] = [index, 0];
+      start = index;
+      used = 0;
     }
     used += partWidth;
   }

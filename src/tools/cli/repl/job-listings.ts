@@ -309,9 +309,12 @@ const jobs = listingCommand({
     const { words, options } = args;
     const [name = "", stateText] = words;
     const states = stateText === undefined ? STATES : [parseState(stateText, STATES, "To find a job, use --find.")];
-    const [text, group, after] = [options.get("--find") || undefined, options.get("--group"), options.get("--after")];
+    const text = options.get("--find") || undefined;
+    const group = options.get("--group");
+    const after = options.get("--after");
     if (after !== undefined && stateText === undefined) throw invalidArgument("--after needs a STATE.");
-    const [reason, isBlocked] = [options.get("--reason") || undefined, options.has("--blocked") || undefined];
+    const reason = options.get("--reason") || undefined;
+    const isBlocked = options.has("--blocked") || undefined;
     if (text !== undefined && reason !== undefined) throw invalidArgument("Give either --find or --reason.");
     const limit = stateText === undefined && !options.has("--limit") ? OVERVIEW_LIMIT : limitOf(args);
     const queue = client.queue(name);

@@ -97,7 +97,9 @@ const retryJobs: ReplCommand = {
   run: async ({ words: [queue = ""], options }, context) => {
     const { client, signal, print } = context;
     const jobs = client.queue(queue);
-    const [name, group, reason] = [options.get("--name"), options.get("--group"), options.get("--reason")];
+    const name = options.get("--name");
+    const group = options.get("--group");
+    const reason = options.get("--reason");
     if (reason === "") throw invalidArgument("--reason is empty. To retry all jobs, leave it out.");
     const filter = {
       ...(name !== undefined && { name }),
@@ -173,7 +175,8 @@ const sendMessage: ReplCommand = {
     return steps.filter(({ type, finishedAt }) => type === "receive" && finishedAt === null).map(({ name }) => name);
   },
   run: async ({ words: [queue = "", id = "", name = "", text = ""], options }, { client, signal, print }) => {
-    const [jobs, messageId] = [client.queue(queue), options.get("--id")];
+    const jobs = client.queue(queue);
+    const messageId = options.get("--id");
     const value = parseMessage(text);
     // Tells the user what the job has waited for, because the cluster also accepts a misspelt name.
     const steps = (await jobs.getJobSteps(id, { signal })) ?? [];
@@ -251,7 +254,8 @@ function parseRate(text: string): RateLimit {
 function parseLimits(options: ReadonlyMap<string, string>): JobLimits {
   const parse = <T>(text: string, parseLimit: (text: string) => T) =>
     text === "default" ? undefined : text === "none" ? null : parseLimit(text);
-  const [concurrency, rate] = [options.get("--concurrency"), options.get("--rate")];
+  const concurrency = options.get("--concurrency");
+  const rate = options.get("--rate");
   if ((concurrency ?? rate) === undefined) throw invalidArgument("Give --concurrency, --rate, or both.");
   return {
     ...(concurrency !== undefined && {
@@ -289,7 +293,9 @@ const limitQueue: ReplCommand = {
   complete: completeQueue,
   run: async ({ words: [name = ""], options }, context) => {
     const { client, signal, print } = context;
-    const [queue, group, changed] = [client.queue(name), options.get("--group"), parseLimits(options)];
+    const queue = client.queue(name);
+    const group = options.get("--group");
+    const changed = parseLimits(options);
     const isForEach = options.has("--each-group");
     if (group !== undefined && isForEach) throw invalidArgument("Give either --group or --each-group.");
     if (group !== undefined) await changeGroupLimits(name, group, changed, context);
@@ -317,7 +323,8 @@ const pauseCommand = (method: "pause" | "resume", help: string): ReplCommand => 
   complete: completeQueue,
   run: async ({ words: [queue = ""], options }, context) => {
     const { client, signal, print } = context;
-    const [group, time] = [options.get("--group"), options.get("--for")];
+    const group = options.get("--group");
+    const time = options.get("--for");
     await client.queue(queue)[method]({
       ...(group !== undefined && { group }),
       ...(time !== undefined && { durationMs: parseInteger(time, "--for") }),

@@ -297,7 +297,8 @@ const groups = listingCommand({
     const limit = limitOf(args);
     const request = { prefix, after: options.get("--after") ?? "", limit: limit + 1, signal: context.signal };
     const page = await context.client.queue(name).getGroups(request);
-    const [listed, more] = [page.slice(0, limit), page.length > limit];
+    const listed = page.slice(0, limit);
+    const more = page.length > limit;
     const rest = { "--limit": options.get("--limit"), "--after": listed.at(-1)?.id };
     const next = more ? commandOf("groups", words, rest) : undefined;
     const none = prefix === "" ? "No groups." : `No groups start with "${prefix}".`;

@@ -73,7 +73,8 @@ function summarize(steps: readonly StepInfo[], limit: number): number[] {
  */
 export function stepTable(steps: readonly StepInfo[], args: Arguments, context: ReplContext): ViewTable {
   const { words, options } = args;
-  const [limit, afterText] = [limitOf(args), options.get("--after")];
+  const limit = limitOf(args);
+  const afterText = options.get("--after");
   const after = afterText === undefined ? null : parseInteger(afterText, "--after");
   if (after !== null && after < 0) throw invalidArgument("--after has to be the number of a step, or 0.");
   const pageAfter = (count: number): CommandWords =>

@@ -37,7 +37,8 @@ export class OutboxDatabase extends MemoryDatabase {
       for (const row of inserted) {
         const position = ++this.#position;
         const receipt = `00000000-0000-0000-0000-${String(position).padStart(12, "0")}`;
-        this.rows.push({ ...row, position, receipt, state: "new", ...{ encoded: null, age_ms: 0 } });
+        const stored = { ...row, position, receipt, state: "new", encoded: null, age_ms: 0 } as const;
+        this.rows.push(stored);
       }
     };
     return { query, commit, escapeLiteral: String };

@@ -46,7 +46,9 @@ const isViewerCall = (role: BrowserRole, request: BrowserRequest): boolean =>
   request.type === "call" && isAllowed(role, { ...request, type: "subscribe", isActor: true });
 
 export const createVolatile = (name: string, value: unknown = "forged"): FromBrowser => ({
-  ...{ type: "volatile", name, tabId: "" },
+  type: "volatile",
+  name,
+  tabId: "",
   value: encodeValue(value),
 });
 
@@ -61,8 +63,19 @@ export const createRequests = (id: number, name: string): BrowserRequest[] => [
 ];
 
 export const createCall = (id: number, name: string): Extract<FromBrowser, { type: "call" }> => ({
-  ...{ type: "call", id, conversation: `forged ${id}`, repetition: 0, sinceMs: 0, name, isLoad: false, method: "read" },
-  ...{ timeoutMs: 3_000, isCancelled: false, isStreaming: false, received: 0, consumed: 0 },
+  type: "call",
+  id,
+  conversation: `forged ${id}`,
+  repetition: 0,
+  sinceMs: 0,
+  name,
+  isLoad: false,
+  method: "read",
+  timeoutMs: 3_000,
+  isCancelled: false,
+  isStreaming: false,
+  received: 0,
+  consumed: 0,
   value: encodeValue(["forged"]),
 });
 

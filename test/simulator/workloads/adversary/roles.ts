@@ -132,13 +132,19 @@ export const UNAUTHENTICATED: readonly Role[] = Object.entries<Role["createSecur
   "a secret that is derived from a token": () => securityOf(derive(TOKEN_GRANT, ADMIN_GRANT)),
   "a secret with a second subject": () => securityOf(derive(READ_GRANT, { ...ADMIN_GRANT, subject: "other" })),
 }).map(([name, createSecurity]) => ({
-  ...{ name, createSecurity, canConnect: false },
-  ...{ allowsMessage: () => false, allowsRequest: () => false, canWait: false },
+  name,
+  createSecurity,
+  canConnect: false,
+  allowsMessage: () => false,
+  allowsRequest: () => false,
+  canWait: false,
 }));
 
 /** All secrets and tokens that must not open a link for another client. */
 export const BELOW_NODE: readonly Credentials[] = [
-  ...[READER, writerRole(INTRUDER), ...UNAUTHENTICATED],
+  READER,
+  writerRole(INTRUDER),
+  ...UNAUTHENTICATED,
   { name: "the secret of an administrator", createSecurity: () => CLIENT_SECURITY },
   {
     name: "a secret to which its holder has added the right of nodes",

@@ -137,7 +137,9 @@ export class Login {
       id: `${this.#name} session ${this.#sessions.length + 1}`,
       subject,
       rooms,
-      ...{ expiredMs: -1, replacedMs: Infinity, revokedMs: Infinity },
+      expiredMs: -1,
+      replacedMs: Infinity,
+      revokedMs: Infinity,
     };
     this.#sessions.push(session);
     return session;

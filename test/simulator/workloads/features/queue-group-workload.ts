@@ -318,10 +318,13 @@ class GroupWorkload implements FeatureWorkload {
     const hasChildren = prng.chance(this.#mix.flowShare * ([1, 0.4][depth] ?? 0));
     const createChild = (): ChildJob => this.#createChild(prng, depth + 1);
     return {
-      ...{ data: this.#createData(prng), id: `${this.#created}`, delayMs: pickDelay(prng, 0.15) },
+      data: this.#createData(prng),
+      id: `${this.#created}`,
+      delayMs: pickDelay(prng, 0.15),
       ...(prng.chance(0.8) && { group: prng.pick(GROUPS) }),
       ...(prng.chance(this.#orderedShare) ? { ordered: true } : { priority: prng.pick([0, 0, 1]) }),
-      ...{ attempts: prng.pick([1, 1, 2, 3]), backoff: pickDelay(prng, 0.5) },
+      attempts: prng.pick([1, 1, 2, 3]),
+      backoff: pickDelay(prng, 0.5),
       ...pickRetention(prng),
       ...(prng.chance(0.2) && { maxRunMs: MAX_RUN_MS / 5 }),
       children: Array.from({ length: hasChildren ? 1 + prng.below(MAX_CHILDREN) : 0 }, createChild),

@@ -22,9 +22,12 @@ const linesOf = (text: string): string[] => stripVTControlCharacters(text).split
 
 test("text wraps at words, keeps its indentation, and breaks only a word that is wider than a line", () => {
   assert.equal(linesOf(wrap(`one two three\n  four ${red("five six")} seven\n${"x".repeat(15)}`, 12)), [
-    ...["one two", "three"],
-    ...["  four five", "  six seven"],
-    ...["x".repeat(12), "xxx"],
+    "one two",
+    "three",
+    "  four five",
+    "  six seven",
+    "x".repeat(12),
+    "xxx",
   ]);
 });
 

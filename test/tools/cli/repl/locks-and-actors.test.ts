@@ -83,9 +83,16 @@ test("actors shows the types, the processes, and the actors that are stuck or ha
     const stuck = outcomeOf(client.actor(room, "stuck").wait());
     await sleep(100);
     assert.equal(await run("actors --limit 2"), [
-      ...["Types", "type | saved actors | processes", "room | 101 | 1", ""],
-      ...["Processes", "process | zone | types | in memory", "PROCESS | eu | room (version 1) | 103", ""],
-      ...["Busiest actors in memory", "actor | process | runs | waiting | calls | last error"],
+      "Types",
+      "type | saved actors | processes",
+      "room | 101 | 1",
+      "",
+      "Processes",
+      "process | zone | types | in memory",
+      "PROCESS | eu | room (version 1) | 103",
+      "",
+      "Busiest actors in memory",
+      "actor | process | runs | waiting | calls | last error",
       "room/stuck | PROCESS | wait | 0 | 1 | –",
       `room/bad | PROCESS | – | 0 | 1 | fail: ${ESCAPED}`,
     ]);

@@ -44,34 +44,41 @@ test("queues and jobs show the jobs in each state, and job shows one of them", (
     assert.equal(
       withoutSizes(await run("jobs mails")).filter((line) => line !== "" && !line.endsWith(" jobs")),
       [
-        ...["Queue", ...summary],
-        ...["Most frequent reasons", "jobs | reason | last failure", "1 | no mailbox | 5 s ago"],
+        "Queue",
+        ...summary,
+        "Most frequent reasons",
+        "jobs | reason | last failure",
+        "1 | no mailbox | 5 s ago",
         "id | name | attempts | finished | duration | data | cause | reason",
         "ann | welcome | 1 of 1 | 5 s ago | MS | { to: 'ann' } | error | no mailbox",
-        ...[
-          "id | name | attempts | started | duration | process | data | progress",
-          "cem | – | 1 of 5 | 5 s ago | 5 s so far | PROCESS | c | 40",
-        ],
-        ...[
-          "id | name | attempts | created | waits because | data | reason",
-          `dan | – | 0 | 5 s ago | ${FOR_WORKER} | d | –`,
-        ],
-        ...["id | name | attempts | due | data | reason", "eve | – | 0 | in 1 min 0 s | e | –"],
-        ...["id | name | attempts | finished | duration | data | result", "bob | – | 1 | 5 s ago | MS | b | 250"],
+        "id | name | attempts | started | duration | process | data | progress",
+        "cem | – | 1 of 5 | 5 s ago | 5 s so far | PROCESS | c | 40",
+        "id | name | attempts | created | waits because | data | reason",
+        `dan | – | 0 | 5 s ago | ${FOR_WORKER} | d | –`,
+        "id | name | attempts | due | data | reason",
+        "eve | – | 0 | in 1 min 0 s | e | –",
+        "id | name | attempts | finished | duration | data | result",
+        "bob | – | 1 | 5 s ago | MS | b | 250",
       ],
     );
     assert.ok((await run("job mails cem")).includes("process | PROCESS"));
     assert.equal(
       withoutSizes(await run("job mails ann")).map((line) => line.replace(/\S+Z /, "")),
       [
-        ...["queue | mails", "name | welcome", "state | failed", "attempts | 1 of 1"],
-        ...[
-          "cause | error: its function has thrown an error, or has called nack",
-          "reason | no mailbox",
-          "priority | 0",
-        ],
-        ...["created | (5 s ago)", "started | (5 s ago)", "finished | (5 s ago)", "duration | MS"],
-        ...["progress | –", "result | –", "data | { to: 'ann' }"],
+        "queue | mails",
+        "name | welcome",
+        "state | failed",
+        "attempts | 1 of 1",
+        "cause | error: its function has thrown an error, or has called nack",
+        "reason | no mailbox",
+        "priority | 0",
+        "created | (5 s ago)",
+        "started | (5 s ago)",
+        "finished | (5 s ago)",
+        "duration | MS",
+        "progress | –",
+        "result | –",
+        "data | { to: 'ann' }",
       ],
     );
     assert.is((await run("job mails zoe")).at(-1), 'The queue has no job "zoe".');
@@ -180,8 +187,11 @@ test("jobs counts the reasons of failures, and --reason lists and retries only t
     const noUsers = ["no user 7", "no user ann@example.org", "no user 8f-c1"];
     await failWith(mails, [...noUsers, "timeout", "timeout", "timeout at 10.0.0.1"]);
     assert.equal((await run("jobs mails failed")).slice(4, 10), [
-      ...["Most frequent reasons", "jobs | reason | last failure"],
-      ...["3 | no user * | now", "2 | timeout | now", "1 | timeout at 10.0.0.1 | now"],
+      "Most frequent reasons",
+      "jobs | reason | last failure",
+      "3 | no user * | now",
+      "2 | timeout | now",
+      "1 | timeout at 10.0.0.1 | now",
       "A * stands for an id or a number.",
     ]);
     const ids = async (options: string) =>
@@ -453,8 +463,15 @@ test("the ids of groups, schedules and the jobs of a flow never control the term
     await queue.push("", { group: ESCAPES, children: [{ data: "", id: ESCAPES, name: ESCAPES, group: ESCAPES }] });
     await queue.schedule(ESCAPES, "", { everyMs: 60_000 });
     for (const line of [
-      ...["groups X", "jobs X --group X", "job X X", "flow X X", "schedules X", "remove-schedule X X"],
-      ...["limit-queue X --group X --rate none", "retry-jobs X --group X", "drain-queue X waiting --group X"],
+      "groups X",
+      "jobs X --group X",
+      "job X X",
+      "flow X X",
+      "schedules X",
+      "remove-schedule X X",
+      "limit-queue X --group X --rate none",
+      "retry-jobs X --group X",
+      "drain-queue X waiting --group X",
     ]) {
       const text = (await run(line.replaceAll("X", `'${ESCAPES}'`))).join(" ");
       assert.ok(text.split(ESCAPED).length > 2, text);

@@ -114,11 +114,17 @@ test("job shows the newest and the unfinished steps of a long timeline, and all 
         .map((line) => line.split(" | ").slice(0, 3).join(" "));
     assert.is((await names("")).length, 53);
     assert.equal(await names("--limit 3"), [
-      ...["… 1 more", "2 receive stop", "… 56 more", "59 step tool 59", "60 step tool 60"],
+      "… 1 more",
+      "2 receive stop",
+      "… 56 more",
+      "59 step tool 59",
+      "60 step tool 60",
       "3 of 60 are shown. From the start: job agents 7 --limit 3 --after 0",
     ]);
     assert.equal(await names("--limit 2 --after 2"), [
-      ...["3 step tool 3", "4 step tool 4", "2 of 60 are shown."],
+      "3 step tool 3",
+      "4 step tool 4",
+      "2 of 60 are shown.",
       "The next ones: job agents 7 --limit 2 --after 4",
     ]);
     assert.equal(await names("--after 59"), ["60 step tool 60", "1 of 60 are shown."]);

@@ -121,7 +121,8 @@ export const bullmqQueries = {
   ids(state: State, request: Selection & { readonly skip: number; readonly limit: number }) {
     const ids: string[] = [];
     const page = (next: JobCursor | null) => ({ ids, skipped, next });
-    let [skipped, visits] = [0, 0];
+    let skipped = 0;
+    let visits = 0;
     for (const [job, isSelected] of select(state, request)) {
       if (isSelected && skipped < request.skip) skipped++;
       else if (isSelected) ids.push(job.id);
@@ -173,10 +174,27 @@ export function recordOf(job: StoredJob) {
   const { taken, delayMs } = job as Partial<OpenJob>;
   const { result, resultError, finishedAt } = job as Partial<FinishedJob>;
   const { name, priority, metadata } = options;
-  // biome-ignore format: one line for each kind of field
   return withoutUndefined({
-    id, serial, name, priority, metadata, data, attempts, starts, stalls, delayMs, progress, result, resultError,
-    reason, cause, stack, parent, processedAt, processedBy, finishedAt,
+    id,
+    serial,
+    name,
+    priority,
+    metadata,
+    data,
+    attempts,
+    starts,
+    stalls,
+    delayMs,
+    progress,
+    result,
+    resultError,
+    reason,
+    cause,
+    stack,
+    parent,
+    processedAt,
+    processedBy,
+    finishedAt,
     state: stateOfAny(job),
     createdAt: createdAtOf(job),
     /** The options of a job that was added without metadata. */

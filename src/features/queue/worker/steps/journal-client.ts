@@ -221,7 +221,8 @@ export class JournalClient implements JournalAccess {
     const steps = sent.filter((step) => step !== null);
     try {
       const { dueMs, ...status } = await this.#owner.recordSteps(steps);
-      [this.#status, this.#statusMs] = [status, this.#clock.nowMs()];
+      this.#status = status;
+      this.#statusMs = this.#clock.nowMs();
       for (const [i, { response }] of batch.entries())
         response.resolve({ ...status, dueMs: dueMs[steps.indexOf(sent[i] as SentStep)] });
     } catch (error) {

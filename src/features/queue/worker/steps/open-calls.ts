@@ -70,7 +70,10 @@ export class OpenStepCalls {
   readonly #owner: CallsOwner;
 
   constructor(host: StepsHost, copy: JournalCopy, owner: CallsOwner) {
-    [this.#host, this.#copy, this.#owner, this.hasStoredSteps] = [host, copy, owner, host.hasSteps];
+    this.#host = host;
+    this.#copy = copy;
+    this.#owner = owner;
+    this.hasStoredSteps = host.hasSteps;
   }
 
   get isRunning(): boolean {
@@ -92,7 +95,8 @@ export class OpenStepCalls {
   }
 
   add(name: StepName, request: StepRequest): Promise<unknown> {
-    const [step, outcome] = [{ ...name, after: this.#copy.receivedOrder }, withResolvers<unknown>()];
+    const step = { ...name, after: this.#copy.receivedOrder };
+    const outcome = withResolvers<unknown>();
     outcome.promise.catch(() => {}); // The function might await it only later.
     this.count++;
     this.#added.push({ step, state: "new", request, dueMs: NEVER, outcome });
@@ -255,7 +259,9 @@ export class OpenStepCalls {
   }
 
   #setState(call: StepCall, state: StepCall["state"], step = call.step, dueMs = NEVER): void {
-    [call.state, call.step, call.dueMs] = [state, step, dueMs];
+    call.state = state;
+    call.step = step;
+    call.dueMs = dueMs;
     if (state === "busy" || state === "finished") this.pending.delete(call);
     else this.pending.add(call);
     if (state === "finished") this.#finished.set(step.order as number, call);

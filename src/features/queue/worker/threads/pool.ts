@@ -138,7 +138,8 @@ class JobThread {
       }
     };
     const listeners = [onAbort(signal, update), closing && onAbort(closing, update)];
-    [this.#job, this.#updateExpiry] = [job, update];
+    this.#job = job;
+    this.#updateExpiry = update;
     job.start({
       onAbandon: () => this.stop(IGNORED_SIGNAL, signal.reason),
       hasReturnedInTime: () => Atomics.load(stage, 0) === Stage.endedInTime,
@@ -151,7 +152,8 @@ class JobThread {
       );
       return decodeEnding(outcome);
     } finally {
-      [this.#job, this.#updateExpiry] = [null, () => {}];
+      this.#job = null;
+      this.#updateExpiry = () => {};
       timer?.cancel();
       for (const removeListener of listeners) removeListener?.();
     }
