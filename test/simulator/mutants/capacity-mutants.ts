@@ -68,13 +68,13 @@ export const CAPACITY_MUTANTS: readonly Mutant[] = [
     rule: "Begun work counts even while it waits for an earlier ordered job.",
     ...EDITS,
     caughtBy: ["begun-work-first"],
-    edits: [{ file: BEGUN_WORK, find: "if (!(hasOwnWork ||", replace: "if (job.isBehind || !(hasOwnWork ||" }],
+    edits: [{ file: BEGUN_WORK, find: "if (isPlain(job))", replace: "if (job.isBehind || isPlain(job))" }],
   },
   {
     name: "awaited-ordered-job-held-back",
     rule: "An ordered job for which begun work waits starts in a held-back queue.",
     ...EDITS,
-    edits: [{ file: BEGUN_WORK, find: "this.#waitingCounts.has(key) ?", replace: "false ?" }],
+    edits: [{ file: BEGUN_WORK, find: "this.#behindCounts.has(key) ?", replace: "false ?" }],
   },
   {
     name: "free-capacity-wakes-no-worker",

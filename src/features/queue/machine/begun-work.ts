@@ -1,6 +1,22 @@
 /**
- * The indexes for `admission.ts`. The *begun work* of a queue is its journals, the results that its parents store, and
- * the jobs that its running jobs have added, see `isBegunWork`. A child counts for the queue of its parent.
+ * The indexes with which `admission.ts` holds a queue back. That file has the rule, and this one answers three questions:
+ * how large a queue's begun work is, which waiting jobs continue it, and which queues wait for each other.
+ *
+ * The indexes depend only on the unfinished jobs, and not on the order in which these have changed. So a node that loads
+ * a snapshot gets the same indexes as one that has applied the log. The invariants hold after each call of `index`:
+ *
+ * 1. **Size.** The *begun work* of a queue is the jobs that it has added while it ran (see `findOwner`), and the journals
+ *    and the stored results of its own jobs. Nothing counts twice for one queue.
+ * 2. **Begun flows.** A flow is *begun* while one of its jobs stores results of children. It is also begun while one of
+ *    its jobs is the first of an ordered group in which begun work waits, because that work can't finish before it.
+ *    A job without parent and children is a flow of its own.
+ * 3. **Lists.** A job that could start is *listed* if it continues begun work: either by itself (`continuesByItself`),
+ *    or because its flow is begun. It is in `foreignWork` of its queue if it only continues the work of other queues
+ *    (`isForeign`), and otherwise in `ownWork`. No other job is listed.
+ * 4. **Waits.** A queue *waits for* another queue while one of its jobs has a child there that is in `foreignWork`, or has
+ *    children itself. A child with an ancestor in its own queue does not count.
+ *
+ * `findWrongBegunJobs` in the simulator computes the lists from scratch, and compares them.
  */
 
 import { addToCount } from "../../../base/collections/counts.ts";
@@ -12,21 +28,51 @@ import { JobList, ORDERS, type SortKey } from "./job-list.ts";
 import { payloadBytesOfJob, sizeOfJob } from "./job-rows.ts";
 import { payloadBytesOfJournal, sizeOfJournal } from "./journal-tables.ts";
 
-/** A packed journal is small only while its job sleeps, so an estimate of what its next run adds counts too. */
-const nextRunBytesOf = ({ steps }: Journal): number => Math.min(1_000, 250 * steps.count);
-const NO_WORK: Growth = { bytes: 0, payloadBytes: 0 };
+/** 1 adds a job to an index, and -1 undoes exactly that. */
+type Sign = 1 | -1;
 
 interface Queue {
   readonly name: string;
+  /** The jobs with the option `ordered`, by group, oldest first. */
   readonly ordered: JobList<OpenJob>;
   readonly ownWork: BegunJobs;
   readonly foreignWork: BegunJobs;
 }
 
-/** Waiting jobs that continue begun work. Finding the oldest of them never visits a paused or limited group. */
+const NO_WORK: Growth = { bytes: 0, payloadBytes: 0 };
+
+/** Returns the queue whose running job has added a job as begun work; null for any other job. */
+const findOwner = ({ name }: Queue, { options, parent }: OpenJob): string | null =>
+  options.isBegunWork ? (parent?.queue ?? name) : null;
+
+const hasStepsOrChildren = (job: OpenJob): boolean => hasSteps(job) || job.children !== undefined;
+
+const storesResults = ({ children }: OpenJob): boolean => children !== undefined && children.outcomeBytes > 0;
+
+/** Whether a job is begun work, or stores some. */
+const holdsBegunWork = (job: OpenJob): boolean => job.options.isBegunWork || hasSteps(job) || storesResults(job);
+
+/** Whether a job continues begun work even if its flow is not begun. */
+const continuesByItself = (job: OpenJob): boolean => job.options.isBegunWork || hasStepsOrChildren(job);
+
+/** Most jobs are plain: they are in none of the indexes, and their flow can't be begun. */
+const isPlain = (job: OpenJob): boolean => !continuesByItself(job) && job.parent === undefined && !job.options.ordered;
+
+const couldStart = (job: OpenJob): boolean => stateOf(job) === "waiting" && !job.isBehind;
+
+/** Whether a job is a child that is new work for its queue, because all its ancestors are in other queues. */
+const isForeign = (job: OpenJob): boolean => job.parent?.hasAncestorInQueue === false && !hasStepsOrChildren(job);
+
+/** A packed journal is small only while its job sleeps, so an estimate of what its next run adds counts too. */
+const nextRunBytesOf = ({ steps }: Journal): number => Math.min(1_000, 250 * steps.count);
+
+/** Returns a key that sorts after the jobs of all earlier flows, and before the jobs of this flow. */
+const startOfFlow = (flow: number): SortKey => ({ options: {}, serial: flow - 0.5 });
+
+/** One of the two lists of a queue, see invariant 3. Finding its oldest job never visits a paused or limited group. */
 export class BegunJobs {
   readonly all = new JobList<OpenJob>(ORDERS.oldestFlowInGroup);
-  /** The first job of each group that may start a job. */
+  /** Has exactly the first job in `all` of each group that may start a job. */
   readonly ready = new JobList<OpenJob>(ORDERS.oldestFlow);
   readonly #isReady: (group: string) => boolean;
 
@@ -34,34 +80,37 @@ export class BegunJobs {
     this.#isReady = isReady;
   }
 
-  update(job: OpenJob, sign: 1 | -1): void {
+  update(job: OpenJob, sign: Sign): void {
     const first = this.all.firstOf(groupOf(job));
     this.all.update(job, sign);
-    if (first !== undefined && ORDERS.oldestFlow(first, job) < 0) return;
-    if (first !== undefined) this.ready.update(first, -1);
+    if (first !== undefined) {
+      const staysFirst = ORDERS.oldestFlow(first, job) < 0;
+      if (staysFirst) return;
+      this.ready.update(first, -1);
+    }
     this.updateGroup(groupOf(job));
   }
 
   /** Call this when a group has become ready to start a job, or is no longer ready. */
   updateGroup(group: string): void {
-    const first = this.all.size > 0 && this.all.firstOf(group);
-    if (first) this.ready.update(first, this.#isReady(group) ? 1 : -1);
+    const first = this.all.size > 0 ? this.all.firstOf(group) : undefined;
+    if (first !== undefined) this.ready.update(first, this.#isReady(group) ? 1 : -1);
   }
 }
 
+/** The indexes that concern several queues. No map has an entry whose count or size is 0. */
 export class BegunWork {
+  /** Invariant 1, by queue. */
   readonly #sizes = new Map<string, Growth>();
-  /** By `flowOf`: the reasons for a flow to count as begun, which are its parents with results, and `#awaitedFlows`. */
+  /** Invariant 2, by `flowOf`: the number of reasons why a flow is begun. */
   readonly #begunFlows = new Map<number, number>();
-  /** The waiting jobs that continue begun work only while their flow is begun, with their queues. */
-  readonly #pushed = emptyTree<SortKey, Queue>(ORDERS.oldestFlow);
-  /** By queue and group: the number of ordered jobs with begun work that wait for an earlier job, and that job's flow. */
-  readonly #waitingCounts = new Map<string, number>();
+  /** By queue and group: the number of ordered jobs that hold begun work, and wait for an earlier job. */
+  readonly #behindCounts = new Map<string, number>();
+  /** For each key of `#behindCounts`: the flow of the group's first job. Each entry is one reason in `#begunFlows`. */
   readonly #awaitedFlows = new Map<string, number>();
-  /**
-   * For each queue: the other queues that wait for it, each with a number of children. A child counts while it is in
-   * `foreignWork`, or has children itself.
-   */
+  /** The jobs that could start, and are listed only while their flow is begun, with their queues. Sorted by flow. */
+  readonly #listedWithFlow = emptyTree<SortKey, Queue>(ORDERS.oldestFlow);
+  /** Invariant 4. For each queue: the queues that wait for it, each with the number of children that it waits for. */
   readonly #waitingQueues = new Map<string, Map<string, number>>();
 
   sizeOf(queue: string): Growth {
@@ -69,93 +118,117 @@ export class BegunWork {
   }
 
   /**
-   * Whether a queue, and another queue that has `foreignWork`, wait for children in each other, directly or through further
-   * queues.
+   * Whether a queue, and another queue that has `foreignWork`, wait for each other, directly or through further queues. If
+   * both were held back and ran only their own work, neither could finish.
    */
   isInCycle(name: string, queues: ReadonlyMap<string, Queue>): boolean {
-    const waiting = [...this.#withWaitingQueues([name])];
-    const others = waiting.filter((other) => other !== name && queues.get(other)?.foreignWork.all.size);
+    const hasForeignWork = (other: string): boolean => (queues.get(other)?.foreignWork.all.size ?? 0) > 0;
+    const others = [...this.#withWaitingQueues([name])].filter((other) => other !== name && hasForeignWork(other));
     return this.#withWaitingQueues(others).has(name);
   }
 
-  /** Returns these queues, and all queues that wait for them, directly or through further queues. */
-  #withWaitingQueues(names: readonly string[]): Set<string> {
-    const all = new Set(names);
-    for (const name of all) for (const waiting of this.#waitingQueues.get(name)?.keys() ?? []) all.add(waiting);
-    return all;
-  }
-
-  /** Call this after the other indexes of the queue are updated. */
+  /** Updates the indexes after a job was added, changed or removed. `queue.ordered` must already be updated. */
   index(queue: Queue, before: OpenJob | undefined, after: OpenJob | undefined): void {
     if (before !== undefined) this.#indexJob(queue, before, -1);
-    if (after?.children?.outcomeBytes) this.#countFlow(flowOf(after), 1);
-    if (before?.children?.outcomeBytes) this.#countFlow(flowOf(before), -1);
+    // The new reason comes first. A flow that stays begun would otherwise have all its jobs removed and listed again.
+    if (after !== undefined && storesResults(after)) this.#countReason(flowOf(after), 1);
+    if (before !== undefined && storesResults(before)) this.#countReason(flowOf(before), -1);
     if (after !== undefined) this.#indexJob(queue, after, 1);
     if (before?.options.ordered) this.#updateAwaitedFlow(queue, groupOf(before));
     if (after?.options.ordered) this.#updateAwaitedFlow(queue, groupOf(after));
   }
 
-  #indexJob(queue: Queue, job: OpenJob, sign: 1 | -1): void {
-    const { journal, children, parent, options } = job;
-    const hasOwnWork = hasSteps(job) || children !== undefined;
-    if (!(hasOwnWork || options.isBegunWork || parent || options.ordered)) return;
-    const owner = options.isBegunWork ? (parent?.queue ?? queue.name) : null;
-    if (owner !== null) this.#countSize(owner, sizeOfJob(job), payloadBytesOfJob(job), sign);
-    if (hasOwnWork && owner !== queue.name) {
-      if (journal) this.#countSize(queue.name, sizeOfJournal(journal), payloadBytesOfJournal(journal), sign);
-      if (children) this.#countSize(queue.name, children.outcomeBytes, children.payloadBytes, sign);
+  #indexJob(queue: Queue, job: OpenJob, sign: Sign): void {
+    if (isPlain(job)) return;
+    this.#countSizes(queue, job, sign);
+    if (job.options.ordered && job.isBehind && holdsBegunWork(job))
+      addToCount(this.#behindCounts, joinNames(queue.name, groupOf(job)), sign);
+    if (couldStart(job)) this.#indexStartable(queue, job, sign);
+    if (job.children !== undefined) this.#countWait(queue, job, sign);
+  }
+
+  // Invariant 1: size.
+
+  #countSizes(queue: Queue, job: OpenJob, sign: Sign): void {
+    const { journal, children } = job;
+    const owner = findOwner(queue, job);
+    if (owner !== null) this.#addSize(owner, sizeOfJob(job), payloadBytesOfJob(job), sign);
+    // The size of a job includes its journal and its results, so the owner has already counted these.
+    if (owner !== queue.name && hasStepsOrChildren(job)) {
+      if (journal) this.#addSize(queue.name, sizeOfJournal(journal), payloadBytesOfJournal(journal), sign);
+      if (children) this.#addSize(queue.name, children.outcomeBytes, children.payloadBytes, sign);
     }
-    if (journal?.packed) this.#countSize(queue.name, nextRunBytesOf(journal), 0, sign);
-    if (children !== undefined) this.#countWaitingQueue(queue, job, sign);
-    if (job.isBehind && options.ordered && (owner !== null || hasSteps(job) || children?.outcomeBytes))
-      addToCount(this.#waitingCounts, joinNames(queue.name, groupOf(job)), sign);
-    if (job.isBehind || stateOf(job) !== "waiting") return;
-    const isPushed = !hasOwnWork && owner === null;
-    if (isPushed && sign === 1) this.#pushed.set(job, queue);
-    else if (isPushed) this.#pushed.delete(job);
-    if (!isPushed || this.#begunFlows.has(flowOf(job))) this.#listJob(queue, job, sign);
+    if (journal?.packed) this.#addSize(queue.name, nextRunBytesOf(journal), 0, sign);
   }
 
-  /** The first job of an ordered group counts as begun while begun work waits for it, so that it is not held back. */
-  #updateAwaitedFlow(queue: Queue, group: string): void {
-    const key = joinNames(queue.name, group);
-    const first = this.#waitingCounts.has(key) ? queue.ordered.firstOf(group) : undefined;
-    const before = this.#awaitedFlows.get(key);
-    const after = first && flowOf(first);
-    if (after === undefined) this.#awaitedFlows.delete(key);
-    else this.#awaitedFlows.set(key, after);
-    if (after !== undefined) this.#countFlow(after, 1);
-    if (before !== undefined) this.#countFlow(before, -1);
-  }
-
-  #countSize(name: string, bytes: number, payloadBytes: number, sign: 1 | -1): void {
+  #addSize(name: string, bytes: number, payloadBytes: number, sign: Sign): void {
     const size = this.#sizes.get(name) ?? NO_WORK;
     const sum = { bytes: size.bytes + sign * bytes, payloadBytes: size.payloadBytes + sign * payloadBytes };
     if (sum.bytes > 0) this.#sizes.set(name, sum);
     else this.#sizes.delete(name);
   }
 
-  /** Lists the waiting jobs of a flow with its first reason, and removes them with its last reason. */
-  #countFlow(flow: number, sign: 1 | -1): void {
-    if (addToCount(this.#begunFlows, flow, sign) !== Number(sign === 1)) return;
-    const beforeFlow = { options: {}, serial: flow - 0.5 };
-    for (const [job, queue] of this.#pushed.entries(beforeFlow)) {
+  // Invariant 2: begun flows.
+
+  /** Makes the entry of a group in `#awaitedFlows` agree with `#behindCounts`, and with the group's first job. */
+  #updateAwaitedFlow(queue: Queue, group: string): void {
+    const key = joinNames(queue.name, group);
+    const first = this.#behindCounts.has(key) ? queue.ordered.firstOf(group) : undefined;
+    const flowBefore = this.#awaitedFlows.get(key);
+    if (first === undefined) this.#awaitedFlows.delete(key);
+    else {
+      this.#awaitedFlows.set(key, flowOf(first));
+      this.#countReason(flowOf(first), 1);
+    }
+    if (flowBefore !== undefined) this.#countReason(flowBefore, -1);
+  }
+
+  /** Lists the jobs of a flow when it gets its first reason, and removes them when it loses its last reason. */
+  #countReason(flow: number, sign: Sign): void {
+    const wasBegun = this.#begunFlows.has(flow);
+    const isBegun = addToCount(this.#begunFlows, flow, sign) > 0;
+    if (isBegun === wasBegun) return;
+    for (const [job, queue] of this.#listedWithFlow.entries(startOfFlow(flow))) {
       if (flowOf(job) !== flow) break;
       this.#listJob(queue, job as OpenJob, sign);
     }
   }
 
-  #listJob(queue: Queue, job: OpenJob, sign: 1 | -1): void {
-    const isOwn = hasSteps(job) || job.children !== undefined || (job.parent?.hasAncestorInQueue ?? true);
-    (isOwn ? queue.ownWork : queue.foreignWork).update(job, sign);
-    if (!isOwn) this.#countWaitingQueue(queue, job, sign);
+  // Invariant 3: lists.
+
+  #indexStartable(queue: Queue, job: OpenJob, sign: Sign): void {
+    if (continuesByItself(job)) {
+      this.#listJob(queue, job, sign);
+      return;
+    }
+    if (sign === 1) this.#listedWithFlow.set(job, queue);
+    else this.#listedWithFlow.delete(job);
+    if (this.#begunFlows.has(flowOf(job))) this.#listJob(queue, job, sign);
   }
 
-  #countWaitingQueue({ name }: Queue, { parent }: OpenJob, sign: 1 | -1): void {
+  #listJob(queue: Queue, job: OpenJob, sign: Sign): void {
+    if (isForeign(job)) {
+      queue.foreignWork.update(job, sign);
+      this.#countWait(queue, job, sign);
+    } else queue.ownWork.update(job, sign);
+  }
+
+  // Invariant 4: waits.
+
+  /** Counts that the queue of a job's parent waits for the queue of the job. */
+  #countWait({ name }: Queue, { parent }: OpenJob, sign: Sign): void {
     if (parent === undefined || parent.hasAncestorInQueue) return;
     const counts = this.#waitingQueues.get(name) ?? new Map<string, number>();
     addToCount(counts, parent.queue, sign);
     if (counts.size > 0) this.#waitingQueues.set(name, counts);
     else this.#waitingQueues.delete(name);
+  }
+
+  /** Returns these queues, and all queues that wait for them, directly or through further queues. */
+  #withWaitingQueues(names: readonly string[]): Set<string> {
+    const all = new Set(names);
+    // The loop also visits the names that it adds.
+    for (const name of all) for (const waiting of this.#waitingQueues.get(name)?.keys() ?? []) all.add(waiting);
+    return all;
   }
 }
