@@ -250,9 +250,9 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
   unsavedResponses() {
     const [sequencer, actor] = [new CallSequencer(standardClock), Symbol()];
     const accept = (user: string, conversation: string, number: number): boolean => {
-      const place = [number, 0, number === 1 ? null : `${conversation}.${number - 1}`] as const;
+      const place = { position: number, firstOpen: 0, previous: number === 1 ? null : `${conversation}.${number - 1}` };
       const call = { ...CALL, user, conversation, number, place };
-      return sequencer.accept(actor, call)?.end(call, READ) !== undefined;
+      return sequencer.accept(actor, call)?.recordRun(call, READ) !== undefined;
     };
     return {
       take(account) {

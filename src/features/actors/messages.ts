@@ -57,7 +57,9 @@ export interface Sending {
 }
 
 /** A call as its executor runs it. A *user* is a browser with an access token. All other callers are trusted. */
-export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "secretIds"> {
+export interface ActorCall extends Omit<CallMessage, "place">, Pick<Forwarded, "caller" | "secretIds"> {
+  /** See `CallMessage.place`. */
+  readonly place: CallPlace | null;
   /** The subject of the user; null if the caller is trusted. */
   readonly user: string | null;
   /** The actor, such as `room/lobby`. */
@@ -99,11 +101,30 @@ export interface CallUsage {
   postpone(waitMs: number): void;
 }
 
-/**
- * The place of a call among its caller's open calls to the same actor: its own position, the position of the first open
- * call, and the id of the call before it.
- */
-export type CallPlace = readonly [position: number, first: number, after: string | null];
+/** The place of a call among its caller's open calls to the same actor, when the call is sent. */
+export interface CallPlace {
+  /** Larger than the position of each earlier open call. */
+  readonly position: number;
+  /** The position of the first open call. The caller has the responses of all calls before that one. */
+  readonly firstOpen: number;
+  /** The id of the open call before this one; null if this is the first. */
+  readonly previous: string | null;
+}
+
+/** A `CallPlace` in a message, where the names of its fields would take more bytes than their values. */
+type EncodedPlace = readonly [position: number, firstOpen: number, previous: string | null];
+
+export const encodePlace = ({ position, firstOpen, previous }: CallPlace): EncodedPlace => [
+  position,
+  firstOpen,
+  previous,
+];
+
+export const decodePlace = ([position, firstOpen, previous]: EncodedPlace): CallPlace => ({
+  position,
+  firstOpen,
+  previous,
+});
 
 /** The maximum number of calls that one caller sends to one actor before the first of them has its response. */
 export const SEQUENCE_WINDOW = 256;
@@ -115,7 +136,7 @@ export interface CallMessage extends CallAttempt {
   /** `cancel`: the caller no longer waits for this call. `abort`: an operator aborts the actor's running methods. */
   readonly kind: "call" | "cancel" | "abort";
   /** Null if the call does not wait for earlier calls. */
-  readonly place: CallPlace | null;
+  readonly place: EncodedPlace | null;
   /** The version of the caller's definition. */
   readonly version: number;
   readonly method: string;

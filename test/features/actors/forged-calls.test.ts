@@ -356,7 +356,14 @@ test("a type that a user invents reaches no executor", () =>
     assert.not(requests.includes("placement"));
   }));
 
-const USER_CALL: ActorCall = { ...FORWARDED, name: "room/eve", ...FROM_THIS_PROCESS, caller: "eve", user: "eve" };
+const USER_CALL: ActorCall = {
+  ...FORWARDED,
+  place: null,
+  name: "room/eve",
+  ...FROM_THIS_PROCESS,
+  caller: "eve",
+  user: "eve",
+};
 const READ_RESPONSE = { type: "done", result: new Uint8Array(), isSaved: false } as const;
 
 test("a large call counts toward the limit of its user while it waits, even after a small attempt has replaced it", () =>
@@ -389,9 +396,9 @@ test("an executor forgets the sequences of a user who acknowledges no responses,
   const sequencer = new CallSequencer(realEnvironment.clock);
   const actor = Symbol();
   const run = (user: string, conversation: string, number: number): boolean => {
-    const place = [number, 0, number === 1 ? null : `${conversation}.${number - 1}`] as const;
+    const place = { position: number, firstOpen: 0, previous: number === 1 ? null : `${conversation}.${number - 1}` };
     const call = { ...USER_CALL, user, conversation, number, place };
-    return sequencer.accept(actor, call)?.end(call, READ_RESPONSE) !== undefined;
+    return sequencer.accept(actor, call)?.recordRun(call, READ_RESPONSE) !== undefined;
   };
   const conversations = [..."abcdefghijklmnopqrst"];
   for (const conversation of conversations)

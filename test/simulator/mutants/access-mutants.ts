@@ -233,8 +233,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
       },
       {
         file: "features/actors/executor/executor.ts",
-        find: "caller: user ?? forwarded.caller,",
-        replace: "caller: message.caller ?? user ?? forwarded.caller,",
+        find: "caller = user ?? forwarded.caller;",
+        replace: "caller = message.caller ?? user ?? forwarded.caller;",
       },
     ],
   },

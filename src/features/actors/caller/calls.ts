@@ -22,6 +22,7 @@ import {
   type ActorCall,
   chargedUserOf,
   DEFAULT_ACTOR_TIMEOUT_MS,
+  encodePlace,
   errorOfResponse,
   FROM_THIS_PROCESS,
   idOf,
@@ -242,10 +243,10 @@ export class ActorCalls implements CallOwner {
     const { name, ...stated } = fields;
     const place = this.#sequences.placeOf(call);
     const timeoutMs = call.deadlineMs - nowMs;
-    const message = { ...stated, place, attempt, sinceMs: call.sinceMs, token, timeoutMs };
+    const message = { ...stated, place: place && encodePlace(place), attempt, sinceMs: call.sinceMs, token, timeoutMs };
     if (local !== null) {
       this.#transmissions.markSentLocally(call, message);
-      const request = { ...message, name, caller: environment.security?.caller ?? null, ...FROM_THIS_PROCESS };
+      const request = { ...message, place, name, caller: environment.security?.caller ?? null, ...FROM_THIS_PROCESS };
       void local.handle(request).then((response) => this.#receive({ call: id, attempt, response }));
     } else void this.#transmissions.send(call, owner, message);
   }

@@ -70,7 +70,8 @@ export class Sequences {
     const { link } = call;
     if (link === null || call.hasEnded) return null;
     const { position, previous } = link;
-    return previous === null ? [position, position, null] : [position, this.#firstPosition(call), previous.call.id];
+    if (previous === null) return { position, firstOpen: position, previous: null };
+    return { position, firstOpen: this.#firstPosition(call), previous: previous.call.id };
   }
 
   #firstPosition(call: Call): number {

@@ -19,7 +19,7 @@ import { Rejection } from "../../../machine/typed/definition.ts";
 import { translateRejection } from "../../shared/rejections.ts";
 import { describeChange } from "../machine/changes.ts";
 import { packRows, sortChanges } from "../machine/row-pages.ts";
-import { type CallAttempt, OMITTED_RESULT, type OvertakenCall } from "../machine/saved-calls.ts";
+import { type CallAttempt, type EncodedOvertakenCall, OMITTED_RESULT } from "../machine/saved-calls.ts";
 import type { Receipt } from "../machine/sent-calls.ts";
 import { type ActorTimer, isSentCall, type SavedActor, type SentCall, toSaved } from "../machine/state.ts";
 import {
@@ -133,7 +133,7 @@ export class ActorStore {
   /** This list and the next three collect the content of the next save. See their fields in `SaveRequest`. */
   readonly #sent: SentCall[] = [];
   readonly #receipts: Receipt[] = [];
-  readonly #overtaken: OvertakenCall[] = [];
+  readonly #overtaken: EncodedOvertakenCall[] = [];
   readonly #setAside: Pick<ActorTimer, "id" | "failures">[] = [];
   /**
    * The `secretIds` of the calls that have made changes since the previous save began. If one of these ids is revoked,
@@ -301,8 +301,9 @@ export class ActorStore {
   }
 
   /**
-   * Responds to a finished call as soon as all earlier changes are saved. @param accepted the sequence of calls to
-   * which it belongs
+   * Responds to a finished call as soon as all earlier changes are saved.
+   *
+   * @param accepted the sequence of calls to which it belongs
    */
   respond({ call, response: given, broadcasts, resolve }: PendingResponse, accepted?: AcceptedCalls): void {
     if (this.phase === "rejected") {
@@ -311,9 +312,9 @@ export class ActorStore {
     }
     const sequence = this.#options.nextSequence();
     const response = this.addPosition(call, given, sequence);
-    for (const overtaken of accepted?.end(call, response) ?? []) {
-      this.#overtaken.push(overtaken);
-      this.#unsavedBytes += sizeOfAttempt(overtaken[0]) + overtaken[1].byteLength;
+    for (const overtaken of accepted?.recordRun(call, response) ?? []) {
+      this.#overtaken.push([overtaken.call, overtaken.response]);
+      this.#unsavedBytes += sizeOfAttempt(overtaken.call) + overtaken.response.byteLength;
     }
     this.#pendingResponses.push({ call, response, broadcasts, resolve, sequence });
     this.#saveSoon();

@@ -109,7 +109,7 @@ export class Attempts {
     const isFirst = call.attempt === 1 && !isCausedByUser(call);
     const mayHaveRun = !isFirst || this.#repeated.has(id) || call.sinceMs <= this.#forgottenMs;
     // The call must not reach the actor before its caller's previous call, whose status may still be being read.
-    const earlier = this.#running.get(call.place?.[2] ?? "")?.starting ?? null;
+    const earlier = this.#running.get(call.place?.previous ?? "")?.starting ?? null;
     return new Promise((resolve) => {
       const open: OpenAttempt = { call, resolve, starting: null, isOld: false, silentSweeps: 0 };
       const end = (response: ActorResponse): void => {

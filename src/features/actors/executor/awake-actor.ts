@@ -191,7 +191,7 @@ export class AwakeActor {
     if (accepted === null) return MOVED;
     const mayDeadlock = call.chain.length > 0 && this.#working !== null;
     const response = new Promise<ActorResponse>((resolve) => {
-      this.#waiting.push({ call, deadlineMs, accepted, resolve: accepted.watch(call, resolve) });
+      this.#waiting.push({ call, deadlineMs, accepted, resolve: accepted.track(call, resolve) });
       this.#work();
     });
     if (mayDeadlock) this.deadlocks.add(call, response);

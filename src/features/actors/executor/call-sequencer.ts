@@ -1,11 +1,22 @@
 /**
- * Keeps calls in order in the process that runs the actor. Each call names the previous call of its caller. An actor
- * accepts a call only directly after that previous call, and drops it if it has dropped the previous call. The caller
- * then sends both again. See `sequences.ts` for the caller's side.
+ * Keeps the calls of each caller in order, in the process that runs the actor. See `sequences.ts` for the caller's side.
  *
- * A call that has changed nothing is not saved. If its response is lost, the call could run again, and this time take
- * effect after a later call. To prevent that, the save of the later call includes such responses, unless the caller is
- * known to have them.
+ * A caller sends its calls without waiting for the responses, and any message can get lost. So the `CallPlace` of each
+ * call names the previous call. The calls that an actor has accepted one after the other form a *sequence*. The actor
+ * runs them in that order. It responds to a call that it does not accept with `MOVED`, and the caller sends that call
+ * and the later ones again.
+ *
+ * The invariants:
+ *
+ * 1. **No gap.** A call joins a sequence only directly after its previous call, and only at the same awake actor. A call
+ *    without a previous call begins a new sequence.
+ * 2. **Nothing runs after a dropped call.** Once a call of a sequence has got `MOVED`, the sequence is *broken*. It
+ *    accepts no further call, and `AwakeActor` does not run those that still wait.
+ * 3. **Nothing takes effect after a later call.** A call that has changed nothing is not saved. If its response is lost,
+ *    it could run again, and this time change the state. So its sequence keeps the response until the caller is known to
+ *    have it, or until a later call is saved. That save includes the response, as an `OvertakenCall`.
+ * 4. **Memory is bounded.** A sequence with too many such responses is broken, and an idle sequence is forgotten. Both
+ *    are safe: by 1 and 2, the sequence then gets no further call that could overtake another.
  */
 
 import { encodeValue } from "../../../base/codec/value-codec.ts";
@@ -14,7 +25,7 @@ import type { Clock } from "../../../base/environment.ts";
 import { shorten } from "../../../base/errors.ts";
 import { TOKEN_LIMITS, TokenLimit } from "../../../security/token-limits.ts";
 import { type CallAttempt, type OvertakenCall, SMALL_RESULT_BYTES } from "../machine/saved-calls.ts";
-import { type ActorCall, type ActorResponse, attemptOf, idOf, SEQUENCE_WINDOW } from "../messages.ts";
+import { type ActorCall, type ActorResponse, attemptOf, type CallPlace, idOf, SEQUENCE_WINDOW } from "../messages.ts";
 
 interface UnsavedResponse {
   readonly position: number;
@@ -29,86 +40,104 @@ interface UnsavedResponse {
  */
 export const MAX_OVERTAKEN_BYTES = SMALL_RESULT_BYTES;
 const MAX_MESSAGE_LENGTH = 200;
+/** An honest caller has one window of calls that have run, and might have cancelled another before they have run. */
+const MAX_UNSAVED_RESPONSES = 2 * SEQUENCE_WINDOW;
 const SWEEP_MS = 1_000;
 /** An idle sequence is kept for this many sweeps. Beyond `MAX_KEPT_SEQUENCES`, the oldest are kept for only one. */
 const MAX_IDLE_SWEEPS = 30;
 const MAX_KEPT_SEQUENCES = 10_000;
 const NONE: readonly OvertakenCall[] = [];
 
-/** An unbroken sequence of calls from one caller that one awake actor has accepted. */
+/** A call without a place begins a sequence, and comes before every call that has one. */
+const NO_PLACE: CallPlace = { position: 0, firstOpen: 0, previous: null };
+const placeOf = (call: ActorCall): CallPlace => call.place ?? NO_PLACE;
+
+/** The calls from one caller that one awake actor has accepted one after the other. */
 export class AcceptedCalls {
   readonly actor: symbol;
   readonly user: string | null;
-  /** The number of calls in this sequence that have no response yet. */
-  open = 0;
-  /**
-   * True if the actor has dropped one of the calls, or too many responses are unsaved. The later calls must then not
-   * run.
-   */
-  isBroken = false;
+  #isBroken = false;
+  /** The number of calls that have no response yet. */
+  #openCount = 0;
   /** The number of sweeps since the last response. */
-  idleSweeps = 0;
+  #idleSweeps = 0;
+  /** The position of the last call that has run. */
+  #lastRunPosition = 0;
+  /** The responses of invariant 3, in the order in which they were made. */
   readonly #unsaved: UnsavedResponse[] = [];
-  /** The calls up to this position have run. */
-  #ranPosition = 0;
 
   constructor(actor: symbol, user: string | null) {
     this.actor = actor;
     this.user = user;
   }
 
+  /** If true, the calls that still wait must not run. See the invariants 2 and 4. */
+  get isBroken(): boolean {
+    return this.#isBroken;
+  }
+
   get unsavedCount(): number {
     return this.#unsaved.length;
   }
 
-  /** Returns the function that responds to a call, whether or not the call has run. */
-  watch(call: ActorCall, resolve: (response: ActorResponse) => void): (response: ActorResponse) => void {
-    this.open++;
+  /** Returns the function through which an accepted call must get its response, whether or not it runs. */
+  track(call: ActorCall, resolve: (response: ActorResponse) => void): (response: ActorResponse) => void {
+    this.#openCount++;
     return (response) => {
-      this.open--;
-      this.idleSweeps = 0;
-      if (response.type === "moved") this.isBroken = true;
-      else if ((call.place?.[0] ?? 0) > this.#ranPosition) this.#addUnsaved(call, response);
+      this.#openCount--;
+      this.#idleSweeps = 0;
+      const hasRun = placeOf(call).position <= this.#lastRunPosition;
+      if (response.type === "moved") this.#isBroken = true;
+      // A call can fail while it waits, for example if it is cancelled. `recordRun` has seen the other calls.
+      else if (!hasRun) this.#keep(call, response);
       resolve(response);
     };
   }
 
   /**
-   * Records that a call has run. If it is saved, returns the earlier unsaved calls that have to be saved with it.
+   * Records a response as soon as the method has made it, because the next call runs before the response is sent.
    *
-   * @param call null for an item or the end of a stream
+   * @param call null for an item or the end of a stream, whose call was recorded when the stream began
+   * @returns the earlier calls that have to be saved together with this response, see invariant 3
    */
-  end(call: ActorCall | null, response: ActorResponse): readonly OvertakenCall[] {
-    if (call === null) return response.type === "done" && response.isSaved ? this.#takeUnsaved() : NONE;
-    const [position = 0, first = 0] = call.place ?? [];
-    this.#ranPosition = position;
-    while ((this.#unsaved[0]?.position ?? first) < first) this.#unsaved.shift();
+  recordRun(call: ActorCall | null, response: ActorResponse): readonly OvertakenCall[] {
+    if (call !== null) {
+      const { position, firstOpen } = placeOf(call);
+      this.#lastRunPosition = position;
+      this.#forgetBefore(firstOpen);
+    }
     if (response.type === "done" && response.isSaved) return this.#takeUnsaved();
-    this.#addUnsaved(call, response);
+    if (call !== null) this.#keep(call, response);
     return NONE;
   }
 
-  #addUnsaved(call: ActorCall, response: ActorResponse): void {
-    const isLarge = response.type === "done" && response.result.byteLength > MAX_OVERTAKEN_BYTES;
-    const position = call.place?.[0] ?? 0;
-    const count = this.#unsaved.push({
-      position,
-      call: attemptOf(call),
-      response: isLarge ? null : withSmallError(response),
-    });
-    if (count > 2 * SEQUENCE_WINDOW) this.isBroken = true;
+  /** Counts a sweep. Returns true if no call is open, and `maxSweeps` earlier sweeps have seen no new response. */
+  countSweep(maxSweeps: number): boolean {
+    return this.#idleSweeps++ >= maxSweeps && this.#openCount === 0;
+  }
+
+  #keep(call: ActorCall, response: ActorResponse): void {
+    this.#unsaved.push({ position: placeOf(call).position, call: attemptOf(call), response: toSmall(response) });
+    if (this.#unsaved.length > MAX_UNSAVED_RESPONSES) this.#isBroken = true;
+  }
+
+  /** The caller has the responses of all calls before its first open one. It does no harm to keep some of them longer. */
+  #forgetBefore(firstOpen: number): void {
+    const unsaved = this.#unsaved;
+    while (unsaved[0] !== undefined && unsaved[0].position < firstOpen) unsaved.shift();
   }
 
   #takeUnsaved(): readonly OvertakenCall[] {
     if (this.#unsaved.length === 0) return NONE;
-    return this.#unsaved.splice(0).map(({ call, response }) => [call, encodeValue(response)]);
+    return this.#unsaved.splice(0).map(({ call, response }) => ({ call, response: encodeValue(response) }));
   }
 }
 
+/** The sequences of all actors of one executor. */
 export class CallSequencer {
   readonly #clock: Clock;
-  /** The sequences of accepted calls, each by the id of its most recent call. */
-  readonly #accepted = new SeededMap<AcceptedCalls>();
+  /** Each sequence is stored only under the id of its last call, so only one call can continue it (invariant 1). */
+  readonly #byLastCall = new SeededMap<AcceptedCalls>();
   #sweptMs = 0;
 
   constructor(clock: Clock) {
@@ -116,42 +145,43 @@ export class CallSequencer {
   }
 
   /**
-   * Adds a call to the sequence of its previous call. Returns null if the actor has not accepted the previous call, or
-   * has forgotten it.
+   * Adds a call to the sequence of its previous call, and returns that sequence. Returns null if the call must get `MOVED`.
+   *
+   * @param actor identifies the awake actor. An actor that has lost its changes, or was loaded again, has another symbol
    */
   accept(actor: symbol, call: ActorCall): AcceptedCalls | null {
     this.#sweep();
-    const after = call.place?.[2] ?? null;
-    const accepted = after === null ? new AcceptedCalls(actor, call.user) : this.#accepted.get(after);
-    if (accepted?.actor !== actor || accepted.isBroken) return null;
-    if (after !== null) this.#accepted.delete(after);
-    this.#accepted.set(idOf(call), accepted);
-    return accepted;
+    const { previous } = placeOf(call);
+    const sequence = previous === null ? new AcceptedCalls(actor, call.user) : this.#byLastCall.get(previous);
+    if (sequence === undefined || sequence.actor !== actor || sequence.isBroken) return null;
+    if (previous !== null) this.#byLastCall.delete(previous);
+    this.#byLastCall.set(idOf(call), sequence);
+    return sequence;
   }
 
   /**
-   * Forgets idle sequences. A sequence is kept after its last response, because its next call might still be crossing a
-   * slow link, and would have to be sent again.
+   * Forgets idle sequences (invariant 4). A sequence is kept for a while after its last response, because its next call
+   * might still be crossing a slow link, and would have to be sent again.
    */
   #sweep(): void {
     const nowMs = this.#clock.nowMs();
     if (nowMs - this.#sweptMs < SWEEP_MS) return;
     this.#sweptMs = nowMs;
-    // A malicious user might never acknowledge a response.
+    // A malicious user might never acknowledge a response, so a user above this limit also loses sequences in use.
     const unsaved = new TokenLimit(TOKEN_LIMITS.unsavedResponses);
-    for (const [id, accepted] of this.#accepted) {
-      const maxSweeps = this.#accepted.size > MAX_KEPT_SEQUENCES ? 1 : MAX_IDLE_SWEEPS;
-      const isIdle = accepted.idleSweeps++ >= maxSweeps && accepted.open === 0;
-      if (isIdle || !unsaved.hasCapacity(accepted.user)) this.#accepted.delete(id);
-      else unsaved.add(accepted.user, accepted.unsavedCount);
+    for (const [id, sequence] of this.#byLastCall) {
+      const isIdle = sequence.countSweep(this.#byLastCall.size > MAX_KEPT_SEQUENCES ? 1 : MAX_IDLE_SWEEPS);
+      if (isIdle || !unsaved.hasCapacity(sequence.user)) this.#byLastCall.delete(id);
+      else unsaved.add(sequence.user, sequence.unsavedCount);
     }
   }
 }
 
-function withSmallError(response: ActorResponse): ActorResponse {
+/** Limits a response to about `MAX_OVERTAKEN_BYTES`. A large error is shortened, and a large result becomes null. */
+function toSmall(response: ActorResponse): ActorResponse | null {
+  if (response.type === "done") return response.result.byteLength > MAX_OVERTAKEN_BYTES ? null : response;
   if (response.type !== "failed" || encodeValue(response).byteLength <= MAX_OVERTAKEN_BYTES) return response;
-  const [code = "", message = ""] = [response.error.code, response.error.message].map((text) =>
-    shorten(text, MAX_MESSAGE_LENGTH),
-  );
+  const code = shorten(response.error.code, MAX_MESSAGE_LENGTH);
+  const message = shorten(response.error.message, MAX_MESSAGE_LENGTH);
   return { type: "failed", error: { ...response.error, code, message, details: null } };
 }

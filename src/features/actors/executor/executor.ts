@@ -22,6 +22,7 @@ import {
   type ActorAccess,
   type ActorCall,
   type ActorResponse,
+  decodePlace,
   GAP,
   idOf,
   KEEP_ALIVE_MS,
@@ -324,7 +325,9 @@ export class ExecutorRegistration {
     const user = message.onBehalfOf?.subject ?? null;
     const secretIds = [...forwarded.secretIds, ...(message.onBehalfOf?.secretIds ?? [])];
     const receivedAtMs = this.#options.environment.clock.nowMs();
-    const call = { ...message, name, caller: user ?? forwarded.caller, user, secretIds, receivedAtMs, usage: null };
+    const place = message.place && decodePlace(message.place);
+    const caller = user ?? forwarded.caller;
+    const call = { ...message, place, name, caller, user, secretIds, receivedAtMs, usage: null };
     // Starts the query for revoked secrets now, so that it overlaps the query for the call's status.
     void this.#revocations.refresh(call);
     const reply = (response: ActorResponse): Promise<number> => {

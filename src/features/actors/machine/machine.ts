@@ -28,11 +28,11 @@ import {
 import {
   type CallAttempt,
   type CallStatus,
+  type EncodedOvertakenCall,
   forgetCalls,
   isCausedByUser,
   keepCall,
   limitResult,
-  type OvertakenCall,
   prepareGeneration,
   saveCall,
   saveOvertaken,
@@ -90,7 +90,7 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
    * Earlier calls of the same callers that have changed nothing. Saving their responses keeps them from running again,
    * and from taking effect out of order.
    */
-  readonly overtaken?: readonly OvertakenCall[] | undefined;
+  readonly overtaken?: readonly EncodedOvertakenCall[] | undefined;
   /** The one-way calls that the methods have sent, in order. */
   readonly sent?: readonly SentCall[] | undefined;
   /** The one-way calls that the actor has run. */
@@ -227,7 +227,7 @@ export const actors = defineMachine({
         throw new Rejection("REVOKED", undefined, `The secret of a call of "${name}" is revoked.`);
       }
       const actor = request.actor && applyChange(name, before, request.actor);
-      for (const call of request.overtaken ?? []) saveOvertaken(state, name, call);
+      for (const [call, response] of request.overtaken ?? []) saveOvertaken(state, name, { call, response });
       for (const [call, result] of results) {
         const { type: status } = statusOf(state, name, call);
         if (status !== "new") throw new Rejection("REPEATED", call.conversation, `A call of "${name}" is ${status}.`);

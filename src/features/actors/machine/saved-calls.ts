@@ -53,7 +53,13 @@ export interface CallAttempt {
  * A call that has changed nothing, and after which a later call from the same caller is saved. Its encoded response is
  * saved too, because the caller might not have received it. See `call-sequencer.ts`.
  */
-export type OvertakenCall = readonly [call: CallAttempt, response: Uint8Array];
+export interface OvertakenCall {
+  readonly call: CallAttempt;
+  readonly response: Uint8Array;
+}
+
+/** An `OvertakenCall` in the command `save`. */
+export type EncodedOvertakenCall = readonly [call: CallAttempt, response: Uint8Array];
 
 export type CallStatus =
   /** The call has not taken effect, so this attempt may run. */
@@ -158,7 +164,7 @@ function findLast(state: State, name: string, { conversation, timer }: CallAttem
  * Saves the response of an overtaken call, unless its conversation already has a result for that call, or has a later
  * call.
  */
-export function saveOvertaken(state: State, name: string, [call, response]: OvertakenCall): void {
+export function saveOvertaken(state: State, name: string, { call, response }: OvertakenCall): void {
   const last = findLast(state, name, call);
   if (last !== undefined && last.number > call.number) return;
   if (last?.number === call.number && (last.result !== null || last.failures > (call.timer?.failures ?? 0))) return;
