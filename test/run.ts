@@ -30,7 +30,10 @@ const SEED = process.env["CONCLAVE_TEST_SEED"];
 interface Result {
   readonly file: string;
   readonly passed: number;
+  /** The tests that can't run on this host. Each prints its reason. */
   readonly skipped: number;
+  /** The tests that belong to another tier, or that the arguments have not selected. */
+  readonly leftOut: number;
   readonly failed: number;
 }
 
@@ -98,37 +101,41 @@ const showsEachFile = values.full || positionals.length > 0;
 /** Returns `raft/` for `raft/golden.test.ts`. The files directly in test/ count as one folder. */
 const folderOf = (file: string): string => /^[^/]+\//.exec(file)?.[0] ?? "*.test.ts";
 
-const sum = (some: readonly Result[], count: "passed" | "skipped" | "failed"): number =>
+const sum = (some: readonly Result[], count: Exclude<keyof Result, "file">): number =>
   some.reduce((total, result) => total + result[count], 0);
 
 function summarize(title: string, some: readonly Result[]): string {
-  const [passed, skipped, failed] = [sum(some, "passed"), sum(some, "skipped"), sum(some, "failed")];
+  const passed = sum(some, "passed");
+  const skipped = sum(some, "skipped");
+  const failed = sum(some, "failed");
   const counts = [`${passed} passed`, skipped > 0 && `${skipped} skipped`, failed > 0 && `${failed} FAILED`];
   return `${failed > 0 ? "✘" : "✔"} ${title}: ${counts.filter(Boolean).join(", ")}`;
 }
 
-/** Prints the line of a folder, if all of its files have run. */
+/** Prints the line of a folder, if all of its files have run. A folder with only slow tests gets no line. */
 function reportFolder(name: string): void {
   const finished = results.filter(({ file }) => folderOf(file) === name);
-  if (finished.length === files.filter((file) => folderOf(file.name) === name).length)
-    console.log(summarize(name, finished));
+  if (finished.length < files.filter((file) => folderOf(file.name) === name).length) return;
+  if (sum(finished, "passed") + sum(finished, "failed") > 0) console.log(summarize(name, finished));
 }
 
 function report(file: string, run: FileRun, earlierFiles: readonly string[]): void {
   const { output, hasExited, seconds, cpuSeconds } = run;
   const total = numberAfter(output, "Total");
   const passed = numberAfter(output, "Passed");
-  const skipped = numberAfter(output, "Skipped");
+  // uvu also calls the tests of other tiers skipped.
+  const notRun = numberAfter(output, "Skipped");
+  const skipped = output.match(/^skipped: /gm)?.length ?? 0;
   // A file also fails if its process crashes or runs no tests.
-  const failed = Math.max(total - passed, hasExited || total + skipped === 0 ? 1 : 0);
-  const result = { file, passed, skipped, failed };
+  const failed = Math.max(total - passed, hasExited || total + notRun === 0 ? 1 : 0);
+  const result = { file, passed, skipped, leftOut: notRun - skipped, failed };
   results.push(result);
   progress.clear();
   const times = `${seconds.toFixed(1)} s${cpuSeconds === null ? "" : `, CPU ${cpuSeconds.toFixed(1)} s`}`;
   if (showsEachFile || failed > 0) console.log(`${summarize(file, [result])} (${times})`);
   if (failed > 0) {
     console.log(output);
-    if (!hasExited && total + skipped === 0) console.log("  The file has run no test. Does it end with `test.run()`?");
+    if (!hasExited && total + notRun === 0) console.log("  The file has run no test. Does it end with `test.run()`?");
     if (SEED !== undefined) console.log(`  To repeat it: CONCLAVE_TEST_SEED=${SEED} npx node test/${file}`);
     if (earlierFiles.length > 0) console.log(`  Its process had already run: ${earlierFiles.join(" ")}\n`);
   } else if (showsEachFile) {
@@ -179,12 +186,14 @@ await runFiles(
 await runFiles(files.filter(isAlone), 1);
 
 progress.clear();
-const [passed, failed] = [sum(results, "passed"), sum(results, "failed")];
+const passed = sum(results, "passed");
+const skipped = sum(results, "skipped");
+const failed = sum(results, "failed");
 console.log(`\nuvu on ${path.basename(process.execPath)}:`);
 console.log(`  Total:     ${passed + failed}`);
 console.log(`  Passed:    ${passed}`);
-console.log(
-  `  Skipped:   ${sum(results, "skipped")}${values.full ? "" : ' ("npm run test:full" includes slow tests)'}`,
-);
+if (skipped > 0) console.log(`  Skipped:   ${skipped}, which can't run on this host`);
+if (!values.full && sum(results, "leftOut") > 0)
+  console.log('  These were the quick tests. "npm run test:full" adds the slow ones.');
 console.log(`${passed} passed, ${failed} failed`);
 process.exitCode = failed > 0 ? 1 : 0;

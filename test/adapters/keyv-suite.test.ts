@@ -66,7 +66,7 @@ const loadKeyv = (project: string): typeof Keyv => createRequire(path.join(proje
 
 const test = suite("adapters: Keyv's own tests");
 const TITLE = "the store passes the package @keyv/test-suite";
-if (SKIP_REASON !== null) test.skip(TITLE, SKIP_REASON);
+if (SKIP_REASON !== null) test.skipSlow(TITLE, SKIP_REASON);
 else {
   test(
     TITLE,

@@ -120,7 +120,7 @@ addTests("Conclave", test, async (body) => {
   await body({ create, ExecutionError, ResourceLockedError });
 });
 
-if (NO_ETCD !== null) test.skip("redlock's calls work with etcd", NO_ETCD);
+if (NO_ETCD !== null) test.skipSlow("redlock's calls work with etcd", NO_ETCD);
 else {
   test.slow("etcd: locks are exclusive, and durations that it would change are rejected", async () => {
     const etcd = await EtcdCluster.start(1);

@@ -138,7 +138,7 @@ test.slow("nodes with peers and a secret, and their client, run with the permiss
   }
 });
 
-if (!hasTerminal) test.skip("Deno asks for no other permission", "this host has no `script` command");
+if (!hasTerminal) test.skipSlow("Deno asks for no other permission", "this host has no `script` command");
 else {
   test.slow("at a terminal, Deno asks for no permission beside those in the guide", async () => {
     const folder = await createFolder("terminal");

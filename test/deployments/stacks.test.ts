@@ -184,7 +184,7 @@ async function enter(page: Page, text: string): Promise<void> {
 }
 
 function testInBrowser(title: string, body: (browser: Browser) => Promise<void>): void {
-  if (NO_BROWSER !== null) test.skip(title, NO_BROWSER);
+  if (NO_BROWSER !== null) test.skipSlow(title, NO_BROWSER);
   else test.slow(title, () => withBrowser(body), LONG);
 }
 

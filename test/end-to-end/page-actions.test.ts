@@ -17,7 +17,7 @@ const TIME_LIMIT = { timeoutMs: 90_000 };
 
 const inBrowser = (name: string, body: (browser: Browser) => Promise<void>): void => {
   if (NO_BROWSER === null) test.slow(name, () => withBrowser(body), TIME_LIMIT);
-  else test.skip(name, NO_BROWSER);
+  else test.skipSlow(name, NO_BROWSER);
 };
 
 const PAGE_URL = /http:\/\/127\.0\.0\.1:\d+(\/[\w-]+)?\/ui/;

@@ -81,6 +81,6 @@ async function watchProgram(page: Page, client: Client, url: string): Promise<vo
 }
 
 if (NO_BROWSER === null) test.slow(NAME, () => withProgram(watchProgram), { timeoutMs: 180_000 });
-else test.skip(NAME, NO_BROWSER);
+else test.skipSlow(NAME, NO_BROWSER);
 
 test.run();

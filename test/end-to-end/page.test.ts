@@ -27,7 +27,7 @@ const inBrowser = (name: string, body: Body): void => {
   // A browser that starts can delay the heartbeats of the leader.
   const run = () => withCluster(3, (cluster) => withPage(cluster, body), LONG_TIMEOUTS);
   if (NO_BROWSER === null) test.slow(name, run, { timeoutMs: 90_000 });
-  else test.skip(name, NO_BROWSER);
+  else test.skipSlow(name, NO_BROWSER);
 };
 
 inBrowser(

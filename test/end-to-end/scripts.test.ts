@@ -201,7 +201,7 @@ if (skipReason === null) {
     assert.ok(tookMs < 2_000, `it took ${tookMs} ms`);
   });
 } else {
-  test.skip(OLDER_NODE_KILLED, skipReason);
+  test.skipSlow(OLDER_NODE_KILLED, skipReason);
 }
 
 test.slow("if start-cluster is killed, its children end within two seconds", async () => {

@@ -17,7 +17,7 @@ const QUOTA_BYTES = 10 * 1024 * 1024;
 const OTHER_FLOODS: readonly Flood[] = ["tiny keys", "two-byte strings", "actors", "cached values"];
 
 const onNode = (name: string, body: () => Promise<void>): void =>
-  runtime === "node" ? test.slow(name, body) : test.skip(name, "it sets the heap limit of Node");
+  runtime === "node" ? test.slow(name, body) : test.skipSlow(name, "it sets the heap limit of Node");
 
 async function start(cluster: Cluster, id: string, env = SMALL_HEAP): Promise<Program> {
   const settings = { id, peers: Object.fromEntries(cluster.urls), dataDir: cluster.folder };

@@ -124,10 +124,10 @@ const withTwoPages = (
 
 const TOGETHER = "two users edit through a killed server, paste 300 kB, and see the same text and each other's cursors";
 
-if (NO_FIREFOX !== null) test.skip(`Firefox: ${TOGETHER}`, NO_FIREFOX);
+if (NO_FIREFOX !== null) test.skipSlow(`Firefox: ${TOGETHER}`, NO_FIREFOX);
 else test.full(`Firefox: ${TOGETHER}`, () => withFirefox(editTogether));
 
-if (NO_BROWSER !== null) test.skip(`Chromium: ${TOGETHER}`, NO_BROWSER);
+if (NO_BROWSER !== null) test.skipSlow(`Chromium: ${TOGETHER}`, NO_BROWSER);
 else {
   test.slow(`Chromium: ${TOGETHER}`, () => withBrowser(editTogether));
 

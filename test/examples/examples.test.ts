@@ -186,7 +186,7 @@ const CHAT_PAGE =
 const CHAT_PHONE = "chat: the page fits a phone, also with long names, long words and many rooms";
 const skipReason = SKIP_REASON ?? NO_BROWSER;
 if (skipReason !== null) {
-  test.skip(CHAT, skipReason);
+  test.skipSlow(CHAT, skipReason);
 } else {
   test(CHAT, () => withBrowser(chat), { timeoutMs: 240_000 });
   test.full(CHAT_PAGE, () => withBrowser(checkChatPage));

@@ -65,7 +65,7 @@ export function hostSuite(title: string, prepare = async (): Promise<object> => 
   const { status, stderr, error } = runInNamespaces(["true"], "pipe");
   if (status !== 0) {
     const reason = `needs iproute2 and the right to create namespaces: ${error?.message ?? String(stderr).trim()}`;
-    const skip = (name: string): void => test.skip(name, reason);
+    const skip = (name: string): void => test.skipSlow(name, reason);
     return Object.assign(test, { slow: skip, full: skip });
   }
   const run = async (): Promise<void> => {

@@ -57,7 +57,7 @@ const MAX_LEAVE_MS = 120_000;
 function addTest(title: string, behaviour: string, body: () => Promise<void>): void {
   if (!new RegExp(process.env["CHAT"] ?? "").test(title)) return;
   const skipReason = SKIP_REASON ?? NO_BROWSER ?? NO_NGINX;
-  if (skipReason !== null) test.skip(`${title}: ${behaviour}`, skipReason);
+  if (skipReason !== null) test.skipSlow(`${title}: ${behaviour}`, skipReason);
   else (title === SHORT ? test.slow : test.full)(`${title}: ${behaviour}`, body, { timeoutMs: 900_000 });
 }
 

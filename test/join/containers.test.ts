@@ -83,7 +83,7 @@ async function takeOverInBothDirections(one: Command, other: Command, hasOwnNetw
   await startContainer(volume, ["sh", "-c", '"$@" locks', "sh", ...cli], hasOwnNetwork).text(/pid 1, app\.mjs/);
 }
 
-const full = canIsolate ? test.full : (name: string) => test.skip(name, NO_CONTAINERS);
+const full = canIsolate ? test.full : (name: string) => test.skipSlow(name, NO_CONTAINERS);
 
 test
   .skipIf(canIsolate ? null : NO_CONTAINERS)

@@ -26,7 +26,7 @@ test("the page contains the production build of lit-html", async () => {
 });
 
 const inBrowser = (name: string, body: () => Promise<void>): void =>
-  NO_BROWSER === null ? test.slow(name, body) : test.skip(name, NO_BROWSER);
+  NO_BROWSER === null ? test.slow(name, body) : test.skipSlow(name, NO_BROWSER);
 
 inBrowser("the page shows the cluster without the node that is down, and its past", () =>
   withBrowser(async (browser) => {

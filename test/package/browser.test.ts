@@ -106,10 +106,10 @@ const OLD_PAGE = "a page in an old browser loses no call and no change when its 
 const readBundle = async (): Promise<string> => readFileSync(path.join(await build(), "browser.js"), "utf8");
 
 if (SKIP_REASON !== null) {
-  test.skip(BUNDLE, SKIP_REASON);
+  test.skipSlow(BUNDLE, SKIP_REASON);
 } else {
   test(BUNDLE, checkBundle, SLOW);
-  if (NO_BROWSER !== null) test.skip(OLD_PAGE, NO_BROWSER);
+  if (NO_BROWSER !== null) test.skipSlow(OLD_PAGE, NO_BROWSER);
   else test(OLD_PAGE, () => withBrowser(useOldBrowser), SLOW);
   test.after(removeAll);
 }

@@ -274,7 +274,7 @@ if (SKIP_REASON === null) {
     const blocks = programsOf(guide);
     for (const { begin, before = "", after = "", ready = /^ready$/m, check } of programs) {
       if (guide.includes("etcd") && NO_ETCD !== null) {
-        test.skip(`the program in ${guide} that begins with ${begin} runs`, NO_ETCD);
+        test.skipSlow(`the program in ${guide} that begins with ${begin} runs`, NO_ETCD);
         continue;
       }
       const add = /postgres|pg-boss|browser/.test(guide) ? test.slow : test;
@@ -326,7 +326,7 @@ if (SKIP_REASON === null) {
     useGateway,
     { timeoutMs: 600_000 },
   );
-} else test.skip("the JavaScript programs of the guides run", SKIP_REASON);
+} else test.skipSlow("the JavaScript programs of the guides run", SKIP_REASON);
 
 async function useGateway(): Promise<void> {
   const code = programsOf(BROWSER_GUIDE).find((block) => block.startsWith(`// ${GATEWAY}\n`));

@@ -163,7 +163,7 @@ if (SKIP_REASON === null) {
   );
 
   test.after(() => rmSync(folder, { recursive: true }));
-} else test.skip("every example runs, and prints the documented output", SKIP_REASON);
+} else test.skipSlow("every example runs, and prints the documented output", SKIP_REASON);
 
 /** Writes an example as a module. @returns its file */
 function writeModule(folder: string, { file, line, code }: Example): string {

@@ -59,7 +59,7 @@ const test = suite("package: types");
 const add = (name: string, body: (project: string) => Promise<unknown>): void =>
   SKIP_REASON === null
     ? test(name, async () => void (await body(await getProject())), SLOW)
-    : test.skip(name, SKIP_REASON);
+    : test.skipSlow(name, SKIP_REASON);
 
 for (const [compiler, folder] of Object.entries({ "the project's TypeScript": PROJECT, "TypeScript 5.9": "." })) {
   for (const [name, [files, options]] of Object.entries(CHECKS)) {

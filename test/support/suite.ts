@@ -20,7 +20,7 @@ const VIRTUAL_TIMEOUT_MS = 300_000;
 const KINDS = process.env["CONCLAVE_TESTS"]?.split(",");
 const isSelected = (kind: TestKind): boolean => KINDS?.includes(kind) ?? true;
 
-/** True with `npm test`, which skips slow tests. */
+/** True with `npm test`, which leaves out slow tests. */
 export const IS_QUICK_RUN = !isSelected("slow");
 
 /** True if the tests of the full tier run. */
@@ -41,16 +41,18 @@ type AddVirtualTest = AddTest<[host: VirtualHost]>;
 export type Suite = AddTest & SuiteMethods;
 
 interface SuiteMethods {
-  /** Adds a test in virtual time: see virtual-time.ts. With `slow`, `npm test` skips it. */
+  /** Adds a test in virtual time: see virtual-time.ts. With `slow`, `npm test` leaves it out. */
   virtual: AddVirtualTest & { slow: AddVirtualTest };
   /** Adds a test in real time, with real sockets and files. Its clock skips stalls: see steady-clock.ts. */
   real: AddTest;
-  /** Adds a test in real time that `npm test` skips, because faster tests cover the same. */
+  /** Adds a test in real time that `npm test` leaves out, because faster tests cover the same. */
   slow: AddTest;
-  /** Adds a slow test that `.ci/run` skips without `--full`, because a shorter test covers the same. */
+  /** Adds a slow test that `.ci/run` leaves out without `--full`, because a shorter test covers the same. */
   full: AddTest;
   /** Adds a test that cannot run here, and prints the reason. */
   skip(name: string, reason: string): void;
+  /** Like `skip`, for a slow test. `npm test` would not run it anyway, and so does not report it. */
+  skipSlow(name: string, reason: string): void;
   /** Adds a test in real time, or skips it if there is a reason. */
   skipIf(reason: string | null): AddTest & { slow: AddTest };
   /** Prints lines that `test/run.ts` shows even if all tests pass, for example measurements. */
@@ -110,15 +112,17 @@ export function suite(title: string): Suite {
     console.log(`skipped: ${title}: ${name} (${reason})`);
     tests.skip(name);
   };
+  const skipSlow = isSelected("slow") ? skip : leaveOut;
   return Object.assign<AddTest, SuiteMethods>((...test) => real(...test), {
     virtual: Object.assign(toVirtual(isSelected("virtual") ? add : leaveOut), { slow: toVirtual(slow) }),
     real,
     slow,
     full: IS_FULL_RUN ? addSlow : leaveOut,
     skip,
+    skipSlow,
     skipIf: (reason) => {
-      const unless = (addTest: AddTest): AddTest => (reason === null ? addTest : (name) => skip(name, reason));
-      return Object.assign(unless(real).bind(null), { slow: unless(slow) });
+      if (reason === null) return Object.assign(real.bind(null), { slow });
+      return Object.assign((name: string) => skip(name, reason), { slow: (name: string) => skipSlow(name, reason) });
     },
     note: (lines: readonly string[]): void => console.log(["", ...lines].join("\nnote: ")),
     after: (hook: () => void | Promise<void>): void => tests.after(async () => hook()),

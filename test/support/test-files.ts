@@ -43,7 +43,7 @@ export interface TestFile {
   readonly tags: ReadonlySet<Tag>;
   /** True if the file might have tests in virtual time. */
   readonly hasVirtualTests: boolean;
-  /** True if the file has tests that a quick run skips. */
+  /** True if the file has tests that a quick run leaves out. */
   readonly hasSlowTests: boolean;
   /** True if the file has tests that do less in a quick run, for example with fewer random values. */
   readonly hasShortenedTests: boolean;

@@ -67,7 +67,7 @@ test("calls fail with TIMEOUT if nothing responds, and the error says what was t
   assert.match(error.message, /127\.0\.0\.1:1: .*ECONNREFUSED/);
 });
 
-if (NO_ETCD !== null) test.skip("users, certificates and other programs work with etcd", NO_ETCD);
+if (NO_ETCD !== null) test.skipSlow("users, certificates and other programs work with etcd", NO_ETCD);
 else {
   test.slow("other programs can read and write the same keys, and clients with other prefixes can't", async () => {
     await using cluster = await EtcdCluster.start(1);
@@ -100,7 +100,7 @@ else {
     assert.is(value?.revision, 5);
   });
 
-  if (!hasOpenSsl) test.skip("a client with a certificate and a user can connect", "this host has no openssl");
+  if (!hasOpenSsl) test.skipSlow("a client with a certificate and a user can connect", "this host has no openssl");
   else {
     test.slow(
       "a client needs a certificate and a user if etcd requires them, and has only the rights of the user",

@@ -221,7 +221,7 @@ test.virtual("a copy fails at its end if a job was added while it followed the c
   assert.match((await copy.finish().catch((reason) => reason)).message, 'queue "mails": 1 job. ');
 });
 
-if (NO_ETCD !== null) test.skip("the command copies a cluster to etcd, and back", NO_ETCD);
+if (NO_ETCD !== null) test.skipSlow("the command copies a cluster to etcd, and back", NO_ETCD);
 else {
   test.slow(
     "the command copies a cluster to etcd while programs use it, and back, as the guide shows",

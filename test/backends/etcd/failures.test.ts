@@ -56,7 +56,7 @@ class Forwarder {
   }
 }
 
-if (NO_ETCD !== null) test.skip("failures of etcd", NO_ETCD);
+if (NO_ETCD !== null) test.skipSlow("failures of etcd", NO_ETCD);
 else {
   test.slow(
     "no two clients have a live signal for a lock or for runSingleton while etcd's leaders are killed",

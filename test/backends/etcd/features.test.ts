@@ -31,7 +31,7 @@ let starting: Promise<EtcdCluster> | null = null;
 let prefixes = 0;
 
 function add(name: string, body: (setup: Setup) => Promise<void>): void {
-  if (NO_ETCD !== null) return void test.skip(name, NO_ETCD);
+  if (NO_ETCD !== null) return void test.skipSlow(name, NO_ETCD);
   const run = async (): Promise<void> => {
     starting ??= EtcdCluster.start(1);
     const cluster = await starting;

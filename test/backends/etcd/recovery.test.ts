@@ -15,7 +15,7 @@ import { type Fault, FaultyProxy, isWrite } from "./proxy.ts";
 const test = suite("etcd: recovery");
 
 function add(name: string, size: number, body: (cluster: EtcdCluster, proxy: FaultyProxy) => Promise<void>): void {
-  if (NO_ETCD !== null) return void test.skip(name, NO_ETCD);
+  if (NO_ETCD !== null) return void test.skipSlow(name, NO_ETCD);
   const run = async (): Promise<void> => {
     await using cluster = await EtcdCluster.start(size);
     using proxy = await FaultyProxy.start(cluster.urls[0] ?? "");

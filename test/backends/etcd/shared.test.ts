@@ -32,7 +32,7 @@ async function open(): Promise<Store> {
   };
 }
 
-if (NO_ETCD !== null) test.skip("a program behaves the same with etcd", NO_ETCD);
+if (NO_ETCD !== null) test.skipSlow("a program behaves the same with etcd", NO_ETCD);
 else addSharedTests({ features: FEATURES, lacks: ETCD.lacks }, () => test.slow, open);
 
 test.after(async () => (await starting)?.close());

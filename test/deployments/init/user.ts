@@ -30,7 +30,7 @@ export function testDeployment(
     });
   };
   if (reason === null) test.slow(name, inSandbox, { timeoutMs: TIMEOUT_MS });
-  else test.skip(name, reason);
+  else test.skipSlow(name, reason);
   test.after(removeAll);
   test.run();
 }

@@ -94,6 +94,6 @@ if (HAS_REDIS) {
     },
     { timeoutMs: TIMEOUT_MS },
   );
-} else test.skip("bench/redis-failover.ts prints the losses of each system", "this host has no redis-server");
+} else test.skipSlow("bench/redis-failover.ts prints the losses of each system", "this host has no redis-server");
 
 test.run();

@@ -189,7 +189,7 @@ for (const [runtime, ...args] of [["deno", "run", "--allow-all"], ["bun"]] as co
   const title = `the trace of a seed is the same on Node and on ${runtime}, byte for byte`;
   const binary = path.join(PROJECT, "node_modules", ".bin", runtime);
   if (!isNode) test.skip(title, "tested on Node");
-  else if (!existsSync(binary)) test.skip(title, `${runtime} is not installed`);
+  else if (!existsSync(binary)) test.skipSlow(title, `${runtime} is not installed`);
   else {
     test.slow(title, () => {
       nodeTrace ??= getTrace(command, []);

@@ -230,7 +230,7 @@ test.slow(
 );
 
 const withTool = (isInstalled: boolean, tool: string, name: string, body: () => void): void =>
-  isInstalled ? test.slow(name, body) : test.skip(name, `this host has no ${tool}`);
+  isInstalled ? test.slow(name, body) : test.skipSlow(name, `this host has no ${tool}`);
 
 withTool(
   outputOf("kubectl", ["version", "--client"]) !== null,

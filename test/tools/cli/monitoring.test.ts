@@ -230,7 +230,7 @@ const SITUATIONS: readonly Situation[] = [
 
 const hasPromtool = spawnSync("promtool", ["--version"]).status === 0;
 const withPromtool = (name: string, body: () => void): void =>
-  hasPromtool ? test.slow(name, body) : test.skip(name, "this host has no promtool");
+  hasPromtool ? test.slow(name, body) : test.skipSlow(name, "this host has no promtool");
 
 withPromtool("each alert fires for a node with the problem, and for no other", () => {
   const all = [...alerts.matchAll(/alert: (\w+)/g)].map(([, name]) => name);
