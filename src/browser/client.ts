@@ -146,9 +146,9 @@ export class BrowserClient {
     const { after = "", limit = MAX_WHOLE_LIST } = options ?? {};
     checkArguments("list", [prefix, after], options, [...CALL_OPTIONS, "limit", "after"]);
     const toMessage = (id: number) => ({ type: "list", id, prefix, after, limit }) as const;
-    const browser: KeyValuePage<Value> = await this.#read("list", prefix + after, options, toMessage);
-    checkWholePage(browser, options.limit);
-    return { ...browser, entries: browser.entries.map(decodeItem<KeyValueEntry<T>>) };
+    const page: KeyValuePage<Value> = await this.#read("list", prefix + after, options, toMessage);
+    checkWholePage(page, options.limit);
+    return { ...page, entries: page.entries.map(decodeItem<KeyValueEntry<T>>) };
   }
 
   /**

@@ -271,13 +271,11 @@ export class Following implements OpenRequest, FeedFollower {
       const { client } = this.#browser.shared.context;
       // One key is read with `list` too, because `get` does not return the revision of the store.
       const limit = this.onlyKey === null ? MAX_LIST_LIMIT : 1;
-      const browser = await client.store.list(this.access[1], { ...OWN_REQUEST, limit, signal });
-      ({ revision } = browser);
-      const isWanted = this.onlyKey === null ? !browser.more : browser.entries[0]?.key === this.onlyKey;
-      if (isWanted) return { entries: browser.entries, revision };
-      this.#browser.addBytes(
-        browser.entries.reduce((bytes, { key, value }) => bytes + key.length + lengthOf(value), 0),
-      );
+      const page = await client.store.list(this.access[1], { ...OWN_REQUEST, limit, signal });
+      ({ revision } = page);
+      const isWanted = this.onlyKey === null ? !page.more : page.entries[0]?.key === this.onlyKey;
+      if (isWanted) return { entries: page.entries, revision };
+      this.#browser.addBytes(page.entries.reduce((bytes, { key, value }) => bytes + key.length + lengthOf(value), 0));
       if (this.onlyKey !== null) return { entries: [], revision };
       throw new ConclaveError("TOO_LARGE", "A page can watch at most 10,000 keys with 2 MiB. Watch a longer prefix.");
     };

@@ -1,4 +1,4 @@
-/** The texts of those events that both logs and process warnings show. */
+/** The descriptions of those events that both logs and process warnings show. */
 
 /** The text of the event `disk-quota-nearly-used` for a quota of 0, see `server/disk-quota-keeper.ts`. */
 export const NO_DISK_QUOTA =

@@ -117,8 +117,9 @@ export class ForwardedCall {
   }
 
   /**
-   * Cancels the call, or closes its stream. @param isByBrowser true if the browser has timed out, or ignores the
-   * outcome
+   * Cancels the call, or closes its stream.
+   *
+   * @param isByBrowser true if the browser has timed out, or ignores the outcome
    */
   cancel(isByBrowser: boolean): void {
     this.#isGivenUp ||= isByBrowser;

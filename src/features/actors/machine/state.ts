@@ -22,7 +22,7 @@ export interface SupportedType {
   readonly hasDowngrade?: boolean | undefined;
   /** A zone, or the id of an executor. Only matching executors get slots of this type, as long as there are any. */
   readonly prefer: string | null;
-  /** What browsers may do. The name of this field is part of the stored format. */
+  /** The rights of browsers. The name of this field is part of the stored format. */
   readonly pages?: BrowserAccess | undefined;
 }
 

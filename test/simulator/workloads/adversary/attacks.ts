@@ -49,7 +49,7 @@ const BYTES = encodeValue(VALUE);
 const TTL_MS = 500;
 const MUTATION_CHANCE = 0.15;
 const EXTREME_CHANCE = 0.5;
-const BROWSER_LIMITS = [0, 1, MAX_LIST_LIMIT, 2 ** 32 - 1];
+const PAGE_LIMITS = [0, 1, MAX_LIST_LIMIT, 2 ** 32 - 1];
 /** The longest valid id of a lease, or of a member of a topic. */
 const LONGEST_ID = "a".repeat(64);
 
@@ -101,7 +101,7 @@ const callsOf = (kind: "commands" | "queries") =>
   );
 const CALLS = { command: callsOf("commands"), query: callsOf("queries") };
 
-const BROWSER = { after: "", limit: 100 };
+const PAGE = { after: "", limit: 100 };
 const ATTEMPT = { conversation: "a", number: 1, attempt: 1, sinceMs: 0, timer: null };
 
 /** The usual arguments of all commands and queries of each machine, apart from the key. */
@@ -131,9 +131,9 @@ const ARGS: Readonly<Record<string, object>> = {
     sent: [],
     receipts: [],
   },
-  locks: { ...BROWSER, owner: "a", permits: 1, value: VALUE, wait: true, ttlMs: TTL_MS, count: 10 },
+  locks: { ...PAGE, owner: "a", permits: 1, value: VALUE, wait: true, ttlMs: TTL_MS, count: 10 },
   queues: {
-    ...BROWSER,
+    ...PAGE,
     id: "a",
     data: BYTES,
     delayMs: 0,
@@ -184,7 +184,7 @@ const ARGS: Readonly<Record<string, object>> = {
     withResults: true,
     isReversed: false,
   },
-  schedules: { ...BROWSER, timeMs: 1, owner: "a", mayBeFirst: true },
+  schedules: { ...PAGE, timeMs: 1, owner: "a", mayBeFirst: true },
 };
 
 const ENTRY = { id: "b", data: BYTES, delayMs: 0, createdAt: 0 };
@@ -311,7 +311,7 @@ function createQuery(prng: Prng): Uint8Array {
 
 const pickRange = (prng: Prng) => ({
   fromRevision: vary(prng, 1, COUNTS),
-  limit: vary(prng, BROWSER.limit, BROWSER_LIMITS),
+  limit: vary(prng, PAGE.limit, PAGE_LIMITS),
 });
 const pickSpace = (prng: Prng): string => (prng.chance(0.5) ? "" : prng.pick(SPACES));
 
