@@ -1,22 +1,25 @@
 /**
  * Keeps the calls of each caller in order, in the process that runs the actor. See `sequences.ts` for the caller's side.
+ * Calls that interleave, scheduled calls and one-way calls don't pass through this file.
  *
  * A caller sends its calls without waiting for the responses, and any message can get lost. So the `CallPlace` of each
- * call names the previous call. The calls that an actor has accepted one after the other form a *sequence*. The actor
- * runs them in that order. It responds to a call that it does not accept with `MOVED`, and the caller sends that call
- * and the later ones again.
+ * call names the caller's previous call that is still open. The calls that an actor has accepted one after the other form
+ * a *sequence*, and the actor runs them in that order. It *drops* any other call: it responds with `MOVED`, and the caller
+ * sends that call and the later ones again. The first open call names no previous call, and so is always accepted.
  *
  * The invariants:
  *
  * 1. **No gap.** A call joins a sequence only directly after its previous call, and only at the same awake actor. A call
  *    without a previous call begins a new sequence.
- * 2. **Nothing runs after a dropped call.** Once a call of a sequence has got `MOVED`, the sequence is *broken*. It
- *    accepts no further call, and `AwakeActor` does not run those that still wait.
- * 3. **Nothing takes effect after a later call.** A call that has changed nothing is not saved. If its response is lost,
- *    it could run again, and this time change the state. So its sequence keeps the response until the caller is known to
- *    have it, or until a later call is saved. That save includes the response, as an `OvertakenCall`.
- * 4. **Memory is bounded.** A sequence with too many such responses is broken, and an idle sequence is forgotten. Both
- *    are safe: by 1 and 2, the sequence then gets no further call that could overtake another.
+ * 2. **Nothing takes effect after a dropped call.** If the actor drops a call that it has accepted, the sequence is
+ *    *broken*. It accepts no further call, and `AwakeActor` does not run those that still wait. If a save is rejected,
+ *    later calls might already have run. `AwakeActor` then discards their changes, and continues as another actor.
+ * 3. **Nothing takes effect after a later call.** Most calls that change nothing are not saved. If the response to such
+ *    a call is lost, the call could run again, and this time change the state. So its sequence keeps the response until
+ *    `firstOpen` shows that the caller has it, or until a later call of the sequence is saved. That save includes the
+ *    earlier call as an `OvertakenCall`, with at most `MAX_OVERTAKEN_BYTES` of its response.
+ * 4. **Giving up on a sequence is safe.** To limit memory, a sequence with too many such responses is broken, and `#sweep`
+ *    forgets sequences. Then no further call joins, and the calls that already wait still see the kept responses.
  */
 
 import { encodeValue } from "../../../base/codec/value-codec.ts";
@@ -40,21 +43,22 @@ interface UnsavedResponse {
  */
 export const MAX_OVERTAKEN_BYTES = SMALL_RESULT_BYTES;
 const MAX_MESSAGE_LENGTH = 200;
-/** An honest caller has one window of calls that have run, and might have cancelled another before they have run. */
+/** Leaves room for one window of calls that have run, and a second window of calls that have failed while they waited. */
 const MAX_UNSAVED_RESPONSES = 2 * SEQUENCE_WINDOW;
 const SWEEP_MS = 1_000;
-/** An idle sequence is kept for this many sweeps. Beyond `MAX_KEPT_SEQUENCES`, the oldest are kept for only one. */
+/** An idle sequence is kept for this many sweeps, or for only one while there are more than `MAX_KEPT_SEQUENCES`. */
 const MAX_IDLE_SWEEPS = 30;
 const MAX_KEPT_SEQUENCES = 10_000;
 const NONE: readonly OvertakenCall[] = [];
 
-/** A call without a place begins a sequence, and comes before every call that has one. */
+/** A call without a place begins a sequence. The positions of callers begin at 1, so it comes before all of them. */
 const NO_PLACE: CallPlace = { position: 0, firstOpen: 0, previous: null };
 const placeOf = (call: ActorCall): CallPlace => call.place ?? NO_PLACE;
 
 /** The calls from one caller that one awake actor has accepted one after the other. */
 export class AcceptedCalls {
   readonly actor: symbol;
+  /** See `ActorCall.user`. */
   readonly user: string | null;
   #isBroken = false;
   /** The number of calls that have no response yet. */
@@ -86,10 +90,10 @@ export class AcceptedCalls {
     return (response) => {
       this.#openCount--;
       this.#idleSweeps = 0;
-      const hasRun = placeOf(call).position <= this.#lastRunPosition;
+      const isWaiting = placeOf(call).position > this.#lastRunPosition;
       if (response.type === "moved") this.#isBroken = true;
-      // A call can fail while it waits, for example if it is cancelled. `recordRun` has seen the other calls.
-      else if (!hasRun) this.#keep(call, response);
+      // A call can fail while it waits, for example if it is cancelled. `recordRun` keeps the responses of calls that run.
+      else if (isWaiting) this.#keep(call, response);
       resolve(response);
     };
   }
@@ -98,7 +102,7 @@ export class AcceptedCalls {
    * Records a response as soon as the method has made it, because the next call runs before the response is sent.
    *
    * @param call null for an item or the end of a stream, whose call was recorded when the stream began
-   * @returns the earlier calls that have to be saved together with this response, see invariant 3
+   * @returns the unsaved calls that have to be saved together with this response, see invariant 3
    */
   recordRun(call: ActorCall | null, response: ActorResponse): readonly OvertakenCall[] {
     if (call !== null) {
@@ -147,7 +151,7 @@ export class CallSequencer {
   /**
    * Adds a call to the sequence of its previous call, and returns that sequence. Returns null if the call must get `MOVED`.
    *
-   * @param actor identifies the awake actor. An actor that has lost its changes, or was loaded again, has another symbol
+   * @param actor identifies the awake actor. An actor whose save was rejected, or that was loaded again, has another symbol
    */
   accept(actor: symbol, call: ActorCall): AcceptedCalls | null {
     this.#sweep();
@@ -160,14 +164,14 @@ export class CallSequencer {
   }
 
   /**
-   * Forgets idle sequences (invariant 4). A sequence is kept for a while after its last response, because its next call
-   * might still be crossing a slow link, and would have to be sent again.
+   * Forgets idle sequences (invariant 4), at most once in `SWEEP_MS`, when a call arrives. A sequence is kept for a while
+   * after its last response, because its next call might still be crossing a slow link, and would have to be sent again.
    */
   #sweep(): void {
     const nowMs = this.#clock.nowMs();
     if (nowMs - this.#sweptMs < SWEEP_MS) return;
     this.#sweptMs = nowMs;
-    // A malicious user might never acknowledge a response, so a user above this limit also loses sequences in use.
+    // A malicious user might never raise `firstOpen`. So above this limit, users also lose sequences that are in use.
     const unsaved = new TokenLimit(TOKEN_LIMITS.unsavedResponses);
     for (const [id, sequence] of this.#byLastCall) {
       const isIdle = sequence.countSweep(this.#byLastCall.size > MAX_KEPT_SEQUENCES ? 1 : MAX_IDLE_SWEEPS);

@@ -1,22 +1,27 @@
 /**
  * The indexes with which `admission.ts` holds a queue back. That file has the rule, and this one answers three questions:
- * how large a queue's begun work is, which waiting jobs continue it, and which queues wait for each other.
+ * how large a queue's begun work is, which jobs continue it, and which queues depend on each other. `records.ts` explains
+ * flows and journals. A job without parent and children is a flow of its own.
  *
- * The indexes depend only on the unfinished jobs, and not on the order in which these have changed. So a node that loads
- * a snapshot gets the same indexes as one that has applied the log. The invariants hold after each call of `index`:
+ * The indexes depend only on the current unfinished jobs and groups, and not on the order in which these have changed. So a
+ * node that loads a snapshot gets the same indexes as one that has applied the log. After each call of `index`:
  *
- * 1. **Size.** The *begun work* of a queue is the jobs that it has added while it ran (see `findOwner`), and the journals
- *    and the stored results of its own jobs. Nothing counts twice for one queue.
- * 2. **Begun flows.** A flow is *begun* while one of its jobs stores results of children. It is also begun while one of
- *    its jobs is the first of an ordered group in which begun work waits, because that work can't finish before it.
- *    A job without parent and children is a flow of its own.
- * 3. **Lists.** A job that could start is *listed* if it continues begun work: either by itself (`continuesByItself`),
- *    or because its flow is begun. It is in `foreignWork` of its queue if it only continues the work of other queues
- *    (`isForeign`), and otherwise in `ownWork`. No other job is listed.
- * 4. **Waits.** A queue *waits for* another queue while one of its jobs has a child there that is in `foreignWork`, or has
- *    children itself. A child with an ancestor in its own queue does not count.
+ * 1. **Size.** The *begun work* of a queue is the sum of the following. Nothing counts twice for one queue.
+ *    - The jobs with `isBegunWork` whose parent is in this queue, or that are in this queue and have no parent.
+ *    - For its jobs with steps or children: the journal, and the stored outcomes of the children.
+ *    - For its jobs with a packed journal: an estimate of what the next run adds.
+ * 2. **Begun flows.** A flow is *begun* while it has a *reason*. One reason is a job of the flow that stores outcomes of
+ *    children. The other is a job of the flow that is the first of an ordered group, while a later job of that group
+ *    `holdsBegunWork`, and so can't free its memory earlier.
+ * 3. **Lists.** A job is *listed* if it `isStartable`, and either `continuesByItself` or has a begun flow. It is then in
+ *    `foreignWork` of its queue if it `isForeign`, and otherwise in `ownWork`. No other job is in these lists.
+ * 4. **Dependencies.** Queue A *depends on* queue B while a job in B has its parent in A, has no ancestor in B, and is in
+ *    `foreignWork` or has children.
  *
- * `findWrongBegunJobs` in the simulator computes the lists from scratch, and compares them.
+ * Begun work can still wait for a job that is held back, as `guides/reference/queues.md` says: for an earlier job with
+ * the same identity, or for a foreign child that is the first of its ordered group.
+ *
+ * `findWrongBegunJobs` in `test/simulator/workloads/features/queue-commands/state-rules.ts` checks which jobs are listed.
  */
 
 import { addToCount } from "../../../base/collections/counts.ts";
@@ -41,26 +46,27 @@ interface Queue {
 
 const NO_WORK: Growth = { bytes: 0, payloadBytes: 0 };
 
-/** Returns the queue whose running job has added a job as begun work; null for any other job. */
+/** Returns the queue for whose begun work a whole job counts, or null. See the first item of invariant 1. */
 const findOwner = ({ name }: Queue, { options, parent }: OpenJob): string | null =>
   options.isBegunWork ? (parent?.queue ?? name) : null;
 
 const hasStepsOrChildren = (job: OpenJob): boolean => hasSteps(job) || job.children !== undefined;
 
-const storesResults = ({ children }: OpenJob): boolean => children !== undefined && children.outcomeBytes > 0;
+const storesOutcomes = ({ children }: OpenJob): boolean => children !== undefined && children.outcomeBytes > 0;
 
-/** Whether a job is begun work, or stores some. */
-const holdsBegunWork = (job: OpenJob): boolean => job.options.isBegunWork || hasSteps(job) || storesResults(job);
+/** Whether a job takes memory as begun work, because it is such work or stores some. */
+const holdsBegunWork = (job: OpenJob): boolean => job.options.isBegunWork || hasSteps(job) || storesOutcomes(job);
 
-/** Whether a job continues begun work even if its flow is not begun. */
+/** Whether a job continues begun work even if its flow is not begun. A parent does, because its children run first. */
 const continuesByItself = (job: OpenJob): boolean => job.options.isBegunWork || hasStepsOrChildren(job);
 
 /** Most jobs are plain: they are in none of the indexes, and their flow can't be begun. */
 const isPlain = (job: OpenJob): boolean => !continuesByItself(job) && job.parent === undefined && !job.options.ordered;
 
-const couldStart = (job: OpenJob): boolean => stateOf(job) === "waiting" && !job.isBehind;
+/** Whether a job waits for no delay, no child and no earlier job. A pause or a limit might still keep it from starting. */
+const isStartable = (job: OpenJob): boolean => stateOf(job) === "waiting" && !job.isBehind;
 
-/** Whether a job is a child that is new work for its queue, because all its ancestors are in other queues. */
+/** Whether a job is new work for its queue: a child without steps or children, whose ancestors are all in other queues. */
 const isForeign = (job: OpenJob): boolean => job.parent?.hasAncestorInQueue === false && !hasStepsOrChildren(job);
 
 /** A packed journal is small only while its job sleeps, so an estimate of what its next run adds counts too. */
@@ -69,7 +75,7 @@ const nextRunBytesOf = ({ steps }: Journal): number => Math.min(1_000, 250 * ste
 /** Returns a key that sorts after the jobs of all earlier flows, and before the jobs of this flow. */
 const startOfFlow = (flow: number): SortKey => ({ options: {}, serial: flow - 0.5 });
 
-/** One of the two lists of a queue, see invariant 3. Finding its oldest job never visits a paused or limited group. */
+/** One of the two lists of a queue, see invariant 3. Finding the job of the oldest flow never visits a paused or limited group. */
 export class BegunJobs {
   readonly all = new JobList<OpenJob>(ORDERS.oldestFlowInGroup);
   /** Has exactly the first job in `all` of each group that may start a job. */
@@ -108,31 +114,31 @@ export class BegunWork {
   readonly #behindCounts = new Map<string, number>();
   /** For each key of `#behindCounts`: the flow of the group's first job. Each entry is one reason in `#begunFlows`. */
   readonly #awaitedFlows = new Map<string, number>();
-  /** The jobs that could start, and are listed only while their flow is begun, with their queues. Sorted by flow. */
+  /** The jobs that are startable, and are listed only while their flow is begun, with their queues. Sorted by flow. */
   readonly #listedWithFlow = emptyTree<SortKey, Queue>(ORDERS.oldestFlow);
-  /** Invariant 4. For each queue: the queues that wait for it, each with the number of children that it waits for. */
-  readonly #waitingQueues = new Map<string, Map<string, number>>();
+  /** Invariant 4. For each queue: the queues that depend on it, each with the number of children that cause this. */
+  readonly #dependents = new Map<string, Map<string, number>>();
 
   sizeOf(queue: string): Growth {
     return this.#sizes.get(queue) ?? NO_WORK;
   }
 
   /**
-   * Whether a queue, and another queue that has `foreignWork`, wait for each other, directly or through further queues. If
+   * Whether a queue, and another queue that has `foreignWork`, depend on each other, directly or through further queues. If
    * both were held back and ran only their own work, neither could finish.
    */
   isInCycle(name: string, queues: ReadonlyMap<string, Queue>): boolean {
     const hasForeignWork = (other: string): boolean => (queues.get(other)?.foreignWork.all.size ?? 0) > 0;
-    const others = [...this.#withWaitingQueues([name])].filter((other) => other !== name && hasForeignWork(other));
-    return this.#withWaitingQueues(others).has(name);
+    const others = [...this.#withDependents([name])].filter((other) => other !== name && hasForeignWork(other));
+    return this.#withDependents(others).has(name);
   }
 
   /** Updates the indexes after a job was added, changed or removed. `queue.ordered` must already be updated. */
   index(queue: Queue, before: OpenJob | undefined, after: OpenJob | undefined): void {
     if (before !== undefined) this.#indexJob(queue, before, -1);
     // The new reason comes first. A flow that stays begun would otherwise have all its jobs removed and listed again.
-    if (after !== undefined && storesResults(after)) this.#countReason(flowOf(after), 1);
-    if (before !== undefined && storesResults(before)) this.#countReason(flowOf(before), -1);
+    if (after !== undefined && storesOutcomes(after)) this.#countReason(flowOf(after), 1);
+    if (before !== undefined && storesOutcomes(before)) this.#countReason(flowOf(before), -1);
     if (after !== undefined) this.#indexJob(queue, after, 1);
     if (before?.options.ordered) this.#updateAwaitedFlow(queue, groupOf(before));
     if (after?.options.ordered) this.#updateAwaitedFlow(queue, groupOf(after));
@@ -143,8 +149,8 @@ export class BegunWork {
     this.#countSizes(queue, job, sign);
     if (job.options.ordered && job.isBehind && holdsBegunWork(job))
       addToCount(this.#behindCounts, joinNames(queue.name, groupOf(job)), sign);
-    if (couldStart(job)) this.#indexStartable(queue, job, sign);
-    if (job.children !== undefined) this.#countWait(queue, job, sign);
+    if (isStartable(job)) this.#indexStartable(queue, job, sign);
+    if (job.children !== undefined) this.#countDependency(queue, job, sign);
   }
 
   // Invariant 1: size.
@@ -209,26 +215,26 @@ export class BegunWork {
   #listJob(queue: Queue, job: OpenJob, sign: Sign): void {
     if (isForeign(job)) {
       queue.foreignWork.update(job, sign);
-      this.#countWait(queue, job, sign);
+      this.#countDependency(queue, job, sign);
     } else queue.ownWork.update(job, sign);
   }
 
-  // Invariant 4: waits.
+  // Invariant 4: dependencies.
 
-  /** Counts that the queue of a job's parent waits for the queue of the job. */
-  #countWait({ name }: Queue, { parent }: OpenJob, sign: Sign): void {
+  /** Counts that the queue of a job's parent depends on the queue of the job. */
+  #countDependency({ name }: Queue, { parent }: OpenJob, sign: Sign): void {
     if (parent === undefined || parent.hasAncestorInQueue) return;
-    const counts = this.#waitingQueues.get(name) ?? new Map<string, number>();
+    const counts = this.#dependents.get(name) ?? new Map<string, number>();
     addToCount(counts, parent.queue, sign);
-    if (counts.size > 0) this.#waitingQueues.set(name, counts);
-    else this.#waitingQueues.delete(name);
+    if (counts.size > 0) this.#dependents.set(name, counts);
+    else this.#dependents.delete(name);
   }
 
-  /** Returns these queues, and all queues that wait for them, directly or through further queues. */
-  #withWaitingQueues(names: readonly string[]): Set<string> {
+  /** Returns these queues, and all queues that depend on them, directly or through further queues. */
+  #withDependents(names: readonly string[]): Set<string> {
     const all = new Set(names);
     // The loop also visits the names that it adds.
-    for (const name of all) for (const waiting of this.#waitingQueues.get(name)?.keys() ?? []) all.add(waiting);
+    for (const name of all) for (const dependent of this.#dependents.get(name)?.keys() ?? []) all.add(dependent);
     return all;
   }
 }
