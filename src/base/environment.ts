@@ -1,7 +1,7 @@
 /**
  * The interfaces through which nodes and clients use clocks, timers, random numbers, sockets and files. Production
- * passes the implementations of this folder, the simulator passes deterministic ones. Code that runs in the simulator
- * must use only these interfaces.
+ * passes `os/real-environment.ts`, and the simulator passes deterministic implementations. Code that runs in the
+ * simulator must use only these interfaces.
  */
 
 import type { Channel } from "../security/admission.ts";
