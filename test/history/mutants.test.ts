@@ -65,7 +65,7 @@ for (const [name, change, expected] of [
     insertAfter("features/queue/machine/job-rows.ts", "const JOB_BYTES = ", "1 + "),
     /queues\.push/,
   ],
-  ["another share of the quota", edit("machine/quota.ts", "new: 0.75", "new: 0.76"), /has another result/],
+  ["another share of the quota", edit("machine/quota.ts", "new: 0.75", "new: 0.76"), /In a replay from/],
   ["another format of snapshots", edit("machine/state-snapshot.ts", "quota: 20", "quota: 99"), /leaves another state/],
   [
     "another format of backups",
