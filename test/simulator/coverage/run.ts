@@ -38,12 +38,14 @@ const RARE_RUNS: readonly Run[] = [
   ...Array<Run>(4).fill({ features: ["actors"] }),
   ...Array<Run>(4).fill({ profile: "replicas", faultKinds: ["disk-loss", "shutdown", "membership-change"] }),
   { features: ["key-value"], faultKinds: ["isolated-relay", "kill"], relays: true },
-  // Only some seeds have a slow page, a viewer, or a token that changes.
+  // Only some seeds have a slow browser, a viewer, or a token that changes.
   ...Array<Run>(4).fill({ features: ["browsers"] }),
   ...Array<Run>(2).fill({ features: ["browser-users"] }),
+  // About one seed in fifteen floods a rate limiter with keys that have to be merged. This is one of them.
+  { features: ["quota"], profile: "calm", seed: 8 },
 ];
 
-type Run = Pick<SimulationOptions, "profile" | "features" | "faultKinds" | "relays">;
+type Run = Partial<Pick<SimulationOptions, "profile" | "features" | "faultKinds" | "relays" | "seed">>;
 
 /** For each file, whether each of its functions was called, by its offset and name. */
 type Functions = Map<string, Map<string, boolean>>;
@@ -126,7 +128,7 @@ async function simulateRound(round: number): Promise<boolean> {
       timeScale === 1 && (hasSecrets || !needsSecrets);
     do seed++;
     while (!isSuitable(pickSettings(new Prng(seed).fork())));
-    const options = { relays: false, ...run, seed, events: EVENTS };
+    const options = { relays: false, seed, ...run, events: EVENTS };
     const { violation } = await simulate(options);
     if (violation === null) continue;
     console.log(`✘ ${violation.invariant}: ${violation.detail}\n  simulate(${JSON.stringify(options)})`);
