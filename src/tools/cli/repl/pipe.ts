@@ -1,6 +1,7 @@
 /** Runs commands without the REPL: a single one, or one per line of the standard input. */
 
 import { linkAbort } from "../../../base/async/abort.ts";
+import { rejectOnAbort } from "../../../base/async/wait.ts";
 import { ConclaveError } from "../../../base/errors.ts";
 import { widthOfStream, wrap, wrapError } from "../output/layout.ts";
 import { errorText, jsonText } from "../output/text.ts";
@@ -13,11 +14,15 @@ export class Pipe {
   readonly #context: ReplContext;
   /** Aborted with the context's signal, and when the output is closed. */
   readonly #outputSignal: AbortSignal;
+  /** Resolves when the standard output has taken the last text. */
+  #written = Promise.resolve();
   #hasFailed = false;
 
   /** @param isJson prints each result as one line of JSON */
   constructor(commands: readonly ReplCommand[], context: Omit<ReplContext, "print">, isJson: boolean) {
-    const write = (text: string): void => void process.stdout.write(`${text}\n`);
+    const write = (text: string): void => {
+      this.#written = new Promise((resolve) => process.stdout.write(`${text}\n`, () => resolve()));
+    };
     const print = (text: string): void => write(wrap(text, widthOfStream(process.stdout)));
     const output = isJson ? { print: () => {}, emit: (result: unknown) => write(jsonText(result)) } : { print };
     const closed = new AbortController();
@@ -68,16 +73,7 @@ export class Pipe {
   }
 
   /** Waits for a slow reader, so that the output neither piles up in memory nor is cut off when the process exits. */
-  #flush(): Promise<void> {
-    const signal = this.#outputSignal;
-    return new Promise((resolve) => {
-      const done = (): void => {
-        signal.removeEventListener("abort", done);
-        resolve();
-      };
-      if (signal.aborted) return done();
-      signal.addEventListener("abort", done);
-      process.stdout.write("", done);
-    });
+  async #flush(): Promise<void> {
+    await rejectOnAbort(this.#written, this.#outputSignal).catch(() => {});
   }
 }
