@@ -55,4 +55,4 @@ await runJob(JSON.parse(process.argv[2] ?? "null")).then(
   (error: unknown) => report(failureReport(error)),
 );
 // Exits only after the output was written, because some runtimes would drop the rest.
-process.stdout.write("", () => process.exit(0));
+process.stdout.end(() => process.exit(0));

@@ -20,6 +20,7 @@ import {
   formatViolation,
   type RunOptions,
 } from "./report.ts";
+import { useStandardFinally } from "./standard-finally.ts";
 import { simulateWithRejections } from "./unhandled-rejections.ts";
 
 interface FailedRun {
@@ -162,6 +163,7 @@ class SimulateCommand {
 }
 
 export async function run(args: SimulateArguments): Promise<void> {
+  if ("Bun" in globalThis) useStandardFinally();
   const simulation = new SimulateCommand(args);
   const stopped = new Promise<void>((resolve) => {
     onStop((reason) => {
@@ -176,5 +178,5 @@ export async function run(args: SimulateArguments): Promise<void> {
     await stopped;
   }
   // Some runtimes discard output that is not written yet when the process exits.
-  process.stdout.write("", () => process.exit(exitCode));
+  process.stdout.end(() => process.exit(exitCode));
 }
