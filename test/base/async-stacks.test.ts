@@ -179,8 +179,8 @@ const NOT_CHECKED = [
   /\.(release|unregister)$|^(?!QueueWorker)\w+\.close$|^(QueueWorker\.pause|Job\.log|TestCluster\.leader)$/,
   // These functions create their errors in a chain of `await`, or throw them before their first `await`.
   /^(createGateway|Job\.progress|etcd\.connect|Redlock\.\w+|Lock\.extend)$/,
-  // The client of pages leaves this out, because its script has to be small.
-  /^Page(Client|Actor)\./,
+  // The client of browsers leaves this out, because its script has to be small.
+  /^Browser(Client|Actor)\./,
   // Conclave calls these functions, or uses them only internally.
   /^(\w+Options|Network|Resolver|Authenticator|Verifier|Disk|DiskFile|FolderLock|StandardSchema)\./,
   // Other packages call these functions, or define them.
