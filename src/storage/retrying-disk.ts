@@ -1,10 +1,10 @@
 /** Wraps a disk, so that its operations outlast a lack of file descriptors, and short faults of a volume. */
 
+import { retryRead } from "../base/async/retry-read.ts";
 import { sleep } from "../base/async/wait.ts";
 import type { Clock, Disk, DiskFile } from "../base/environment.ts";
 import { isNoDescriptorError } from "./files.ts";
 import { isPayloadFile } from "./payload-format.ts";
-import { retryRead } from "./retry-read.ts";
 
 const RETRY_MS = 100;
 

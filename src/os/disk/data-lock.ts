@@ -17,9 +17,9 @@ import * as path from "node:path";
 import { promisify } from "node:util";
 import { nanoid } from "nanoid";
 import { standardClock } from "../../base/async/clock.ts";
+import { retryRead } from "../../base/async/retry-read.ts";
 import type { FolderLock } from "../../base/environment.ts";
 import { ConclaveError, hasSystemCode } from "../../base/errors.ts";
-import { retryRead } from "../../storage/retry-read.ts";
 import { claimOwnership, getHostName, type Owner, ownerState, readInode } from "./data-lock-owner.ts";
 import { retryWhileInUse } from "./folders.ts";
 

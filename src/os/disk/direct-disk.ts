@@ -5,8 +5,8 @@
 
 import * as fs from "node:fs";
 import { standardClock } from "../../base/async/clock.ts";
+import { isDeviceError } from "../../base/async/retry-read.ts";
 import type { Disk, DiskFile, FolderLock, OpenMode } from "../../base/environment.ts";
-import { isDeviceError } from "../../storage/retry-read.ts";
 import { hasLockFile, isLockFile, type LockFile, lockFolder } from "./data-lock.ts";
 import { checkSameFile, disk, EXACT, fileOf, openHandle, writeAll } from "./disk.ts";
 

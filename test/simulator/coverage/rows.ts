@@ -11,7 +11,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "os/process/",
     "base/warning",
     "base/tracing",
-    "storage/retry-read",
+    "base/async/retry-read",
     "join/data-dir",
     "join/gateway",
     "browser.ts",

@@ -213,7 +213,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     ...READ_ERRORS,
     faultKinds: ["read-errors", "kill"],
     caughtBy: ["no-unexpected-error"],
-    edits: [{ file: "storage/retry-read.ts", find: "!isDeviceError(error)", replace: "true" }],
+    edits: [{ file: "base/async/retry-read.ts", find: "!isDeviceError(error)", replace: "true" }],
   },
   {
     name: "missing-payloads-spread",

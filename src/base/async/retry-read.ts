@@ -1,8 +1,8 @@
 /** Retries a read during a short fault of a volume. That is safe, because a read has no side effects. */
 
-import { sleep } from "../base/async/wait.ts";
-import type { Clock } from "../base/environment.ts";
-import { hasSystemCode } from "../base/errors.ts";
+import type { Clock } from "../environment.ts";
+import { hasSystemCode } from "../errors.ts";
+import { sleep } from "./wait.ts";
 
 const RETRY_MS = 250;
 const MAX_RETRYING_MS = 10_000;
