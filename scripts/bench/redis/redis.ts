@@ -148,6 +148,8 @@ export async function startSentinel({ name, folder, settings }: RedisOptionsOf):
     ...replicaPorts.map((port) => new RedisProcess(folder, port, replicaSettings)),
   ];
   await Promise.all(servers.map((server) => server.start()));
+  // A Sentinel asks for the replicas only every ten seconds, and leaves behind those that it does not know at a failure.
+  await untilReplicated({ host: HOST, port: primaryPort });
   const sentinelPorts = ports.slice(2);
   const sentinels = sentinelPorts.map(
     (port) => new RedisProcess(folder, port, sentinelSettings(primaryPort), ["--sentinel"]),
@@ -164,12 +166,6 @@ export async function startSentinel({ name, folder, settings }: RedisOptionsOf):
     sentinel.disconnect();
     return servers.find((server) => server.port === Number(port));
   };
-  const untilReplicated = async (): Promise<void> => {
-    const primary = connectTo(options);
-    while (((await primary.info("replication")).match(/state=online/g) ?? []).length < 2) await sleep(POLL_INTERVAL_MS);
-    primary.disconnect();
-  };
-  await untilReplicated();
   return {
     name,
     hasJobs: true,
@@ -181,10 +177,17 @@ export async function startSentinel({ name, folder, settings }: RedisOptionsOf):
     async repair() {
       while ((await findPrimary()) === failed) await sleep(POLL_INTERVAL_MS);
       await failed?.start();
-      await untilReplicated();
+      await untilReplicated(options);
     },
     stop: () => stopServers([...sentinels, ...servers], folder),
   };
+}
+
+/** Resolves when both replicas follow the primary. */
+async function untilReplicated(primaryOptions: Omit<RedisOptions, "replyMapping">): Promise<void> {
+  const primary = connectTo(primaryOptions);
+  while (((await primary.info("replication")).match(/state=online/g) ?? []).length < 2) await sleep(POLL_INTERVAL_MS);
+  primary.disconnect();
 }
 
 async function stopServers(servers: readonly RedisProcess[], folder: string): Promise<void> {

@@ -87,7 +87,10 @@ if (HAS_REDIS) {
     "bench/redis-failover.ts prints what each system loses when its primary is killed",
     () => {
       const args = ["redis-failover", "--failures", "1", "--interval", "1"];
-      const { status, stdout, stderr } = spawnSync(command, [...script, ...args], { encoding: "utf8" });
+      const { status, stdout, stderr } = spawnSync(command, [...script, ...args], {
+        encoding: "utf8",
+        timeout: TIMEOUT_MS,
+      });
       assert.is(status, 0, stderr);
       assert.match(stdout, /^locks held by two processes at once +0 /m);
       assert.match(stdout, /^jobs lost +0 /m);
