@@ -111,17 +111,18 @@ export interface Observer {
   sendLater?(name: string, delayMs: number): void;
 }
 
-/** Leaves out what the failure of a job adds to a message: the job before it, and the causes after it. */
 export const toOutcome = (result: Promise<unknown>): Promise<string> =>
   result.then(
     (value) => `returns ${JSON.stringify(value)}`,
-    (error) =>
-      `throws ${
-        messageOf(error)
-          .replace(/[^:]* has failed: /g, "")
-          .split(":")[0]
-      }`,
+    (error: Error) => `throws ${reasonOf(error)}`,
   );
+
+/** Leaves out what the failure of a job adds to a message: the job before it, and the causes after it. */
+function reasonOf(error: Error): string | undefined {
+  // On Bun, the error of `Promise.any` has no message. A job then fails with the name of the error.
+  const message = messageOf(error) || error.name;
+  return message.replace(/[^:]* has failed: /g, "").split(":")[0];
+}
 
 export function interpret(root: Program, job: Methods, observer: Observer): Promise<unknown> {
   function run(program: Program, path: string): Promise<unknown> {
