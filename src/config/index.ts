@@ -1,4 +1,4 @@
 /** The configuration file, `cluster.config.json`. */
 
 export { hostOf, parseConfig, portOf, readConfig } from "./config.ts";
-export { type Config, isNodeId } from "./schema.ts";
+export type { Config } from "./schema.ts";
