@@ -157,10 +157,14 @@ test("a node only adds listeners to the program's server, and removes them when 
   const dataDir = mkdtempSync(path.join(tmpdir(), "conclave-process-"));
   afterTest(() => rmSync(dataDir, { recursive: true, force: true }));
   const { connect, createSecret, join } = await import("../../src/index.ts");
-  const server: http.Server = http.createServer((request, response) => node.handleRequest(request, response));
+  const server = http.createServer();
   afterTest(() => server.close());
   await once(server.on("upgrade", () => {}).listen(0, "127.0.0.1"), "listening");
   const address = `127.0.0.1:${(server.address() as AddressInfo).port}/conclave`;
+  // Node adds a property to a server at its first response.
+  server.once("request", (_, response) => response.end());
+  await fetch(`http://${address}`);
+  server.on("request", (request, response) => node.handleRequest(request, response));
   const describe = (): unknown[] => [...describeMethods(server), ...Reflect.ownKeys(server)];
   const listListeners = (): unknown[] => server.eventNames().flatMap((event) => server.rawListeners(event));
   const [before, listeners] = [describe(), listListeners()];
