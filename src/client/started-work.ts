@@ -1,6 +1,5 @@
 /** Tracks the functions of the program that a client has started, such as jobs, so that `close` can let them finish. */
 
-import { withResolvers } from "../base/async/resolvers.ts";
 import { waitAtMost } from "../base/async/wait.ts";
 import { ShortLivedSet } from "../base/collections/short-lived.ts";
 import type { ClientEnvironment } from "../base/environment.ts";
@@ -35,7 +34,7 @@ export class StartedWork {
   readonly #running = new ShortLivedSet<Work>();
   readonly #closing = new AbortController();
   /** Resolves when `close` no longer waits. */
-  readonly #finished = withResolvers();
+  readonly #finished = Promise.withResolvers<void>();
   /** False once the work that `close` found has ended. Loops of `withLock` could otherwise go on forever. */
   #canStart = true;
   #hasGivenUp = false;
@@ -55,7 +54,7 @@ export class StartedWork {
 
   /** Makes `close` wait until the returned function is called. */
   add(what: string): () => void {
-    const { promise: ended, resolve } = withResolvers();
+    const { promise: ended, resolve } = Promise.withResolvers<void>();
     const work = { what, ended };
     this.#running.add(work);
     return () => {

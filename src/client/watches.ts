@@ -11,7 +11,6 @@
  */
 
 import { linkAbort, onAbort } from "../base/async/abort.ts";
-import { type Resolvers, withResolvers } from "../base/async/resolvers.ts";
 import { retryUntilAvailable } from "../base/async/retry.ts";
 import { copyOfBytes } from "../base/codec/bytes.ts";
 import { SeededMap } from "../base/collections/seeded-map.ts";
@@ -114,8 +113,14 @@ interface PageRequest<Change> {
   from: number;
   /** False if no node has to keep the poll open, see `MAX_POLLS_TO_WAIT`. */
   readonly canWait: boolean;
-  readonly readers: Map<Watch<Change>, Resolvers<Polled<Change>>>;
+  readonly readers: Map<Watch<Change>, Reader<Change>>;
   request: Pick<Request, "cancel"> | null;
+}
+
+/** Ends the wait of one watch for a page. */
+interface Reader<Change> {
+  resolve(polled: Polled<Change>): void;
+  reject(reason: unknown): void;
 }
 
 interface Polled<Change> {
@@ -301,7 +306,7 @@ export class Watches {
     const key = `${from} ${this.#canWait(watch)} ${watch.source.id} ${watch.node ?? ""}`;
     // The cast is safe, because sources with the same id have the same type of changes.
     watch.pending = (this.#pending.get(key) as PageRequest<Change> | undefined) ?? this.#fetch(key, watch, from);
-    const reader = withResolvers<Polled<Change>>();
+    const reader = Promise.withResolvers<Polled<Change>>();
     watch.pending.readers.set(watch, reader);
     return reader.promise;
   }
@@ -338,7 +343,7 @@ export class Watches {
     const onOpen = (request: PageRequest<Change>["request"]): void => {
       pending.request = request;
     };
-    const finish = (settle: (reader: Resolvers<Polled<Change>>, isOwn: boolean) => void): void => {
+    const finish = (settle: (reader: Reader<Change>, isOwn: boolean) => void): void => {
       if (pending.readers.size > 0) this.#pending.delete(key);
       for (const [other, reader] of pending.readers) {
         other.pending = null;

@@ -6,7 +6,6 @@
  * leader or the connection to it changes.
  */
 
-import { type Resolvers, withResolvers } from "../base/async/resolvers.ts";
 import { RetryBackoff } from "../base/async/retry.ts";
 import type { Timer } from "../base/environment.ts";
 import { OWN_REQUEST } from "../client/call.ts";
@@ -48,7 +47,7 @@ export class ClusterView {
   #gaps = 0;
   #lostTimer: Timer | null = null;
   /** Resolves after the next read that begins. */
-  #next: Resolvers<void> | null = null;
+  #next: PromiseWithResolvers<void> | null = null;
   #isReading = false;
 
   /** @param signal aborted when the gateway closes */
@@ -76,7 +75,7 @@ export class ClusterView {
    * query. Never rejects.
    */
   refresh(): Promise<void> {
-    this.#next ??= withResolvers();
+    this.#next ??= Promise.withResolvers<void>();
     const { promise } = this.#next;
     if (!this.#isReading) void this.#readAll();
     return promise;

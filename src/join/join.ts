@@ -5,7 +5,6 @@
 import { addAsyncStacks, withAsyncStack } from "../base/api/async-stacks.ts";
 import { rejectCloseOptions } from "../base/api/options.ts";
 import { bindCallbacks, withoutContext } from "../base/async/async-context.ts";
-import { withResolvers } from "../base/async/resolvers.ts";
 import type { Environment } from "../base/environment.ts";
 import { ConclaveError, hasCode } from "../base/errors.ts";
 import { ownFields } from "../base/own-fields.ts";
@@ -110,7 +109,7 @@ async function joinCluster(given: FixedHostsOptions, config: Config, hooks: Join
   const environment = environmentOf(options, readSecret);
   const emptyStart = await watchForEmptyStart(options, hooks.discovery === undefined ? id : REPLICA_FOLDER);
   let isStopped = false;
-  const { promise: stopped, resolve } = withResolvers<ConclaveError | null>();
+  const { promise: stopped, resolve } = Promise.withResolvers<ConclaveError | null>();
   const stop = (reason: ConclaveError | null): void => {
     isStopped = true;
     resolve(reason);

@@ -2,7 +2,6 @@
 
 import * as assert from "uvu/assert";
 import { standardClock } from "../../src/base/async/clock.ts";
-import { withResolvers } from "../../src/base/async/resolvers.ts";
 import { ScheduledJob, type ScheduledJobOptions } from "../../src/features/schedule/client.ts";
 import { type Client, defineActor, type Job } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
@@ -105,7 +104,7 @@ test("a job can call an actor of its own process, and take a lock, while the pro
   const tally = defineActor({ name: "tally", state: () => ({ n: 0 }), methods: { add: ({ state }) => ++state.n } });
   await using cluster = await testCluster({ nodes: 1 });
   const client = await cluster.connect({ actors: [tally] });
-  const started = withResolvers();
+  const started = Promise.withResolvers<void>();
   client.queue("mails").work(async () => {
     started.resolve();
     await sleep(WORK_MS);
@@ -156,7 +155,7 @@ test("overlapping loops of withLock do not prolong close, and none of their func
     const warnings = collectWarningsStartingWith("");
     let running = 0;
     const loop = async (name: string, delayMs: number): Promise<never> => {
-      for (await sleep(delayMs); ; ) {
+      for (await sleep(delayMs); ;) {
         await client.withLock(name, async ({ signal }) => {
           running++;
           await sleep(1_000);

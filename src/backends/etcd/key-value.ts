@@ -1,7 +1,6 @@
 /** The key-value store on etcd. */
 
 import { isAborted, onAbort } from "../../base/async/abort.ts";
-import { withResolvers } from "../../base/async/resolvers.ts";
 import { retryUntilAvailable } from "../../base/async/retry.ts";
 import { sleep } from "../../base/async/wait.ts";
 import type { ClientEnvironment } from "../../base/environment.ts";
@@ -114,7 +113,7 @@ export class EtcdKeyValue implements KeyValueStore {
     const { limit, after } = this.#checks.list(prefix, options);
     this.#checkPrefix(prefix);
     const rest = this.#startDeadline(options);
-    for (let from = after, count = limit; ; ) {
+    for (let from = after, count = limit; ;) {
       try {
         const request = { ...this.#records.range(prefix, from), limit: count };
         const { entries, more, revision, last } = await this.#read(request, rest());
@@ -379,7 +378,7 @@ export class EtcdKeyValue implements KeyValueStore {
    */
   async #inTurn<T>(key: string, options: CallOptions, run: (rest: CallOptions) => Promise<T>): Promise<T> {
     const before = this.#turns.get(key);
-    const { promise: own, resolve: end } = withResolvers();
+    const { promise: own, resolve: end } = Promise.withResolvers<void>();
     const turn = before?.then(() => own) ?? own;
     this.#turns.set(key, turn);
     try {

@@ -3,7 +3,6 @@
  * parts from many files. Only a scan, such as that of a snapshot, reads ahead.
  */
 
-import { type Resolvers, withResolvers } from "../../base/async/resolvers.ts";
 import { ByteWriter } from "../../base/codec/bytes.ts";
 import type { Clock } from "../../base/environment.ts";
 import type { Epoch } from "./epoch.ts";
@@ -18,7 +17,7 @@ const MIN_SCAN_BYTES = 64 * 1024;
 interface Batch {
   readonly ranges: FileRange[];
   byteCount: number;
-  readonly result: Resolvers<Uint8Array[]>;
+  readonly result: PromiseWithResolvers<Uint8Array[]>;
 }
 
 export class FileReader {
@@ -68,7 +67,7 @@ export class FileReader {
     const length = range.end - range.start;
     let batch = this.#batches.at(-1);
     if (batch === undefined || batch.ranges.length === MAX_READ_RANGES || batch.byteCount + length > MAX_READ_BYTES) {
-      batch = { ranges: [], byteCount: 0, result: withResolvers() };
+      batch = { ranges: [], byteCount: 0, result: Promise.withResolvers() };
       this.#batches.push(batch);
     }
     const position = batch.ranges.push(range) - 1;

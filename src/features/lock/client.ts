@@ -5,7 +5,6 @@
 import { keepIdentity, withAsyncStack } from "../../base/api/async-stacks.ts";
 import { type OptionTypes, rejectInvalid } from "../../base/api/options.ts";
 import { isAborted, linkAbort, onAbort } from "../../base/async/abort.ts";
-import { withResolvers } from "../../base/async/resolvers.ts";
 import { rejectOnAbort, sleep, withTimeout } from "../../base/async/wait.ts";
 import { encodeProgramValue } from "../../base/codec/program-values.ts";
 import { encodeValue } from "../../base/codec/value-codec.ts";
@@ -159,7 +158,7 @@ export class Locks {
     if (typeof run !== "function") throw invalidArgument("The second argument of withLock must be a function.");
     const held = await this.#waitForLock(name, options);
     // Only the end of the function, or its own call of `release`, passes the lock on. The limit of `close` does not.
-    const released = withResolvers();
+    const released = Promise.withResolvers<void>();
     void held.lease.run(() => released.promise);
     const lock = new AcquiredLock(held, name, () => {
       released.resolve();

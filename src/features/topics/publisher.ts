@@ -1,7 +1,6 @@
 /** Publishes the messages of a client. Programs rarely await `publish`, so the failure of another process fails none. */
 
 import { isAborted } from "../../base/async/abort.ts";
-import { type Resolvers, withResolvers } from "../../base/async/resolvers.ts";
 import type { ClientEnvironment } from "../../base/environment.ts";
 import { hasCode } from "../../base/errors.ts";
 import type { OpenOptions } from "../../client/call.ts";
@@ -17,7 +16,7 @@ export class Publisher {
   /** The number of messages and gaps without a response. */
   #openCount = 0;
   /** Null until the client closes. */
-  #flushed: Resolvers<void> | null = null;
+  #flushed: PromiseWithResolvers<void> | null = null;
 
   constructor(environment: ClientEnvironment, requests: TopicRequests) {
     this.#environment = environment;
@@ -42,7 +41,7 @@ export class Publisher {
 
   /** Rejects further messages, and waits for the earlier messages. Returns null if there is nothing to wait for. */
   flush(): Promise<void> | null {
-    this.#flushed ??= withResolvers();
+    this.#flushed ??= Promise.withResolvers<void>();
     return this.#openCount === 0 ? null : this.#flushed.promise;
   }
 

@@ -1,7 +1,6 @@
 /** A job fails only for its own faults, and its failure leaves a trace. */
 
 import * as assert from "uvu/assert";
-import { withResolvers } from "../../../src/base/async/resolvers.ts";
 import { formatStack, MAX_STACK_LENGTH } from "../../../src/base/stack.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { Client, Job, Queue, QueueWorker } from "../../../src/index.ts";
@@ -172,7 +171,7 @@ test("a closing client gives back a job with one attempt that still waits for it
 test("a closing worker gives back a job with one attempt that runs its first step", (host) =>
   withQueue(host, async ({ queue }) => {
     const id = await queue.push("a", { attempts: 1 });
-    const started = withResolvers();
+    const started = Promise.withResolvers<void>();
     const hang = (): Promise<void> => {
       started.resolve();
       return sleep(60_000);

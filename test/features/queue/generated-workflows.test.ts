@@ -2,9 +2,8 @@
 
 // @deno-in-full @bun-in-full: each workflow runs in virtual time.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { withResolvers } from "../../../src/base/async/resolvers.ts";
 import { hasCode } from "../../../src/base/errors.ts";
 import type { Job, Queue } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
@@ -65,7 +64,7 @@ async function runPlainly(program: Program): Promise<Map<string, string>> {
 /** Runs a program as a job, and collects what its runs do. */
 class Workflow {
   /** Rejects at the first violation. */
-  readonly violation = withResolvers<never>();
+  readonly violation = Promise.withResolvers<never>();
   /** The outcomes and keys on which all runs have to agree. They start as the outcomes of plain JavaScript. */
   readonly facts: Map<string, string>;
   readonly undoable = new Set<string>();
@@ -192,8 +191,8 @@ test(
   () => {
     collectWarningsStartingWith("Queue ");
     // Each scenario has its own virtual time, so that a counterexample also fails alone, as one of `examples`.
-    const property = fc.asyncProperty(scenarios, (scenario) => inVirtualTime(() => check(scenario), 3 * LIMIT_MS));
-    return fc.assert(property, { numRuns: COUNT, unbiased: true, includeErrorInReport: true });
+    const property = fc.property(scenarios, (scenario) => inVirtualTime(() => check(scenario), 3 * LIMIT_MS));
+    return fc.assert(property, { numRuns: COUNT, plugins: [fc.unbiased()] });
   },
   { timeoutMs: COUNT * 1_000 },
 );

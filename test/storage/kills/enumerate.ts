@@ -1,7 +1,6 @@
 /** Runs an operation once for each change that it makes to its storage, and kills the node before that change. */
 
 import * as assert from "uvu/assert";
-import { withResolvers } from "../../../src/base/async/resolvers.ts";
 import { messageOf } from "../../../src/base/errors.ts";
 import { findIdentity, inspect } from "../../../src/storage/index.ts";
 import type { TestStorage } from "./storages.ts";
@@ -71,7 +70,7 @@ async function attempt(operation: KillableOperation, plan: KillPlan, maxSteps: n
 /** Kills n1 after `maxSteps` steps, or at the end. Returns its steps, including the step that the kill has prevented. */
 async function runAndKill(trial: Trial, run: KillableOperation["run"], maxSteps: number): Promise<string[]> {
   const steps: string[] = [];
-  const killed = withResolvers<void>();
+  const killed = Promise.withResolvers<void>();
   trial.onStep = (step) => {
     if (steps.push(step) > maxSteps) void trial.kill().then(killed.resolve);
   };

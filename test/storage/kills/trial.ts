@@ -1,7 +1,6 @@
 /** The nodes and the jobs of one attempt of an operation. The node n1 has the storage under test. */
 
 import * as assert from "uvu/assert";
-import { withResolvers } from "../../../src/base/async/resolvers.ts";
 import { sleep } from "../../../src/base/async/wait.ts";
 import type { Disk, Environment } from "../../../src/base/environment.ts";
 import { MIN_LOG_BYTES } from "../../../src/base/limits.ts";
@@ -47,7 +46,7 @@ export class Trial {
   readonly #disks = new Map<string, Disk>();
   /** Whether each job has to exist. A job is not listed while the response to a call for it is missing. */
   readonly #jobs = new Map<string, boolean>();
-  readonly #failed = withResolvers<ConclaveError>();
+  readonly #failed = Promise.withResolvers<ConclaveError>();
   #lastId = 0;
 
   constructor(storage: TestStorage) {

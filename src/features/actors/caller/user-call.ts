@@ -14,7 +14,6 @@
  * confirmation is needed.
  */
 
-import { withResolvers } from "../../../base/async/resolvers.ts";
 import { ConclaveError } from "../../../base/errors.ts";
 import { conversationOf } from "../machine/saved-calls.ts";
 import { type ActorResponse, type CallingUser, type CallMessage, idOf } from "../messages.ts";
@@ -82,7 +81,7 @@ export class ForwardedCall {
       ...(given.isViewer === true && { isViewer: true }),
     } as const;
     const attempt = repetition * ATTEMPTS_PER_REPETITION;
-    const released = withResolvers<void>();
+    const released = Promise.withResolvers<void>();
     const receiveStream: BrowserPart["receiveStream"] = (source) => {
       this.#receiver = new StreamReceiver(source, listener, { round: attempt, received, consumed });
       listener.onStream();

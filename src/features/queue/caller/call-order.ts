@@ -5,7 +5,6 @@
  * Each call names its *subjects*, and waits only for the earlier calls that have one of these subjects too.
  */
 
-import { withResolvers } from "../../../base/async/resolvers.ts";
 import { rejectOnAbort, withTimeout } from "../../../base/async/wait.ts";
 import type { Clock } from "../../../base/environment.ts";
 import type { CallOptions } from "../../../client/options.ts";
@@ -36,7 +35,7 @@ export class OpenCalls {
 
   /** Adds a call. Returns the function that ends it, which must be called once. */
   add(key: string): () => void {
-    const { promise, resolve } = withResolvers<void>();
+    const { promise, resolve } = Promise.withResolvers<void>();
     const calls = this.#byKey.get(key) ?? { count: 0, ended: promise };
     if (calls.count++ > 0) calls.ended = calls.ended.then(() => promise);
     this.#byKey.set(key, calls);

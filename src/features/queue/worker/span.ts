@@ -1,6 +1,5 @@
 /** The tracing span of an attempt. It ends when the outcome of the attempt is known. */
 
-import { withResolvers } from "../../../base/async/resolvers.ts";
 import { type TraceContexts, tracing } from "../../../base/tracing.ts";
 import type { AssignedJob } from "../protocol.ts";
 
@@ -8,7 +7,7 @@ type Context = TraceContexts["conclave.job"];
 
 export class JobSpan {
   readonly #context: Context;
-  readonly #ended = withResolvers();
+  readonly #ended = Promise.withResolvers<void>();
 
   /** Returns null if tracing is off. */
   static start(queue: string, { id, attempt, traceparent }: Omit<AssignedJob, "data">): JobSpan | null {

@@ -6,7 +6,6 @@ import { addAsyncStacks } from "../../../base/api/async-stacks.ts";
 import { checkOptions } from "../../../base/api/options.ts";
 import { onAbort } from "../../../base/async/abort.ts";
 import { bindCallbacks, bindContext } from "../../../base/async/async-context.ts";
-import { type Resolvers, withResolvers } from "../../../base/async/resolvers.ts";
 import { waitAtMost } from "../../../base/async/wait.ts";
 import { ShortLivedMap, ShortLivedSet } from "../../../base/collections/short-lived.ts";
 import { hasCode, invalidArgument, messageOf } from "../../../base/errors.ts";
@@ -79,7 +78,7 @@ export class FunctionWorker<T> implements QueueWorker {
   /** Runs a slot in the async context of `work`, also if another request resumes the worker. */
   readonly #startSlot = bindContext(() => this.#runSlot());
   readonly #closing = new AbortController();
-  readonly #ended = withResolvers();
+  readonly #ended = Promise.withResolvers<void>();
   /** The functions that remove this worker from its client, when the worker has ended. */
   readonly #registrations: readonly ((() => void) | undefined)[];
   /** Aborted and replaced to make the slots that wait for a job check whether they are still needed. */
@@ -89,7 +88,7 @@ export class FunctionWorker<T> implements QueueWorker {
   #slots = 0;
   /** Like `#slots`, but also counts the slots that only wait for their last acknowledgement. */
   #unfinishedSlots = 0;
-  #pause: Resolvers<void> | null = null;
+  #pause: PromiseWithResolvers<void> | null = null;
 
   static {
     addAsyncStacks(FunctionWorker.prototype);
@@ -139,7 +138,7 @@ export class FunctionWorker<T> implements QueueWorker {
   }
 
   pause(): Promise<void> {
-    this.#pause ??= withResolvers();
+    this.#pause ??= Promise.withResolvers<void>();
     const { promise } = this.#pause;
     this.#adjustSlots();
     return promise;

@@ -1,7 +1,6 @@
 /** Reads and writes the journal of a taken job. It runs in the main thread, even if the job runs in another thread. */
 
 import { delayOf, type When } from "../../../../base/api/when.ts";
-import { type Resolvers, withResolvers } from "../../../../base/async/resolvers.ts";
 import { sleep } from "../../../../base/async/wait.ts";
 import type { Timer } from "../../../../base/environment.ts";
 import { ConclaveError } from "../../../../base/errors.ts";
@@ -67,14 +66,14 @@ export interface JournalOwner {
 
 interface Write {
   readonly step: Omit<SentStep, "index"> | null;
-  readonly response: Resolvers<Written>;
+  readonly response: PromiseWithResolvers<Written>;
 }
 
 interface RunningStep {
   readonly startMs: number;
   readonly timer: Timer | null;
   /** Ends the tracing span. */
-  readonly span: Resolvers<void> | null;
+  readonly span: PromiseWithResolvers<void> | null;
 }
 
 export class JournalClient implements JournalAccess {
@@ -123,7 +122,7 @@ export class JournalClient implements JournalAccess {
 
   begin(step: Step): ReturnType<JournalAccess["begin"]> {
     const show = () => this.#add({ ...this.#toSent(step), isRunning: true }).catch(() => {});
-    const span = tracing.step.hasSubscribers ? withResolvers() : null;
+    const span = tracing.step.hasSubscribers ? Promise.withResolvers<void>() : null;
     const timer = step.hasUndo ? null : this.#clock.setTimer(SHOW_AFTER_MS, show);
     this.#hasUndo ||= step.hasUndo === true;
     this.#running.set(keyOfStep(step), { startMs: this.#clock.nowMs(), timer, span });
@@ -201,7 +200,7 @@ export class JournalClient implements JournalAccess {
   }
 
   #add(step: Write["step"]): Promise<Written> {
-    const write: Write = { step: step && withoutUndefined(step), response: withResolvers() };
+    const write: Write = { step: step && withoutUndefined(step), response: Promise.withResolvers() };
     this.#writes.push(write);
     this.#written = this.#written.then(() => this.#sendBatch());
     return write.response.promise;

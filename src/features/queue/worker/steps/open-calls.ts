@@ -1,7 +1,6 @@
 /** The calls of one run whose promises have not settled. It runs and stores them when `replay.ts` says so. */
 
 import { newContextVariable } from "../../../../base/async/async-context.ts";
-import { type Resolvers, withResolvers } from "../../../../base/async/resolvers.ts";
 import { emptyTree } from "../../../../base/collections/tree.ts";
 import { describeThrown } from "../../../../base/stack.ts";
 import { MAX_JOURNAL_BYTES, MAX_STEPS } from "../../bounds.ts";
@@ -30,7 +29,7 @@ export interface StepCall {
   dueMs: number;
   /** The error of a call that has failed, and the misuse that the function of a busy call has committed. */
   error?: unknown;
-  readonly outcome: Resolvers<unknown>;
+  readonly outcome: PromiseWithResolvers<unknown>;
 }
 
 /** The parts of `Replay` that its calls need. */
@@ -64,7 +63,7 @@ export class OpenStepCalls {
   #writeCount = 0;
   #isPolling = false;
   /** Resolves when no step runs or is being stored. */
-  #idle: Resolvers<void> | null = null;
+  #idle: PromiseWithResolvers<void> | null = null;
   readonly #host: StepsHost;
   readonly #copy: JournalCopy;
   readonly #owner: CallsOwner;
@@ -96,7 +95,7 @@ export class OpenStepCalls {
 
   add(name: StepName, request: StepRequest): Promise<unknown> {
     const step = { ...name, after: this.#copy.receivedOrder };
-    const outcome = withResolvers<unknown>();
+    const outcome = Promise.withResolvers<unknown>();
     outcome.promise.catch(() => {}); // The function might await it only later.
     this.count++;
     this.#added.push({ step, state: "new", request, dueMs: NEVER, outcome });
@@ -186,7 +185,7 @@ export class OpenStepCalls {
   afterRunningSteps(send: () => Promise<void>): Promise<void> {
     const { outer } = this;
     if (outer !== undefined && this.#running.has(outer)) outer.state = "ending";
-    if (!this.#isIdle) this.#idle ??= withResolvers();
+    if (!this.#isIdle) this.#idle ??= Promise.withResolvers<void>();
     return this.#idle?.promise.then(send) ?? send();
   }
 
