@@ -162,7 +162,7 @@ class KeyvStore {
 
   async *#iterate<Value>(keyPrefix: string): AsyncGenerator<[string, Value], void, undefined> {
     const prefix = this.#prefixOf(keyPrefix);
-    for (let after = "", limit = FIRST_PAGE_LIMIT; ; ) {
+    for (let after = "", limit = FIRST_PAGE_LIMIT; ;) {
       const { entries, more } = await this.#store.list(prefix, { after, limit });
       for (const { key, value } of entries) yield [key.slice(prefix.length), value as Value];
       const last = entries.at(-1);

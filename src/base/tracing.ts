@@ -112,7 +112,7 @@ export class TracingChannel<Context extends object> {
   readonly #channel;
 
   constructor(name: keyof TraceContexts) {
-    this.#channel = diagnostics.tracingChannel<unknown, Context>(name);
+    this.#channel = diagnostics.tracingChannel<Context>(name);
   }
 
   /** Frequent operations check this first, and create no context object without subscribers. */

@@ -62,7 +62,7 @@ export async function* downloadBackup(
   let preferred: string | null = null;
   // Getting a new snapshot counts as progress only if a part of the previous snapshot was read. Otherwise nodes that
   // keep losing their snapshots would keep the backup from ever timing out.
-  for (let hasRead = true; ; ) {
+  for (let hasRead = true; ;) {
     const snapshot = await takeSnapshot(options, node, () => preferred, leftMs(), signal);
     const { url, index } = snapshot;
     if (hasRead) progressMs = environment.clock.nowMs();
@@ -121,7 +121,7 @@ async function* readParts(
     );
   });
   let source: string | null = null;
-  for (let offset = 0; offset < total; ) {
+  for (let offset = 0; offset < total;) {
     const chunks = await parts.read(offset);
     source ??= chunks.source;
     if (chunks.source !== source || !isNextPart(chunks, offset, total)) throw invalidResponse();

@@ -232,7 +232,7 @@ export class Leases {
 
   async #repeat(call: () => Promise<boolean>): Promise<void> {
     const { signal } = this.#closed;
-    for (let backoff: RetryBackoff | null = null; !signal.aborted; ) {
+    for (let backoff: RetryBackoff | null = null; !signal.aborted;) {
       try {
         if (await call()) return;
       } catch (error) {

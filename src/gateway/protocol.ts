@@ -180,7 +180,7 @@ class ByteQueue {
   protected shift(bytes: Uint8Array): Uint8Array {
     const { length } = bytes;
     let count = 0;
-    for (let at = 0; at < length; ) {
+    for (let at = 0; at < length;) {
       const piece = this.#pieces[count] as Uint8Array;
       const part = piece.length <= length - at ? piece : piece.subarray(0, length - at);
       bytes.set(part, at);

@@ -20,7 +20,7 @@ import type { ActorTypes } from "./actor-types.ts";
 import type { BrowserOutput, ItemSource } from "./browser-output.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import type { FeedFollower, FeedKind, Feeds, FeedValue } from "./feeds.ts";
-import { type Failure, type FromBrowser, type ToBrowser } from "./protocol.ts";
+import type { Failure, FromBrowser, ToBrowser } from "./protocol.ts";
 import { reportBytesOf, type UserReports } from "./user-reports.ts";
 
 export type BrowserRequest = Extract<FromBrowser, { type: "get" | "list" | "watch" | "subscribe" | "call" }>;

@@ -78,8 +78,7 @@ export type ChangeOutcome =
 
 /** The read can be served once the state machine has applied `index`. A rejected read can be tried again. */
 export type ReadOutcome =
-  | { readonly ticket: number; readonly index: LogIndex }
-  | { readonly ticket: number; readonly rejection: "not-leader" };
+  { readonly ticket: number; readonly index: LogIndex } | { readonly ticket: number; readonly rejection: "not-leader" };
 
 /**
  * Asks the driver to read entries that a follower needs from the log file, and to return them as a `log-read` input.

@@ -169,7 +169,7 @@ function handlePropose(raft: Raft, effects: Effects, ticket: number, data: Uint8
 }
 
 function handlePersisted(raft: Raft, seq: number): void {
-  for (let oldest = raft.persistsInFlight[0]; oldest !== undefined && oldest.seq <= seq; ) {
+  for (let oldest = raft.persistsInFlight[0]; oldest !== undefined && oldest.seq <= seq;) {
     raft.durableIndex = oldest.lastIndex;
     if (oldest.hasNewVote) handleVotePersisted(raft, raft.nowMs - oldest.startMs);
     raft.persistsInFlight.shift();

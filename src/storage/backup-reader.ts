@@ -137,9 +137,9 @@ async function* readAllChunks(
   { path, salt }: StoreParts,
 ): AsyncGenerator<{ readonly chunk: Chunk }> {
   let progress = INITIAL_PROGRESS;
-  for (let offset = 0; offset < info.bytes; ) {
+  for (let offset = 0; offset < info.bytes;) {
     const bytes = await read(offset);
-    for (let at = 0; at < bytes.byteLength; ) {
+    for (let at = 0; at < bytes.byteLength;) {
       const result = readChunk(salt, bytes, at);
       const isNext = result.type === "chunk" && result.chunk.number === progress.chunks;
       if (!isNext) throw dataError(path, offset + at, "a chunk is damaged or out of order");

@@ -105,7 +105,7 @@ export interface RecordRange {
  */
 export async function readRecords(file: DiskFile, range: RecordRange, maxBytes: number): Promise<Uint8Array> {
   const { path, start, end } = range;
-  for (let length = Math.min(maxBytes, end - start); ; ) {
+  for (let length = Math.min(maxBytes, end - start); ;) {
     const bytes = await file.read(start, length);
     const intact = checkRecords(bytes);
     if (intact.end > 0) return bytes.subarray(0, intact.end);
@@ -119,7 +119,7 @@ export async function readRecords(file: DiskFile, range: RecordRange, maxBytes: 
 
 /** Yields all records of a range, several at a time. @throws like `readRecords` */
 export async function* scanRecords(file: DiskFile, range: RecordRange): AsyncGenerator<Uint8Array> {
-  for (let { start } = range; start < range.end; ) {
+  for (let { start } = range; start < range.end;) {
     const records = await readRecords(file, { ...range, start }, BUFFER_BYTES);
     start += records.byteLength;
     yield records;

@@ -81,7 +81,7 @@ export async function consumeEncoded(
   encoded: EncodedSnapshot,
   write: (bytes: Uint8Array, offset: number) => unknown,
 ): Promise<SnapshotInfo> {
-  for (let offset = 0; ; ) {
+  for (let offset = 0; ;) {
     const step = await encoded.next();
     if (step.done === true) return step.value;
     try {
@@ -121,7 +121,7 @@ export async function* encodeSnapshot(
   for await (const piece of pieces) {
     if (!(piece instanceof Uint8Array)) {
       if (payloads === undefined) throw new TypeError("a snapshot with payloads needs a writer for them");
-      for (const places = await payloads.add(piece); places.length > 0; ) {
+      for (const places = await payloads.add(piece); places.length > 0;) {
         const content = encodePlaces(places.splice(0, Math.ceil(partBytes / MAX_PLACE_BYTES)));
         if (isFullFor(content)) yield takeBuffer();
         add(ChunkKind.places, content);

@@ -45,10 +45,10 @@ test("a removed node refers to no other node", () => {
   );
 });
 
-test("a map behaves like a Map, also after it has copied itself", () => {
+test("a map behaves like a Map, also after it has copied itself", async () => {
   const map = new ShortLivedMap<number, number>();
   const model = new Map<number, number>();
-  const random = fc.sample(fc.nat(), { numRuns: 20_000, seed: 7 });
+  const random = await fc.sample(fc.nat(), { numRuns: 20_000, seed: 7 });
   for (const [i, number] of random.entries()) {
     const key = number % 500;
     if (i % 3 === 0) assert.is(map.delete(key), model.delete(key));

@@ -4,7 +4,7 @@ import * as fs from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { inspect } from "node:util";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import pg from "pg";
 import * as assert from "uvu/assert";
 import { connect as connectToEtcd } from "../../src/backends/etcd/index.ts";
@@ -57,7 +57,7 @@ async function useDatabase(url: string, isOwnPool: boolean): Promise<void> {
 }
 
 test("no error about a database has a part of its password", async () => {
-  const property = fc.asyncProperty(passwords, fc.boolean(), async (password, isOwnPool) => {
+  const property = fc.property(passwords, fc.boolean(), async (password, isOwnPool) => {
     for (const url of textsWith("postgres", password))
       assert.not.match(await errorOf(useDatabase(url, isOwnPool)), WORDS, url);
   });
@@ -99,7 +99,7 @@ test("no error about an address or a setting has a part of a password or secret 
   };
   await check([`${createSecret()}zqxj`, "ws://ann:zqxj", "ann:\\zqxj@db", ...textsWith("ws", "54329/zqxj")]);
   await fc.assert(
-    fc.asyncProperty(passwords, (password) => check(textsWith("ws", password))),
+    fc.property(passwords, (password) => check(textsWith("ws", password))),
     { numRuns: 2 },
   );
   assert.not.match(await errorOf(join({ ...node, host: "ann:zqxj@127.0.0.1" })), WORDS);

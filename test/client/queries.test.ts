@@ -49,7 +49,7 @@ test("`after` continues a list with the next page", () =>
     const reader = await client();
     await Promise.all(Array.from({ length: 5 }, (_, i) => reader.put(`k${i}`, "")));
     const keys: string[] = [];
-    for (let more = true, after = ""; more; ) {
+    for (let more = true, after = ""; more;) {
       const page = await reader.list("k", { limit: 2, after });
       keys.push(...page.entries.map(({ key }) => key));
       after = keys.at(-1) ?? "";

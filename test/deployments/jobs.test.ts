@@ -48,7 +48,7 @@ async function runFaults(options: SceneOptions, faults: Record<string, Fault>): 
         await scene.deployWeb(version);
         await scene.deployWorkers();
       }
-      for (const left = Object.entries(faults); left.length > 0; ) {
+      for (const left = Object.entries(faults); left.length > 0;) {
         const [name, fault] = take(left);
         console.log(`version ${version}: ${name}`);
         await fault(scene, (role) => take(scene.application.all(role)));

@@ -24,10 +24,10 @@ const OF_TABLE = ["@nestjs/cache-manager", "@nestjs/throttler", "cache-manager"]
 const PINNED = {
   ...Object.fromEntries(SHARED.map((name) => [name, PINNED_VERSIONS[name]])),
   ...Object.fromEntries(OF_TABLE.map((name) => [name, testedVersionsOf(name)[0]])),
-  "@nestjs/platform-socket.io": "12.8.0",
-  "@nestjs/testing": "12.6.3",
-  "@nestjs/websockets": "12.8.0",
-  "@types/jest": "30.0.0",
+  "@nestjs/platform-socket.io": "12.9.0",
+  "@nestjs/testing": "12.9.0",
+  "@nestjs/websockets": "12.9.0",
+  "@types/jest": "30.0.1",
   jest: "30.5.2",
 };
 const PACKAGES = process.env["CONCLAVE_TEST_NEWEST"]

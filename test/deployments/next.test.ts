@@ -193,7 +193,7 @@ for (const bundler of ["--turbopack", "--webpack"]) {
   test.slow(
     `with ${bundler}, BullMQ's jobs from routes and pages reach the worker, under next dev and next start`,
     async () => {
-      const packages = { ...PACKAGES, bullmq: "6.9.0", ioredis: "6.2.0" };
+      const packages = { ...PACKAGES, bullmq: "6.9.14", ioredis: "6.2.0" };
       const project = await installProject(`bullmq${bundler}`, { packages, files: BULLMQ_FILES });
       const check = async (command: readonly string[], nextId: string): Promise<void> => {
         const { port, running } = await serve(project, [binOf(project, "next"), ...command, "--hostname", "127.0.0.1"]);

@@ -44,7 +44,7 @@ test.after(removeAll);
 let installed: Promise<string> | undefined;
 
 async function resetProject(): Promise<string> {
-  installed ??= installProject("nuxt-app", { packages: { nuxt: "4.7.1" } });
+  installed ??= installProject("nuxt-app", { packages: { nuxt: "4.8.0" } });
   const project = await installed;
   rmSync(path.join(project, ".conclave"), { recursive: true, force: true });
   writeFiles(project, FILES);

@@ -138,7 +138,7 @@ let installed: Promise<string> | undefined;
 /** Returns the project, and a new working directory in it. */
 async function prepare(): Promise<{ project: string; cwd: string }> {
   const files = { "app.js": APP, "primary.js": PRIMARY, "threads.js": THREADS, "reloads.js": RELOADS, "once.js": ONCE };
-  installed ??= installProject("one-host", { packages: { pm2: "7.0.4" }, files });
+  installed ??= installProject("one-host", { packages: { pm2: "7.1.5" }, files });
   const project = await installed;
   const cwd = mkdtempSync(path.join(project, "run-"));
   writeFileSync(path.join(cwd, "package.json"), "{}"); // So it has data of its own.

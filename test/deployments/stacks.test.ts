@@ -22,16 +22,16 @@ const GUIDE = readGuide(NAME);
 
 const VERSIONS: Readonly<Record<string, string>> = {
   "@hono/node-server": "2.2.0",
-  "@types/node": "24.19.2",
-  "@types/react": "19.3.4",
+  "@types/node": "26.6.13",
+  "@types/react": "19.3.5",
   "@types/react-dom": "19.3.0",
   "@vitejs/plugin-react": "6.4.0",
-  hono: "5.0.7",
+  hono: "5.0.9",
   next: "16.5.3",
   react: "19.3.1",
   "react-dom": "19.3.1",
   typescript: "7.1.2",
-  valibot: "1.5.0",
+  valibot: "1.6.0",
   vite: "8.4.6",
 };
 

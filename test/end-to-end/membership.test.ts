@@ -151,7 +151,7 @@ test.full(
         });
         let keys = 0;
         let after = "";
-        for (let more = true; more; ) {
+        for (let more = true; more;) {
           const page = await client.list("key-", { node: "n4", limit: 10_000, after });
           assert.ok(page.entries.every((entry) => entry.value === value));
           keys += page.entries.length;

@@ -368,7 +368,7 @@ test("pages of locks have all names in order, and a lock shows only its first ho
     machine.command("acquire", { name, owner, permits: 99, value: null, wait: false }, "lease");
   for (const name of names) acquire(name, "o");
   const listed: string[] = [];
-  for (let more = true; more; ) {
+  for (let more = true; more;) {
     const next = machine.query("owners", { name: "", after: listed.at(-1) ?? "", limit: 4, count: 1 });
     listed.push(...next.items.map(({ name }) => name));
     more = next.more;

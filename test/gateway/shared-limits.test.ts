@@ -107,13 +107,7 @@ const CALL: ActorCall = {
 const READ = { type: "done", result: new Uint8Array(), isSaved: false } as const;
 
 type OtherLimit =
-  | "actorsOfSubscriptions"
-  | "actorTypes"
-  | "buffers"
-  | "gatewayRate"
-  | "executorRate"
-  | "penalties"
-  | "innerRate";
+  "actorsOfSubscriptions" | "actorTypes" | "buffers" | "gatewayRate" | "executorRate" | "penalties" | "innerRate";
 
 /** Calls a method that saves this many bytes, until the account has reached a limit. */
 const saveUntilFull = ({ call, run, warnings }: Scene, method: string, bytes: number): Attack => ({

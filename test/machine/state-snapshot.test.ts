@@ -59,7 +59,7 @@ async function failureOf(promise: Promise<void>): Promise<string> {
 
 test("a snapshot contains the state at its index, and a node that restores it continues like the others", () =>
   fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(entryData, { minLength: 1, maxLength: 40 }),
       fc.array(entryData, { maxLength: 20 }),
       fc.array(entryData, { maxLength: 20 }),

@@ -2,8 +2,8 @@
 
 import { execFileSync } from "node:child_process";
 import * as path from "node:path";
-import { type Node, SyntaxKind } from "typescript/unstable/ast";
-import { type Checker, type Symbol as Named, type Project, SymbolFlags } from "typescript/unstable/sync";
+import { type Node, SyntaxKind } from "typescript/ast";
+import { type Checker, type Symbol as Named, type Project, SymbolFlags } from "typescript/sync";
 import { PROJECT } from "./packed.ts";
 import { exportsOf, isPublic, resolveAlias } from "./reference.ts";
 

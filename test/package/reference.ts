@@ -2,8 +2,8 @@
 
 import { readFileSync } from "node:fs";
 import * as path from "node:path";
-import { type Node, type SourceFile, SyntaxKind } from "typescript/unstable/ast";
-import { API, type Checker, type Symbol as Named, type Project, SymbolFlags } from "typescript/unstable/sync";
+import { type Node, type SourceFile, SyntaxKind } from "typescript/ast";
+import { API, type Checker, type Symbol as Named, type Project, SymbolFlags } from "typescript/sync";
 import { PROJECT } from "./packed.ts";
 
 /** The code of an example in a doc comment. */
@@ -62,7 +62,7 @@ export const SOURCES_CONFIG = path.join(import.meta.dirname, "tsconfig.sources.j
 export function withCompiler<T>(configFile: string, use: (project: Project) => T): T {
   const compiler = new API({ cwd: PROJECT });
   try {
-    const project = compiler.updateSnapshot({ openProjects: [configFile] }).getProject(configFile);
+    const project = compiler.createSnapshot({ openProjects: [configFile] }).getConfiguredProject(configFile);
     if (project === undefined) throw new Error(`${configFile} is not a project`);
     return use(project);
   } finally {

@@ -12,9 +12,9 @@ import { FETCH_SERVER, NODE_SERVERS, ROOM, ROOM_PAGE, ROOM_PROGRAM, UNTYPED_PAGE
 const SLOW = { timeoutMs: 300_000 };
 const PACKAGES = [
   "typescript@5.9.3",
-  "@types/node@24.19.2",
-  "@types/bun@1.4.5",
-  "hono@5.0.7",
+  "@types/node@26.6.13",
+  "@types/bun@1.5.0",
+  "hono@5.0.9",
   "@hono/node-server@2.2.0",
   "vite@8.4.6",
 ];

@@ -2,7 +2,7 @@
 
 // @node-only
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import {
   applyChanges,
@@ -263,8 +263,8 @@ const anyHistory = fc
     return history;
   });
 
-test("after any changes, names are unique, there are voters, and a joint configuration can end", () => {
-  fc.assert(
+test("after any changes, names are unique, there are voters, and a joint configuration can end", async () => {
+  await fc.assert(
     fc.property(anyHistory, (history) => {
       for (const configuration of history) {
         const ids = configuration.members.map(({ id }) => id);
@@ -283,8 +283,8 @@ test("after any changes, names are unique, there are voters, and a joint configu
   );
 });
 
-test("the quorums of consecutive configurations overlap (4.3)", () => {
-  fc.assert(
+test("the quorums of consecutive configurations overlap (4.3)", async () => {
+  await fc.assert(
     fc.property(anyHistory, (history) => {
       history.forEach((configuration, i) => {
         const before = history[i - 1];
@@ -305,8 +305,8 @@ test("without a joint configuration, the quorums might not overlap", () => {
   assert.ok(quorumsOverlap(ABC, voters("a", "b", "c", "d")), "one server at a time is safe (4.1)");
 });
 
-test("an encoded configuration can be decoded", () => {
-  fc.assert(
+test("an encoded configuration can be decoded", async () => {
+  await fc.assert(
     fc.property(anyHistory, (history) => {
       for (const one of history) assert.equal(decodeConfiguration(encodeConfiguration(one)), one);
     }),

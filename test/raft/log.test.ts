@@ -2,7 +2,7 @@
 
 // @node-only
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { type Entry, entryBytes, Log, logIndex, term } from "../../src/raft/index.ts";
 import { runs, suite } from "../support/suite.ts";
@@ -227,7 +227,7 @@ class Model {
   }
 }
 
-test("after any operations the log behaves like the simple implementation", () => {
+test("after any operations the log behaves like the simple implementation", async () => {
   const operation = fc.oneof(
     fc.record({ do: fc.constant("append" as const), back: fc.constant(0), newTerm: fc.boolean(), size: fc.nat(9) }),
     fc.record({ do: fc.constant("append" as const), back: fc.constant(0), newTerm: fc.boolean(), size: fc.nat(9) }),
@@ -237,7 +237,7 @@ test("after any operations the log behaves like the simple implementation", () =
     fc.record({ do: fc.constant("reset" as const), after: fc.nat(3) }),
   );
   const range = fc.record({ from: fc.integer({ min: 1, max: 30 }), maxBytes: fc.nat(300), through: fc.nat(30) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(operation, { maxLength: 60 }), fc.array(range, { maxLength: 8 }), (operations, ranges) => {
       const log = new Log();
       const model = new Model();

@@ -2,7 +2,7 @@
 
 // @node-only
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { type Configuration, createMember, type MemberRole } from "../../src/raft/index.ts";
 import { countVotes, getMajority, getQuorumValue, hasQuorum, type VoteResult } from "../../src/raft/quorum.ts";
@@ -37,8 +37,8 @@ test("a majority is the smallest number of servers such that any two majorities 
   }
 });
 
-test("the quorum value is the largest value that a majority has reached", () => {
-  fc.assert(
+test("the quorum value is the largest value that a majority has reached", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.nat(20), { minLength: 1, maxLength: 9 }), (values) => {
       const quorumValue = getQuorumValue(votersOnly(values.length), (id) => values[Number(id.slice(1))] ?? 0);
       const countReached = (value: number): number => values.filter((other) => other >= value).length;
@@ -59,8 +59,8 @@ test("a quorum of a joint configuration is a majority of the old set and one of 
   assert.ok(isQuorum("b", "c", "d", "e"), "without the voter that is in both sets");
 });
 
-test("the quorum value of any configuration is the largest value that a majority of both sets has reached (4.3)", () => {
-  fc.assert(
+test("the quorum value of any configuration is the largest value that a majority of both sets has reached (4.3)", async () => {
+  await fc.assert(
     fc.property(anyConfiguration, fc.array(fc.nat(5), { minLength: 7, maxLength: 7 }), (configuration, values) => {
       const getValue = (id: string): number => values[Number(id.slice(1))] ?? 0;
       const quorumValue = getQuorumValue(configuration, getValue);
@@ -74,8 +74,8 @@ test("the quorum value of any configuration is the largest value that a majority
   );
 });
 
-test("an election is won by majorities of grants, and lost when one of them can't come together any more", () => {
-  fc.assert(
+test("an election is won by majorities of grants, and lost when one of them can't come together any more", async () => {
+  await fc.assert(
     fc.property(anyConfiguration, fc.array(fc.option(fc.boolean()), { maxLength: 7 }), (configuration, responses) => {
       const votes = new Map<string, boolean>(
         responses.flatMap((response, i) => (response === null ? [] : [[`s${i}`, response] as const])),

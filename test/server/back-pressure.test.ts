@@ -214,7 +214,7 @@ test.slow(
         assert.ok(accepted <= 21, `${accepted} were accepted`);
         assert.ok(raft.log.cacheBytes - before < 250 * KiB, `${raft.log.cacheBytes} bytes`);
         disk.resume();
-        for (let first = accepted + 1; ; ) {
+        for (let first = accepted + 1; ;) {
           const outcome = await flooding.ask(batchOf(session, first, 1), ASK).catch((error: unknown) => error);
           if (!hasCode(outcome, "BUSY")) break; // The disk has caught up.
         }

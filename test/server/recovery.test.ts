@@ -1,6 +1,6 @@
 /** The core starts with the newest snapshot and the valid entries after it, wherever a crash has interrupted the node. */
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import {
   EMPTY_CONFIGURATION,
@@ -104,9 +104,9 @@ test("configurations are recovered from their entries, except from overwritten o
   );
 });
 
-test("after any sequence of appended and overwritten entries and resets, the valid entries are recovered", () => {
+test("after any sequence of appended and overwritten entries and resets, the valid entries are recovered", async () => {
   const stepOf = fc.record({ overwritten: fc.nat(3), count: fc.integer({ min: 1, max: 4 }), isReset: fc.boolean() });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(stepOf, { maxLength: 12 }), (steps) => {
       let base = { index: 0, term: 0 };
       /** The terms of the valid entries after the base. */

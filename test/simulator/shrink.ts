@@ -82,7 +82,7 @@ class Search {
   async removeFaults(): Promise<void> {
     // Tries without faults first, because many bugs need no fault at all.
     if (this.#faults.length === 0 || (await this.#failsWith({ faults: [] }))) return;
-    for (let parts = 2; parts <= this.#faults.length && !this.#isFinished; ) {
+    for (let parts = 2; parts <= this.#faults.length && !this.#isFinished;) {
       if (await this.#removeOnePart(parts)) parts = Math.max(parts - 1, 2);
       else if (parts === this.#faults.length) return;
       else parts = Math.min(2 * parts, this.#faults.length);
@@ -108,7 +108,7 @@ class Search {
     const { violation } = this.#best.result;
     if (violation !== null && violation.event <= this.#events) return;
     const minStep = Math.max(1, Math.floor(this.#events * MIN_STEP_SHARE));
-    for (let step = Math.floor(this.#events / 2); step >= minStep && !this.#isFinished; ) {
+    for (let step = Math.floor(this.#events / 2); step >= minStep && !this.#isFinished;) {
       const events = this.#events - step;
       if (events < 1 || !(await this.#failsWith({ events }))) step = Math.floor(step / 2);
     }

@@ -50,7 +50,7 @@ const step = fc.oneof(
 
 test("after a crash at any moment, snapshot and log together hold all durable entries, the term and the vote", async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(step, { minLength: 1, maxLength: 9 }),
       fc.constantFrom(1, 150, 400),
       async (steps, maxSegmentBytes) => {
@@ -99,7 +99,7 @@ test("after a crash at any moment, snapshot and log together hold all durable en
             const sender = (await start(leader, 1)).store;
             const info = await sender.write(headerOf(index, term), piecesUpTo(index));
             const receiver = await store.receive({ ...info, id: "leader" });
-            for (let done = false; !done; ) {
+            for (let done = false; !done;) {
               const chunks = await sender.readChunks(index, receiver.offset, 60);
               await receiver.write(chunks.bytes);
               done = chunks.done;

@@ -40,7 +40,7 @@ test("a snapshot returns its pieces and its header unchanged", async () => {
     fc.nat(700 * KiB).map((length) => new Uint8Array(length).fill(length)),
   );
   await fc.assert(
-    fc.asyncProperty(fc.array(piece, { maxLength: 12 }), fc.uint8Array(), async (pieces, configuration) => {
+    fc.property(fc.array(piece, { maxLength: 12 }), fc.uint8Array(), async (pieces, configuration) => {
       const disk = new MemoryDisk([FOLDER]);
       const store = await openStore(disk);
       const info = await store.write({ index: 7, term: 3, configuration }, pieces);

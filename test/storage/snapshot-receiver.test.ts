@@ -35,7 +35,7 @@ const offeredBy = ({ info: { index, term, bytes } }: Sender, id = "sender"): Inc
 
 /** Sends all missing chunks. */
 async function send({ store }: Sender, receiver: SnapshotReceiver, maxBytes = 1): Promise<void> {
-  for (let done = false; !done; ) {
+  for (let done = false; !done;) {
     const chunks = await store.readChunks(INDEX, receiver.offset, maxBytes);
     await receiver.write(chunks.bytes);
     done = chunks.done;
@@ -45,7 +45,7 @@ async function send({ store }: Sender, receiver: SnapshotReceiver, maxBytes = 1)
 /** Returns the bytes of each chunk. */
 async function chunksOf({ store }: Sender): Promise<Uint8Array[]> {
   const all: Uint8Array[] = [];
-  for (let next = 0, done = false; !done; ) {
+  for (let next = 0, done = false; !done;) {
     const chunks = await store.readChunks(INDEX, next, 1);
     all.push(chunks.bytes);
     ({ next, done } = chunks);
@@ -66,7 +66,7 @@ test("readChunks returns consecutive whole chunks, as many as fit", async () => 
   assert.equal(Buffer.concat(single), Buffer.from(whole));
   for (const maxBytes of [1, 50, 100, 1000, 300_000, 1e7]) {
     let next = 0;
-    for (let done = false, i = 0; !done; ) {
+    for (let done = false, i = 0; !done;) {
       const chunks = await sender.store.readChunks(INDEX, next, maxBytes);
       let fit = 0;
       let count = 0;
@@ -426,37 +426,33 @@ test("the snapshot arrives intact despite any repetitions, damage, crashes, rest
     kept: fc.double({ min: 0, max: 1, noNaN: true }),
   });
   await fc.assert(
-    fc.asyncProperty(
-      fc.array(fc.nat(60), { maxLength: 8 }),
-      fc.array(step, { maxLength: 25 }),
-      async (sizes, steps) => {
-        const pieces = sizes.map((size, i) => new Uint8Array(size).fill(i));
-        const sender = await senderOf(pieces);
-        let disk = new MemoryDisk([FOLDER]);
-        let receiver = await (await openStore(disk)).receive(offeredBy(sender));
-        for (const { type, maxBytes, kept } of steps) {
-          if (type === "crash" || type === "restart") {
-            const left = Math.floor(kept * disk.unsyncedBytes);
-            disk = type === "restart" ? disk.kill() : disk.crash({ bytesKept: left, namesKept: 1, tail: "garbage" });
-            receiver = await (await openStore(disk)).receive(offeredBy(sender));
-            continue;
-          }
-          if (receiver.offset === sender.info.bytes) continue;
-          const { bytes } = await sender.store.readChunks(INDEX, receiver.offset, maxBytes);
-          if (type === "full") disk.failNext("write", "ENOSPC", Math.floor(kept * bytes.byteLength));
-          const at = Math.floor(kept * (bytes.byteLength - 1));
-          if (type === "damage") bytes[at] = (bytes[at] ?? 0) ^ 1;
-          const expected = new Map([
-            ["full", "DISK_FULL"],
-            ["damage", "DATA_CORRUPT"],
-          ]).get(type);
-          assert.is(await codeOf(receiver.write(bytes)), expected ?? "resolved");
-          if (type === "repeat") assert.is(await codeOf(receiver.write(bytes)), "DATA_CORRUPT");
+    fc.property(fc.array(fc.nat(60), { maxLength: 8 }), fc.array(step, { maxLength: 25 }), async (sizes, steps) => {
+      const pieces = sizes.map((size, i) => new Uint8Array(size).fill(i));
+      const sender = await senderOf(pieces);
+      let disk = new MemoryDisk([FOLDER]);
+      let receiver = await (await openStore(disk)).receive(offeredBy(sender));
+      for (const { type, maxBytes, kept } of steps) {
+        if (type === "crash" || type === "restart") {
+          const left = Math.floor(kept * disk.unsyncedBytes);
+          disk = type === "restart" ? disk.kill() : disk.crash({ bytesKept: left, namesKept: 1, tail: "garbage" });
+          receiver = await (await openStore(disk)).receive(offeredBy(sender));
+          continue;
         }
-        assert.equal(await finishFrom(sender, receiver), sender.info);
-        assert.equal(await newestOn(disk.crash()), { index: INDEX, pieces });
-      },
-    ),
+        if (receiver.offset === sender.info.bytes) continue;
+        const { bytes } = await sender.store.readChunks(INDEX, receiver.offset, maxBytes);
+        if (type === "full") disk.failNext("write", "ENOSPC", Math.floor(kept * bytes.byteLength));
+        const at = Math.floor(kept * (bytes.byteLength - 1));
+        if (type === "damage") bytes[at] = (bytes[at] ?? 0) ^ 1;
+        const expected = new Map([
+          ["full", "DISK_FULL"],
+          ["damage", "DATA_CORRUPT"],
+        ]).get(type);
+        assert.is(await codeOf(receiver.write(bytes)), expected ?? "resolved");
+        if (type === "repeat") assert.is(await codeOf(receiver.write(bytes)), "DATA_CORRUPT");
+      }
+      assert.equal(await finishFrom(sender, receiver), sender.info);
+      assert.equal(await newestOn(disk.crash()), { index: INDEX, pieces });
+    }),
     { numRuns: runs(100) },
   );
 });

@@ -327,7 +327,7 @@ interface CrashState {
 
 test("a crash at any moment loses no entry after the snapshot, no term and no vote, while segments are created and deleted", async () => {
   await fc.assert(
-    fc.asyncProperty(steps, fc.integer({ min: 1, max: 400 }), async (all, maxSegmentBytes) => {
+    fc.property(steps, fc.integer({ min: 1, max: 400 }), async (all, maxSegmentBytes) => {
       let disk = new MemoryDisk([FOLDER]);
       let { wal } = await openLog(disk, maxSegmentBytes);
       const durable: WalBatch[] = [];

@@ -215,52 +215,48 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 
 test("the log equals a simple one after any appends, overwrites, crashes and restarts", async () => {
   await fc.assert(
-    fc.asyncProperty(
-      fc.array(step, { maxLength: 25 }),
-      fc.integer({ min: 1, max: 400 }),
-      async (steps, maxSegmentBytes) => {
-        let disk = new MemoryDisk([FOLDER]);
-        let { wal } = await openLog(disk, maxSegmentBytes);
-        let term = 1;
-        let durable: WalBatch[] = [];
-        const reopen = async (): Promise<string[]> => {
-          const opened = await openLog(disk, maxSegmentBytes);
-          wal = opened.wal;
-          return opened.found.lines();
-        };
-        for (const one of steps) {
-          if (one.type === "restart") {
-            await wal.close();
-            assert.equal(await reopen(), logOf(durable).lines());
-          } else if (one.type === "crash") {
-            // The frame that is being written is found completely or not at all.
-            const gate = disk.hold("sync");
-            const next = batchOf(logOf(durable).entries.length + 1, term);
-            void wal.append(next);
-            await gate.reached;
-            disk = disk.crash({ bytesKept: one.kept, tail: one.tail, namesKept: one.names });
-            const found = await reopen();
-            if (String(found) === String(logOf([...durable, next]).lines())) durable = [...durable, next];
-            assert.equal(found, logOf(durable).lines());
-          } else {
-            const log = logOf(durable);
-            const batches = one.batches.map(({ back, sizes, state }) => {
-              if (back > 0) term++;
-              const first = Math.max(1, log.entries.length + 1 - back);
-              const entries = sizes.map((size, i) => entry(first + i, term, new Uint8Array(size).fill(term)));
-              const added = batch(entries, state ? { term, votedFor: null, commitIndex: 0 } : null);
-              log.add(added);
-              return added;
-            });
-            await Promise.all(batches.map((one) => wal.append(one)));
-            durable = [...durable, ...batches];
-            const { entries, termAt } = logOf(durable);
-            if (entries.length > 0) assert.equal(await wal.read(1, entries.length, 1e6, termAt), entries);
-          }
+    fc.property(fc.array(step, { maxLength: 25 }), fc.integer({ min: 1, max: 400 }), async (steps, maxSegmentBytes) => {
+      let disk = new MemoryDisk([FOLDER]);
+      let { wal } = await openLog(disk, maxSegmentBytes);
+      let term = 1;
+      let durable: WalBatch[] = [];
+      const reopen = async (): Promise<string[]> => {
+        const opened = await openLog(disk, maxSegmentBytes);
+        wal = opened.wal;
+        return opened.found.lines();
+      };
+      for (const one of steps) {
+        if (one.type === "restart") {
+          await wal.close();
+          assert.equal(await reopen(), logOf(durable).lines());
+        } else if (one.type === "crash") {
+          // The frame that is being written is found completely or not at all.
+          const gate = disk.hold("sync");
+          const next = batchOf(logOf(durable).entries.length + 1, term);
+          void wal.append(next);
+          await gate.reached;
+          disk = disk.crash({ bytesKept: one.kept, tail: one.tail, namesKept: one.names });
+          const found = await reopen();
+          if (String(found) === String(logOf([...durable, next]).lines())) durable = [...durable, next];
+          assert.equal(found, logOf(durable).lines());
+        } else {
+          const log = logOf(durable);
+          const batches = one.batches.map(({ back, sizes, state }) => {
+            if (back > 0) term++;
+            const first = Math.max(1, log.entries.length + 1 - back);
+            const entries = sizes.map((size, i) => entry(first + i, term, new Uint8Array(size).fill(term)));
+            const added = batch(entries, state ? { term, votedFor: null, commitIndex: 0 } : null);
+            log.add(added);
+            return added;
+          });
+          await Promise.all(batches.map((one) => wal.append(one)));
+          durable = [...durable, ...batches];
+          const { entries, termAt } = logOf(durable);
+          if (entries.length > 0) assert.equal(await wal.read(1, entries.length, 1e6, termAt), entries);
         }
-        assert.equal(await linesOn(disk.crash()), logOf(durable).lines());
-      },
-    ),
+      }
+      assert.equal(await linesOn(disk.crash()), logOf(durable).lines());
+    }),
     { numRuns: runs(150) },
   );
 });

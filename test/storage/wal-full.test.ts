@@ -253,7 +253,7 @@ test("a restart needs no space, even if a segment is unfinished", async () => {
 
 test("all appends are durable in their order, however often the disk is full", async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(fc.record({ size: fc.nat(300), freeBytes: fc.nat(500) }), { minLength: 1, maxLength: 20 }),
       fc.integer({ min: 1, max: 600 }),
       async (steps, maxSegmentBytes) => {

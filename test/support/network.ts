@@ -300,7 +300,7 @@ export class RawSocket {
 
   private constructor(tcp: net.Socket) {
     this.#tcp = tcp;
-    tcp.on("data", (chunk) => this.received.add(chunk.byteLength));
+    tcp.on("data", (chunk: Buffer) => this.received.add(chunk.byteLength));
     tcp.on("error", () => {});
     tcp.once("close", () => this.ended.add("ended"));
   }

@@ -76,6 +76,10 @@ function withTimeout(body: () => void | Promise<void>, name: string, timeoutMs: 
     try {
       await Promise.race([body(), timeout]);
     } catch (error) {
+      // uvu prints no cause, and that is where fast-check puts the error of a counterexample.
+      if (error instanceof Error && error.cause instanceof Error) {
+        Object.defineProperty(error, "message", { value: `${error.message}\nCause: ${error.cause.stack}` });
+      }
       // uvu expects `details` to be a diff, and crashes if it is not a string.
       const hasOtherDetails = error instanceof Error && "details" in error && typeof error.details !== "string";
       throw hasOtherDetails ? new Error(String(error), { cause: error }) : error;

@@ -21,7 +21,7 @@ export async function runCallers(options: CallersOptions): Promise<Figures> {
   const latenciesMs = new Samples();
   const startMs = performance.now();
   const runCaller = async (connection: number): Promise<void> => {
-    for (let sentMs = performance.now(); shouldContinue(sentMs); ) {
+    for (let sentMs = performance.now(); shouldContinue(sentMs);) {
       await call(connection);
       const receivedMs = performance.now();
       latenciesMs.add(receivedMs - sentMs);

@@ -56,7 +56,7 @@ async function readAll(client: Store, valueBytes: number) {
   const entries = new Map<string, StoredValue>();
   const entriesPerPage = Math.floor(MAX_PAGE_BYTES / (valueBytes + ENTRY_OVERHEAD_BYTES));
   const limit = Math.max(1, Math.min(MAX_PAGE_ENTRIES, entriesPerPage));
-  for (let after = ""; ; ) {
+  for (let after = ""; ;) {
     const page = await client.list(KEY_PREFIX, { limit, after });
     for (const { key, value, revision } of page.entries) entries.set(key, { value, revision });
     after = page.entries.at(-1)?.key ?? after;

@@ -330,7 +330,7 @@ export class QueueBackend extends Schedulers implements IQueueBackend {
    * make BullMQ repeat work that is done. Only the attempt of a child fails then, because its parent needs the result.
    */
   async #ack(request: Report, json: string | undefined, hasParent: boolean): Promise<boolean> {
-    for (let missing: { readonly resultError: string } | null = null; ; ) {
+    for (let missing: { readonly resultError: string } | null = null; ;) {
       try {
         const outcome =
           missing ?? (json === undefined ? {} : { result: limitData(this.link.queues, encodeValue(json), "result") });

@@ -146,7 +146,7 @@ export class Fetcher implements DrainState {
     const wait = this.#wait;
     const { signal } = wait.ended;
     wait.isAwaited = true;
-    for (const untilMs = clock.nowMs() + timeoutMs; !signal.aborted && clock.nowMs() < untilMs; ) {
+    for (const untilMs = clock.nowMs() + timeoutMs; !signal.aborted && clock.nowMs() < untilMs;) {
       await sleep(clock, this.#options.fakeTimers ? FAKE_TIME_INTERVAL_MS : untilMs - clock.nowMs(), signal);
       if (!signal.aborted && this.#options.fakeTimers) await this.#endFakeDelays();
     }

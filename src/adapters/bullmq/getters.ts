@@ -195,7 +195,7 @@ export abstract class Getters extends BackendConnection {
   async #children(id: string, kind: ChildKind | null, first = 0, limit = Number.POSITIVE_INFINITY) {
     const children: Child[] = [];
     const request = { queue: this.queue, id, withResults: kind === null || kind === "processed", limit: MAX_BULK_SIZE };
-    for (let index = first, count = isJobId(id) ? first + 1 : 0; index < count; ) {
+    for (let index = first, count = isJobId(id) ? first + 1 : 0; index < count;) {
       const read = () => this.link.read((machine) => machine.children({ ...request, first: index }));
       // A running job waits while the node can't read a result, because an error would cost it an attempt.
       const response = await (this.isWorker ? this.link.insist(read) : read());

@@ -64,7 +64,7 @@ export abstract class Schedulers extends Producer {
       : given;
     const { every } = repetition;
     return this.#upsertInTurn(id, async (machine) => {
-      for (let skipped = 0; ; ) {
+      for (let skipped = 0; ;) {
         const scheduler = await machine.jobScheduler({ queue: this.queue, id });
         const old: Template | undefined = scheduler === null ? undefined : JSON.parse(scheduler.template);
         const nowMs = programTimeMs();

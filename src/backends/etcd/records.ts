@@ -197,7 +197,7 @@ export class Records {
   ): AsyncGenerator<RecordChange, void, undefined> {
     const keys = isExact ? { key: this.encodeKey(prefix) } : this.range(prefix);
     const backoff = new RetryBackoff(this.#api.environment);
-    for (let next = fromRevision; ; ) {
+    for (let next = fromRevision; ;) {
       /**
        * Changes with the same revision. They are complete when a change with a later revision follows, or the response
        * ends.

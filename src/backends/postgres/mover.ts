@@ -127,7 +127,7 @@ export class Mover {
   /** Moves rows until the signal is aborted or the client is closed. Never rejects. */
   async run(client: Client, signal: AbortSignal): Promise<void> {
     this.#machine = client.machine(queues);
-    for (let pauseMs = MAX_POLL_MS; !signal.aborted; ) {
+    for (let pauseMs = MAX_POLL_MS; !signal.aborted;) {
       this.#wake = new AbortController();
       try {
         this.#hasProgress = false;
@@ -170,7 +170,7 @@ export class Mover {
   async #visitQueues(start: string, retried: "all" | ReadonlySet<string>, signal: AbortSignal): Promise<string> {
     const endMs = retried === "all" ? this.#clock.nowMs() + MAX_RETRYING_MS : Number.POSITIVE_INFINITY;
     this.#left = { full: new Map(), unfinished: new Set() };
-    for (let after = start; ; ) {
+    for (let after = start; ;) {
       const round = this.#round; // `#round` must be read before the rows are read.
       const startMs = this.#clock.nowMs();
       const page = await this.#table.read(after, retried, signal);
@@ -223,7 +223,7 @@ export class Mover {
     result: PageResult,
     signal: AbortSignal,
   ): Promise<void> {
-    for (let done = 0, count = 1; done < all.length; ) {
+    for (let done = 0, count = 1; done < all.length;) {
       const batch = all.slice(done, done + count);
       const rows = batch.map(({ job }) => job);
       try {

@@ -141,7 +141,7 @@ export function wtf8At(bytes: Uint8Array, start: number, end: number): string {
 /** Decodes WTF-8. Invalid bytes give some other text. */
 function decodeUnchecked(bytes: Uint8Array): string {
   let text = "";
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const points: number[] = [];
     while (at < bytes.length && points.length < MAX_SPREAD_LENGTH) {
       const first = bytes[at++] ?? 0;

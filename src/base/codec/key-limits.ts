@@ -59,7 +59,7 @@ class UserKeyLimit implements KeyLimit {
   /** Counts each name once, so that a value can have many objects of one type. */
   addProperty(name: string): void {
     let start = 0;
-    for (let end = this.#names.length; start < end; ) {
+    for (let end = this.#names.length; start < end;) {
       const middle = (start + end) >> 1;
       const other = this.#names[middle] as string;
       if (other === name) return;

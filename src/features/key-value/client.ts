@@ -185,7 +185,7 @@ export class KeyValueClient implements KeySpace {
   }
 
   async clear(prefix: string): Promise<void> {
-    for (let deleted = MAX_DELETED_KEYS; deleted === MAX_DELETED_KEYS; ) {
+    for (let deleted = MAX_DELETED_KEYS; deleted === MAX_DELETED_KEYS;) {
       ({ deleted } = await this.#submit(() => ({ op: "deleteFirst", prefix }), DECODERS.deletePrefix, {}));
     }
   }

@@ -78,7 +78,7 @@ export async function sendWhenItFits<R>(
   send: () => Promise<R>,
   beforeDelay: () => Stops | Promise<Stops>,
 ): Promise<R> {
-  for (let backoff: RetryBackoff | undefined; ; ) {
+  for (let backoff: RetryBackoff | undefined; ;) {
     try {
       return await send();
     } catch (error) {

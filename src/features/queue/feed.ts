@@ -47,7 +47,7 @@ export const readRevision = (
 /** Yields each change once and in order. @throws ConclaveError `ABORTED`, `CLOSED`, `FORBIDDEN` */
 export async function* followChanges(client: QueueAccess, request: FeedRequest): AsyncGenerator<FeedItem, void> {
   const { queue, topic = queue, signal } = request;
-  for (let after = request.afterRevision; ; ) {
+  for (let after = request.afterRevision; ;) {
     try {
       const fromRevision = after === "oldest" ? 1 : after + 1;
       for await (const item of client.machine().changes({ ...(topic !== null && { topic }), fromRevision, signal })) {

@@ -117,7 +117,7 @@ export function findLatest(next: ScheduledJobOptions["next"], untilMs: number): 
     if (agoMs > MAX_SEARCH_MS) return null;
     found = next(untilMs - agoMs);
   }
-  for (let highMs = untilMs; ; ) {
+  for (let highMs = untilMs; ;) {
     const following = next(found);
     if (following === null || following > untilMs) return found;
     const middleMs = Math.floor((found + highMs) / 2);
@@ -384,7 +384,7 @@ export class ScheduledJob {
       failures.clear();
     };
     try {
-      for (let doneMs = Number.NEGATIVE_INFINITY; doneMs < this.#dueMs; ) {
+      for (let doneMs = Number.NEGATIVE_INFINITY; doneMs < this.#dueMs;) {
         reportFailures();
         const lock = await this.#retry(this.#dueMs, () => client.lock(lockName(name), { signal: this.#closing }));
         if (lock === undefined) break;
@@ -426,7 +426,7 @@ export class ScheduledJob {
       const record = () => client.runBackend.finish({ name, timeMs }).then(() => true);
       return !signal.aborted && (await this.#retry(timeMs, record)) === true;
     };
-    for (let timeMs = claim.doneMs; timeMs < untilMs && !this.#closing.aborted; ) {
+    for (let timeMs = claim.doneMs; timeMs < untilMs && !this.#closing.aborted;) {
       // `next` returns null during the final run of a job, because the cron package knows no further times.
       timeMs = missed === "all" ? Math.min(next(timeMs) ?? untilMs, untilMs) : untilMs;
       if (repeat ? signal.aborted : !(await begin(timeMs))) return !signal.aborted;

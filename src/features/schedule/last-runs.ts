@@ -72,7 +72,7 @@ export class LastRuns {
 
   record(name: string, { doneMs, owner }: LastRun, context: CommandContext<never>): void {
     this.#runs.put(NO_NAME, { id: name, doneMs, owner, serial: context.fencingToken() });
-    for (const maxCount = maxRecentCount(MAX_LAST_RUNS, name, context); this.#bySerial.size > maxCount; ) {
+    for (const maxCount = maxRecentCount(MAX_LAST_RUNS, name, context); this.#bySerial.size > maxCount;) {
       const oldest = this.#bySerial.get(this.#bySerial.minKey() as number) as RunRow;
       this.#runs.delete(NO_NAME, oldest.id);
       // Caps the time at the current time, because a record with a future time would otherwise block all new jobs.

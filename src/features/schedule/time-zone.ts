@@ -60,7 +60,7 @@ export function inTimeZone(local: LocalTimes, timeZone: string | undefined): (af
     return Math.max(...shown.map((untilMs) => untilMs - 1_000 + offsetAt(untilMs - 1_000)));
   };
   return (afterMs) => {
-    for (let fromMs = toSecond(afterMs) + 1_000; fromMs - afterMs < SEARCH_YEARS * 365 * DAY_MS; ) {
+    for (let fromMs = toSecond(afterMs) + 1_000; fromMs - afterMs < SEARCH_YEARS * 365 * DAY_MS;) {
       const offsetMs = offsetAt(fromMs);
       const localMs = local.next(local.isFixed ? shownBefore(fromMs) : fromMs - 1_000 + offsetMs);
       if (localMs === null) return null;

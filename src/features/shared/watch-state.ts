@@ -48,7 +48,7 @@ export async function readPages<Entry extends WithKey>(
 }> {
   const entries: Entry[] = [];
   const ends: { readonly key: string; readonly revision: number }[] = [];
-  for (let after = ""; ; ) {
+  for (let after = ""; ;) {
     const { entries: some, more, revision } = await page(after);
     for (const entry of some) entries.push(entry);
     const last = some.at(-1)?.key;

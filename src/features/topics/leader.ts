@@ -94,8 +94,7 @@ interface Host extends SenderHost, ReplayHost {
 
 /** Leadership may have changed, subscribers need the current position, or a secret is revoked. */
 type Internal =
-  | { readonly type: "role-changed" | "position-due" }
-  | { readonly type: "revoked"; readonly revocation: Revocation };
+  { readonly type: "role-changed" | "position-due" } | { readonly type: "revoked"; readonly revocation: Revocation };
 
 const idOf = (kind: string, name: string): string => `${kind} ${name}`;
 

@@ -252,7 +252,7 @@ export class MemberLists {
   /** Watches the members of a topic, and resolves when all of them are known. */
   async #load(topic: string, ask: Ask): Promise<void> {
     await ask({ type: "watch-members", topic });
-    for (let [serial, next] = [-1, 0]; next > serial; ) {
+    for (let [serial, next] = [-1, 0]; next > serial;) {
       serial = next;
       next = await ask({ type: "list-members", topic, id: `${serial}` });
     }

@@ -177,7 +177,7 @@ export class TopicReplay {
    */
   #listSince(firstTerm: number): TermHistory[] | null {
     const histories = [this.#own];
-    for (let { previousTerm } = this.#own; previousTerm >= firstTerm; ) {
+    for (let { previousTerm } = this.#own; previousTerm >= firstTerm;) {
       const history = this.#histories.find(({ term }) => term === previousTerm);
       if (history === undefined) {
         if (this.#host.timers.nowMs() >= this.#waitsUntilMs) return null;

@@ -3,7 +3,7 @@
 import { type ByteReader, type ByteWriter, NO_BYTES, utf8Length } from "../../base/codec/bytes.ts";
 import { SeededMap } from "../../base/collections/seeded-map.ts";
 import { List } from "../../base/collections/short-lived.ts";
-import { type TopicPosition } from "./protocol.ts";
+import type { TopicPosition } from "./protocol.ts";
 
 export interface KeptMessage extends TopicPosition {
   readonly topic: string;

@@ -395,7 +395,7 @@ export class Tables {
     };
     return {
       add(piece) {
-        for (const reader = new ByteReader(piece); reader.remaining > 0; ) {
+        for (const reader = new ByteReader(piece); reader.remaining > 0;) {
           const item = isComplete ? null : reader.u8();
           if (item === Item.row && addRow !== null) addRow(reader);
           else if (item === Item.part) beginPart(reader.u8(), reader.shortText());

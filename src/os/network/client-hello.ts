@@ -67,7 +67,7 @@ function hasKeyShare(record: Buffer): boolean {
 
 /** Searches a list of extensions or of key shares. The list starts with its length, and each entry with type and length. */
 function findEntry(list: Buffer, types: readonly number[]): Buffer | null {
-  for (let at = 2; at < 2 + list.readUInt16BE(0); ) {
+  for (let at = 2; at < 2 + list.readUInt16BE(0);) {
     const end = at + 4 + list.readUInt16BE(at + 2);
     if (types.includes(list.readUInt16BE(at))) return list.subarray(at + 4, end);
     at = end;

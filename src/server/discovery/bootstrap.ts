@@ -54,7 +54,7 @@ export async function startClusterOfReplicas(options: StartClusterOptions): Prom
     if (address === undefined || replica == null) throw unknownReplica(id, replicas);
     await requests.ask(address, { type: "start-cluster", isForced: forceNewCluster !== undefined }, MAX_RESPONSE_MS);
     const startMs = clock.nowMs();
-    for (let seenMs = startMs; clock.nowMs() < Math.min(startMs + MAX_START_MS, seenMs + MAX_SILENT_MS); ) {
+    for (let seenMs = startMs; clock.nowMs() < Math.min(startMs + MAX_START_MS, seenMs + MAX_SILENT_MS);) {
       await sleep(clock, POLL_MS);
       const finding = await describeReplicaAt(requests, address);
       const { replica: now } = finding;

@@ -30,7 +30,7 @@ export async function compareStates(
   clock: Clock,
 ): Promise<void> {
   const isBehind = (): boolean => new Set([...nodes.values()].map(({ appliedIndex }) => appliedIndex)).size > 1;
-  for (const endMs = clock.nowMs() + MAX_WAIT_MS; isBehind() && clock.nowMs() < endMs; ) await sleep(clock, POLL_MS);
+  for (const endMs = clock.nowMs() + MAX_WAIT_MS; isBehind() && clock.nowMs() < endMs;) await sleep(clock, POLL_MS);
   const states = [...nodes].map(([id, replicated]) => ({ id, ...readState(replicated) }));
   for (const { id, index, digest } of states) {
     const other = states.find((state) => state.index === index && state.digest !== digest);

@@ -367,7 +367,11 @@ test("clean, drain and retryJobs hold up an add only if it can be a duplicate", 
   const cleanBoth = () => Promise.all([queue.clean(0, 0, "completed"), queue.clean(0, 0, "failed")]);
   for (const sweep of [cleanBoth, () => queue.drain(), () => queue.retryJobs()]) {
     using gate = createGate();
-    hooks.set("sweep", (send) => send().finally(() => gate.promise));
+    hooks.set("sweep", async (send) => {
+      const result = await send();
+      await gate.promise;
+      return result;
+    });
     const order: string[] = [];
     const add = (name: string, options = {}) => queue.add(name, {}, options).then(() => order.push(name));
     const all = [sweep(), add("plain"), add("with id", { jobId: "own" }), add("later")];

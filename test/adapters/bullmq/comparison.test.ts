@@ -82,7 +82,7 @@ for (const [subject, topics] of Object.entries(SUBJECTS)) {
     async () => {
       const { backends, findMismatch, formatMismatch, randomSequence, shrink } = await start();
       for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
-        const mismatch = await findMismatch(backends, randomSequence(topics, seed));
+        const mismatch = await findMismatch(backends, await randomSequence(topics, seed));
         if (mismatch === null) continue;
         const command = `SEED=${seed} SEEDS=1 npm run test:full -- bullmq/comparison`;
         throw new Error(`Repeat with: ${command}\n  ${formatMismatch(await shrink(backends, mismatch))}`);

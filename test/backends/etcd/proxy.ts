@@ -20,14 +20,7 @@ export interface ProxiedRequest {
  * - An object is the response of the proxy itself.
  */
 export type Fault =
-  | "lose-response"
-  | "hold-response"
-  | "hold-request"
-  | "hold-changes"
-  | "deliver-late"
-  | number
-  | object
-  | null;
+  "lose-response" | "hold-response" | "hold-request" | "hold-changes" | "deliver-late" | number | object | null;
 
 export const isWrite = ({ path, body }: ProxiedRequest): boolean => path === "kv/txn" && body.includes("request_put");
 

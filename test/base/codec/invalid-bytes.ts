@@ -30,13 +30,13 @@ export function assertTruncationsInvalid(decode: (bytes: Uint8Array) => unknown,
 }
 
 /** Checks that random bytes are either decoded or rejected. Some of them resemble tags, counts and lengths. */
-export function assertHandlesRandomBytes(decode: (bytes: Uint8Array) => unknown): void {
+export async function assertHandlesRandomBytes(decode: (bytes: Uint8Array) => unknown): Promise<void> {
   const likelyBytes = fc.array(fc.constantFrom(0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 0xff), { maxLength: 60 });
   const randomBytes = fc.oneof(
     fc.uint8Array({ maxLength: 60 }),
     likelyBytes.map((bytes) => new Uint8Array(bytes)),
   );
-  for (const bytes of fc.sample(randomBytes, 2000)) {
+  for (const bytes of await fc.sample(randomBytes, { numRuns: 2000 })) {
     try {
       decode(bytes);
     } catch (error) {

@@ -1,7 +1,7 @@
 /** Finds the parameters of the public API that are plain objects, such as options, or callbacks. */
 
 import * as path from "node:path";
-import { type Symbol as Named, SignatureKind, SymbolFlags, type Type } from "typescript/unstable/sync";
+import { type Symbol as Named, SignatureKind, SymbolFlags, type Type } from "typescript/sync";
 import { EXPORTS } from "../../../scripts/release/entries.ts";
 import { PROJECT } from "../../package/packed.ts";
 import { SOURCES_CONFIG, withCompiler } from "../../package/reference.ts";

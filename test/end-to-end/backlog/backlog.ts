@@ -51,7 +51,7 @@ export class Backlog {
   /** Checks that a node has exactly these waiting jobs, each with its own data. */
   async checkWaiting(jobs: number, options: ReadOptions = {}): Promise<void> {
     const numbers: number[] = [];
-    for (let after: { after?: string } = {}; ; ) {
+    for (let after: { after?: string } = {}; ;) {
       const page = await this.queue.getJobs({ state: "waiting", limit: 500, ...after, ...options, ...LONG });
       const last = page.at(-1);
       if (last === undefined) break;

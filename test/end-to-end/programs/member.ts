@@ -78,7 +78,7 @@ serveCalls({
 
   /** Waits for this number of further writes. */
   async waitForWrites(count: number) {
-    for (const until = written + count; written < until; ) await sleep(10);
+    for (const until = written + count; written < until;) await sleep(10);
   },
 
   /** Stops the writer after its current write. */

@@ -1,6 +1,6 @@
 /** A save has the changes of an actor, not its whole state. */
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
@@ -43,7 +43,7 @@ async function startExecutor(cluster: TestCluster, definition: AnyActor, sizes: 
   return new Actors({ ...own, environment, messenger, leases });
 }
 
-test("a patch turns its base into its target", () => {
+test("a patch turns its base into its target", async () => {
   // Pieces of few kinds, so that the two have much in common, in any order and repeatedly.
   const piece = fc.tuple(fc.nat(3), fc.constantFrom(0, 1, 15, 16, 40, 300, 9_000));
   const bytes = fc
@@ -51,7 +51,7 @@ test("a patch turns its base into its target", () => {
     .map((pieces) => Uint8Array.from(pieces.flatMap(([kind, length]) => listOf(length, (i) => scramble(kind * i)))));
   const isRestored = (base: Uint8Array, target: Uint8Array): boolean =>
     isSame(applyPatch(base, createPatch(base, target), target.length), target);
-  fc.assert(fc.property(bytes, bytes, isRestored), { numRuns: runs(50) });
+  await fc.assert(fc.property(bytes, bytes, isRestored), { numRuns: runs(50) });
 });
 
 test("a small change has a small patch, whatever the shape of the state", () => {

@@ -2,7 +2,7 @@
 
 // @deno-in-full @bun-in-full
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import { CallRows } from "../../../src/features/actors/executor/call-rows.ts";
@@ -38,7 +38,7 @@ const listing = fc.record({
 });
 const sorted = <T>(rows: ReadonlyMap<string, T>): [string, T][] => [...rows].sort(([a], [b]) => (a < b ? -1 : 1));
 
-test("the rows of a call behave like a sorted Map, and earlier versions of them do not change", () => {
+test("the rows of a call behave like a sorted Map, and earlier versions of them do not change", async () => {
   const step = fc.tuple(changes, fc.oneof(fc.constant(""), key), listing);
   const property = fc.property(fc.array(step, { maxLength: 8 }), (steps) => {
     const model = new Map<string, string>();
@@ -65,7 +65,7 @@ test("the rows of a call behave like a sorted Map, and earlier versions of them 
     });
     for (const { actual, expected } of lists) assert.equal([...actual], expected);
   });
-  fc.assert(property, { numRuns: runs(1_000) });
+  await fc.assert(property, { numRuns: runs(1_000) });
 });
 
 /** A machine with one executor, which saves the actors of the type "bank". */
@@ -84,7 +84,7 @@ function newBank() {
   };
   const load = (id: string, maxBytes = MAX_LOADED_BYTES): EncodedRow[] => {
     const pages: Uint8Array[] = [];
-    for (let start: string | null = ""; start !== null; ) {
+    for (let start: string | null = ""; start !== null;) {
       const part = machine.query("pages", { name: `bank/${id}`, start, maxBytes });
       pages.push(...part.pages);
       start = part.next as string | null;
@@ -106,7 +106,7 @@ const accounts = (first: number, count: number): Uint8Array =>
 
 test("the machine keeps the rows of each actor apart, through rejected saves, deletions and snapshots", async () => {
   const step = fc.tuple(fc.constantFrom("a", "aa"), changes, fc.constantFrom("save", "save", "reject", "destroy"));
-  const property = fc.asyncProperty(fc.array(step, { maxLength: 10 }), async (steps) => {
+  const property = fc.property(fc.array(step, { maxLength: 10 }), async (steps) => {
     const { machine, save, load } = newBank();
     const models = { a: new Map<string, Uint8Array>(), aa: new Map<string, Uint8Array>() };
     for (const [id, written, outcome] of steps) {

@@ -120,7 +120,7 @@ test("calls have the same outcomes whether their actor stays awake, sleeps, or h
     }
     return outcomes;
   };
-  const property = fc.asyncProperty(program, async (calls) => {
+  const property = fc.property(program, async (calls) => {
     const [awake, ...others] = await Promise.all([run(calls, "nothing"), run(calls, "sleep"), run(calls, "failure")]);
     assert.equal(others, [awake, awake]);
   });

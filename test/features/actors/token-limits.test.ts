@@ -39,7 +39,7 @@ const room = defineActor({
       yield new Uint8Array(500_000);
     },
     async *readLines(_, count: number) {
-      for (lines = 0; lines < count; ) yield ++lines;
+      for (lines = 0; lines < count;) yield ++lines;
     },
     wait: () => sleep(3_000),
     async *follow() {
@@ -76,7 +76,7 @@ for (const scope of ["subject", "all"] as const) {
 
   testWithManyCalls(`the streams of ${users} are limited until they end, and the program can still open one`, () =>
     withObservedExecutor(room, async ({ program, call }) => {
-      for (const subjects = subjectsFor(TOKEN_LIMITS.streams); subjects.length > 0; ) {
+      for (const subjects = subjectsFor(TOKEN_LIMITS.streams); subjects.length > 0;) {
         const opening = subjects.splice(0, TOKEN_LIMITS.calls.all).map((subject) => call(subject, "follow"));
         assert.equal(distinct(await Promise.all(opening)), ["stream"]);
       }

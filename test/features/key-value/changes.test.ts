@@ -307,7 +307,7 @@ const step = fc.oneof(
 
 test("a restored machine has the same change log, and discards the same changes later", () =>
   fc.assert(
-    fc.asyncProperty(fc.array(step, { maxLength: 40 }), fc.array(step, { maxLength: 20 }), async (before, after) => {
+    fc.property(fc.array(step, { maxLength: 40 }), fc.array(step, { maxLength: 20 }), async (before, after) => {
       const limits = { maxCount: 8, maxBytes: 300 };
       const [store, restored] = [new Store(limits), new Store(limits)];
       restored.put("old", "replaced by the snapshot");

@@ -233,16 +233,17 @@ test("a result with an unknown status is rejected", () => {
   assertInvalid((bytes) => decodeResult("put", bytes), new ByteWriter().u8(9).u53(1).finish());
 });
 
-test("arbitrary bytes are decoded or rejected, and never crash a decoder", () => {
-  for (const decode of [decodeCommand, decodeQuery, decodePage, decodeChanges]) assertHandlesRandomBytes(decode);
+test("arbitrary bytes are decoded or rejected, and never crash a decoder", async () => {
+  for (const decode of [decodeCommand, decodeQuery, decodePage, decodeChanges]) await assertHandlesRandomBytes(decode);
   for (const op of ["put", "delete", "deletePrefix", "cas", "increment", "append"] as const) {
-    assertHandlesRandomBytes((bytes) => decodeResult(op, bytes));
+    await assertHandlesRandomBytes((bytes) => decodeResult(op, bytes));
   }
-  const [start] = encodeCommand(fc.sample(transaction, 1)[0] as TransactionCommand);
+  const [sample] = await fc.sample(transaction, { numRuns: 1 });
+  const [start] = encodeCommand(sample as TransactionCommand);
   const limits = new Uint8Array(16);
-  assertHandlesRandomBytes((bytes) => decodeCommand(Uint8Array.of(start as number, ...limits, ...bytes)));
-  for (const { command } of fc.sample(transactionWithOutcome, 5))
-    assertHandlesRandomBytes((bytes) => decodeTransactionOutcome(command, bytes));
+  await assertHandlesRandomBytes((bytes) => decodeCommand(Uint8Array.of(start as number, ...limits, ...bytes)));
+  for (const { command } of await fc.sample(transactionWithOutcome, { numRuns: 5 }))
+    await assertHandlesRandomBytes((bytes) => decodeTransactionOutcome(command, bytes));
 });
 
 test("a count that exceeds the message is rejected without allocating memory", () => {

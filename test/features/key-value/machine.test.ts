@@ -360,19 +360,15 @@ const contentOf = (store: Store): unknown => ({
 
 test("a restored machine has the same state, and gives the same results to later commands", () =>
   fc.assert(
-    fc.asyncProperty(
-      fc.array(command, { maxLength: 30 }),
-      fc.array(command, { maxLength: 10 }),
-      async (before, after) => {
-        const [store, restored] = [new Store(), new Store()];
-        restored.put("old", "replaced by the snapshot");
-        for (const one of before) store.do(one);
-        await restored.machine.restore(fromDisk(store.machine.snapshot()));
-        assert.equal(restored.list(""), store.list(""));
-        for (const one of after) assert.equal(restored.do(one), store.do(one));
-        assert.equal(contentOf(restored), contentOf(store));
-      },
-    ),
+    fc.property(fc.array(command, { maxLength: 30 }), fc.array(command, { maxLength: 10 }), async (before, after) => {
+      const [store, restored] = [new Store(), new Store()];
+      restored.put("old", "replaced by the snapshot");
+      for (const one of before) store.do(one);
+      await restored.machine.restore(fromDisk(store.machine.snapshot()));
+      assert.equal(restored.list(""), store.list(""));
+      for (const one of after) assert.equal(restored.do(one), store.do(one));
+      assert.equal(contentOf(restored), contentOf(store));
+    }),
   ));
 
 test("a snapshot has pieces of limited size, and the state at the time of the call", async () => {

@@ -28,8 +28,8 @@ test("a value is stored as JSON only if JSON restores it exactly", () => {
   }
 });
 
-test("every plain value is decoded as it was encoded", () => {
-  void fc.assert(
+test("every plain value is decoded as it was encoded", async () => {
+  await fc.assert(
     fc.property(plainValue, (value) => void assert.is(formatValue(stored(value)), formatValue(value))),
     { numRuns: runs(100) },
   );

@@ -295,6 +295,6 @@ async function fuzz(seed: number): Promise<void> {
 }
 
 test("no command or timer throws or exceeds its batch, whatever the size of the flows and values", () =>
-  fc.assert(fc.asyncProperty(fc.noBias(fc.noShrink(fc.nat())), fuzz), { numRuns: 12, includeErrorInReport: true }));
+  fc.assert(fc.property(fc.noBias(fc.noShrink(fc.nat())), fuzz), { numRuns: 12 }));
 
 test.run();

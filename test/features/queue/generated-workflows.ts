@@ -1,6 +1,6 @@
 /** Random workflows that break no rule, and an interpreter that runs them with a job or with plain JavaScript. */
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { messageOf } from "../../../src/base/errors.ts";
 import { type Job, type StepContext, UnrecoverableError } from "../../../src/index.ts";
 import { sleep } from "../../support/virtual-time.ts";

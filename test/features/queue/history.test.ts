@@ -194,10 +194,10 @@ test("a late command of an earlier job does not touch a later one with its id, a
   }
 });
 
-test("after any additions and removals, waiting jobs are listed and taken by priority, and then in order", () => {
+test("after any additions and removals, waiting jobs are listed and taken by priority, and then in order", async () => {
   const priority = fc.oneof(fc.constantFrom(0, 1, 31, 32, 1_024, MAX_PRIORITY), fc.nat(MAX_PRIORITY));
   const steps = fc.array(fc.record({ priority, removed: fc.nat(30) }), { minLength: 25, maxLength: 25 });
-  void fc.assert(
+  await fc.assert(
     fc.property(steps, fc.boolean(), (script, isFifo) => {
       const machine = new TestQueues();
       const jobs = script.map(({ priority }, i) => ({ id: `${i}`, priority: isFifo ? 0 : priority }));

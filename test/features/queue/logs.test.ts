@@ -93,7 +93,7 @@ test("in a full queue, lines are dropped with a warning, and leave the remaining
   withQueue("full", async (queue, warnings) => {
     const name = (i: number): string => `${i}`.padEnd(500);
     const fill = async (): Promise<never> => {
-      for (let i = 0; ; ) await queue.pushBulk(Array.from({ length: 10 }, () => ({ data: 0, name: name(i++) })));
+      for (let i = 0; ;) await queue.pushBulk(Array.from({ length: 10 }, () => ({ data: 0, name: name(i++) })));
     };
     assert.is(await codeOf(fill()), "QUOTA_EXCEEDED");
     const job = await queue.take();

@@ -276,9 +276,9 @@ test("a queue rejects jobs above its limits, which do not include failed jobs, a
   assert.throws(() => machine.ids("failed", 0), /INVALID_ARGUMENT/);
 });
 
-test("after random commands, each job is in one state, and ends acknowledged once or failed", () => {
+test("after random commands, each job is in one state, and ends acknowledged once or failed", async () => {
   const steps = fc.array(fc.record({ step: fc.nat(5), which: fc.nat(3), ms: fc.nat(700) }), { maxLength: 60 });
-  void fc.assert(
+  await fc.assert(
     fc.property(steps, (script) => {
       const machine = new TestQueues();
       const pushed = new Set<string>();

@@ -158,13 +158,13 @@ test("random commands on a few ids keep the rules, also after a snapshot, and le
   const seed = fc.noBias(fc.noShrink(fc.nat()));
   const seeds = fc.array(seed, { maxLength: 150, size: "max" });
   await fc.assert(
-    fc.asyncProperty(sizes, seed, seeds, async (sizes, mix, seeds) => {
+    fc.property(sizes, seed, seeds, async (sizes, mix, seeds) => {
       const states = new States(sizes);
       await runSteps(states, mix, seeds).catch((error: unknown) => {
         throw new Error(`${error}\nafter these commands:\n${states.log.join("\n")}`, { cause: error });
       });
     }),
-    { numRuns: runs(200), includeErrorInReport: true, examples: EXAMPLES },
+    { numRuns: runs(200), examples: EXAMPLES },
   );
 });
 

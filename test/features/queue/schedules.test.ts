@@ -192,20 +192,20 @@ test("a client whose clock is late does not repeat a time, also if the schedule 
   assert.is(machine.schedule(firstMs + MINUTE_MS), null);
 });
 
-test("whichever clients fail, and whatever their clocks show, a schedule adds one job for each time, and continues", () => {
+test("whichever clients fail, and whatever their clocks show, a schedule adds one job for each time, and continues", async () => {
   const steps = fc.array(fc.record({ step: fc.nat(6), which: fc.nat(2), ms: fc.nat(90_000) }), {
     minLength: 40,
     maxLength: 40,
   });
   const nextMinute = (afterMs: number): number => (Math.floor(afterMs / MINUTE_MS) + 1) * MINUTE_MS;
-  void fc.assert(
+  await fc.assert(
     fc.property(steps, (script) => {
       const machine = new TestQueues();
       const seen = new Map<string, number>();
       const taken = new Map<number, AssignedJob>();
       const schedule = (which: number): void => {
         const clockMs = machine.timeMs + (which - 1) * MINUTE_MS;
-        for (let afterMs: number | null = clockMs; afterMs !== null; ) {
+        for (let afterMs: number | null = clockMs; afterMs !== null;) {
           const nextMs: number = nextMinute(afterMs);
           afterMs = machine.schedule(nextMs, { missed: MISSED_RUNS[which] ?? "last" });
         }

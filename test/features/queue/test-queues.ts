@@ -172,7 +172,7 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
 
   /** Advances the clock and the time of day. */
   pass(ms: number, stepMs = 100): void {
-    for (const endMs = this.timeMs + ms; this.timeMs < endMs; ) {
+    for (const endMs = this.timeMs + ms; this.timeMs < endMs;) {
       this.timeMs += stepMs;
       this.advance(stepMs);
     }

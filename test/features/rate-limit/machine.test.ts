@@ -79,10 +79,10 @@ test("invalid arguments are rejected", () => {
   }
 });
 
-test("no period has more allowed calls than the bucket permits, and retryAfterMs is exact", () => {
+test("no period has more allowed calls than the bucket permits, and retryAfterMs is exact", async () => {
   const numbers = fc.record({ limit: fc.integer({ min: 1, max: 20 }), windowMs: fc.integer({ min: 1, max: 1_000 }) });
   const steps = fc.array(fc.record({ key: fc.nat(2), share: fc.nat(100), ms: fc.nat(300) }), { maxLength: 60 });
-  void fc.assert(
+  await fc.assert(
     fc.property(numbers, steps, ({ limit, windowMs }, script) => {
       const { machine, take } = createMachine(limit, windowMs);
       const spent: { key: number; cost: number; atMs: number }[] = [];

@@ -10,7 +10,7 @@ const test = suite("schedule: cron");
 const timesOf = async (expression: string, timeZone: string, after: string, count: number): Promise<string[]> => {
   const next = await parseCron(expression, timeZone);
   const times: string[] = [];
-  for (let ms = Date.parse(after); times.length < count; ) {
+  for (let ms = Date.parse(after); times.length < count;) {
     ms = next(ms);
     times.push(new Date(ms).toISOString().replace(":00.000Z", ""));
   }

@@ -42,8 +42,8 @@ const writes = fc.array(
   fc.record({ name: fc.constantFrom("a", "b"), id: fc.constantFrom("1", "2", "3"), text: fc.option(fc.string()) }),
 );
 
-test("a command that is rejected leaves no trace, and a state that was loaded continues like its original", () => {
-  void fc.assert(
+test("a command that is rejected leaves no trace, and a state that was loaded continues like its original", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.record({ writes, isRejected: fc.boolean() })), (commands) => {
       const original = new Notes();
       let copy = new Notes();

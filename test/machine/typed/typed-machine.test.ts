@@ -328,7 +328,7 @@ test("a subscriber finds the change of its topic after any number of others", ()
   const fixture = new Fixture(busy);
   fixture.do("busy", "emit", { topic: "others", count: 50_000 });
   fixture.do("busy", "emit", { topic: "own", count: 1 });
-  for (let fromRevision = 30_001; ; ) {
+  for (let fromRevision = 30_001; ;) {
     const query = { type: "changes", topic: "own", fromRevision, limit: 10 } as const;
     const page = decodeTypedChanges(fixture.machines.poll(encodeCall({ name: "busy" }, query)) ?? new Uint8Array());
     if (page.type !== "changes") throw new Error(page.type);

@@ -101,7 +101,7 @@ test("8 MB are kept at most, and frequent events never replace elections", () =>
   for (let i = 0; i < 10_000; i++) recorder.recordEvent({ type: "invalid-message", from: "n3", reason });
   let bytes = 0;
   let types = new Set<string>();
-  for (let [after, hasMore] = [0, true]; hasMore; ) {
+  for (let [after, hasMore] = [0, true]; hasMore;) {
     const page = recorder.read(after);
     bytes += page.json.length;
     types = new Set([...types, ...JSON.parse(page.json).map(({ type }: TimedRecord) => type)]);

@@ -78,7 +78,7 @@ export function parseSnapshot(cluster: string, bytes: Uint8Array | null): Durabl
   let progress: SnapshotProgress = INITIAL_PROGRESS;
   let digest = 0;
   try {
-    for (let offset = 0; offset < bytes.byteLength; ) {
+    for (let offset = 0; offset < bytes.byteLength;) {
       const result = readChunk(salt, bytes, offset);
       if (result.type !== "chunk") return null;
       const { chunk } = result;

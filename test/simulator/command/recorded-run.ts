@@ -19,7 +19,7 @@ export class RecordedRun {
       const recordings = replay.get(raft.config.id) ?? [];
       replay.set(raft.config.id, recordings);
       const { members } = getConfiguration(raft);
-      for (let recording: Recording | undefined; recording?.hasMore !== false; ) {
+      for (let recording: Recording | undefined; recording?.hasMore !== false;) {
         const after = recording?.next ?? 0;
         recording = JSON.parse(getRecording({ cluster, raft, peers, recorder }, members, after)) as Recording;
         recordings.push(recording);

@@ -6,12 +6,7 @@ import type { FaultInjectorOptions } from "./options.ts";
 import { formatMs } from "./profiles.ts";
 
 export type LastingFault =
-  | "slow-disks"
-  | "long-round-trips"
-  | "busy-program"
-  | "isolated-relay"
-  | "long-outage"
-  | "idle-period";
+  "slow-disks" | "long-round-trips" | "busy-program" | "isolated-relay" | "long-outage" | "idle-period";
 
 /** A fault that has started: its description, and the functions that end it. */
 interface Started {

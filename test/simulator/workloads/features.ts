@@ -295,7 +295,7 @@ function pickOtherFeatures({ prng, profile, isUpgrade }: SelectionContext): Set<
   const picked = new Set<string>();
   if (!prng.chance(ONLY_KEY_VALUE_CHANCE[profile])) {
     if (isUpgrade && prng.chance(UPGRADED_CHANCE)) picked.add(UPGRADED);
-    for (let count = 1 + prng.below(MAX_FEATURES); picked.size < count; )
+    for (let count = 1 + prng.below(MAX_FEATURES); picked.size < count;)
       picked.add(prng.pick(Object.keys(OTHER_WORKLOADS)));
   }
   if (picked.size === 0 || prng.chance(ALSO_KEY_VALUE_CHANCE)) picked.add(KEY_VALUE);
@@ -316,7 +316,7 @@ async function waitForRelease(
   };
   // Only the time between the checks counts. A check itself can take long: for actors, it closes the processes that
   // run them, which wait for their running methods.
-  for (let waitedMs = 0; ; ) {
+  for (let waitedMs = 0; ;) {
     const found = await findUnreleased();
     if (found === null) return;
     if (waitedMs >= MAX_RELEASE_MS) return report("resources-released", found);

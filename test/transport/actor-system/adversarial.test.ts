@@ -74,7 +74,7 @@ test("500 random messages after a valid handshake have no effect on other links"
       const home = await start("home");
       testActor(home.system);
       let end = await connectPeer(home);
-      for (const bytes of fc.sample(anyMessage, { numRuns: 500, seed })) {
+      for (const bytes of await fc.sample(anyMessage, { numRuns: 500, seed })) {
         if (end.events.all.some(({ type }) => type === "close")) end = await connectPeer(home);
         end.socket.send(bytes);
         await turns(1);
@@ -92,7 +92,7 @@ test("a hello of random bytes has no effect on other links", async () => {
     withSystems(async (start) => {
       const home = await start("home");
       testActor(home.system);
-      for (const bytes of fc.sample(body, { numRuns: 50, seed })) {
+      for (const bytes of await fc.sample(body, { numRuns: 50, seed })) {
         const end = connect(network, home.url);
         await end.events.when("the opening", ({ type }) => type === "open");
         end.socket.send(frameOf({ kind: LinkKind.hello, body: bytes }));

@@ -29,9 +29,9 @@ function encodeEnvelope(envelope: Envelope): Uint8Array {
   return writer.finish();
 }
 
-test("an envelope that was written can be read, and the content follows it", () => {
+test("an envelope that was written can be read, and the content follows it", async () => {
   const envelope = fc.record({ to: text, from: text });
-  void fc.assert(
+  await fc.assert(
     fc.property(envelope, fc.uint8Array(), (sent, content) => {
       const reader = new ByteReader(Uint8Array.from([...encodeEnvelope(sent), ...content]));
       assert.equal(readEnvelope(reader), { ...sent });
@@ -50,8 +50,8 @@ test("an envelope that is cut off anywhere can't be read", () => {
   }
 });
 
-test("reading random bytes as an envelope throws nothing but RangeError and TypeError", () => {
-  void fc.assert(
+test("reading random bytes as an envelope throws nothing but RangeError and TypeError", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 600 }), (bytes) => {
       try {
         readEnvelope(new ByteReader(bytes));
@@ -70,12 +70,12 @@ test("an envelope holds names in any language, of up to 255 characters", () => {
   assert.throws(() => readEnvelope(new ByteReader(encodeEnvelope({ to: "n1", from: "x".repeat(256) }))), /too long/);
 });
 
-test("a packed codec accepts what its schema accepts, and throws on everything else", () => {
+test("a packed codec accepts what its schema accepts, and throws on everything else", async () => {
   const codec = packed(v.object({ index: v.number() }));
   assert.equal(codec.decode(encode(codec, { index: 7 })), { index: 7 });
   const other = packed(v.object({ index: v.string() }));
   assert.throws(() => codec.decode(encode(other, { index: "7" })), /Expected number/);
-  void fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
       try {
         assert.type(codec.decode(bytes).index, "number");
@@ -110,8 +110,8 @@ test("the name of an inherited property is not an error code", () => {
   assert.is(decodeError(bytes).code, "ACTOR_FAILED");
 });
 
-test("random bytes as an error become a ConclaveError", () => {
-  void fc.assert(
+test("random bytes as an error become a ConclaveError", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => assert.instance(decodeError(bytes), ConclaveError)),
     { numRuns: runs(1_000) },
   );

@@ -40,12 +40,12 @@ function changed(change: (message: Uint8Array) => void): Uint8Array {
   return message;
 }
 
-test("frames that were joined to a message are parsed again", () => {
-  void fc.assert(fc.property(frames, (sent) => assert.equal(plain(parseFrames(messageOf(sent))), plain(sent))));
+test("frames that were joined to a message are parsed again", async () => {
+  await fc.assert(fc.property(frames, (sent) => assert.equal(plain(parseFrames(messageOf(sent))), plain(sent))));
 });
 
-test("a message can be anywhere within a larger buffer", () => {
-  void fc.assert(
+test("a message can be anywhere within a larger buffer", async () => {
+  await fc.assert(
     fc.property(frames, fc.nat(50), (sent, before) => {
       const message = messageOf(sent);
       const buffer = new Uint8Array(before + message.byteLength + 9).fill(0xee);
@@ -65,8 +65,8 @@ test("the header has the documented format", () => {
   assert.equal(Array.from(example()), [3, 0, 0, 0, 16, 1, 7, 0, 0, 0, 1, 2, 3]);
 });
 
-test("the parts of a split frame are small, and together have its body", () => {
-  void fc.assert(
+test("the parts of a split frame are small, and together have its body", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), fc.integer({ min: 1, max: 100 }), (body, maxPartBytes) => {
       const whole = frameOf({ kind: 18, correlation: 7, body, traffic: TrafficClass.bulk });
       const offsets = Array.from({ length: Math.ceil(body.length / maxPartBytes) || 1 }, (_, i) => i * maxPartBytes);
@@ -113,7 +113,7 @@ for (const [name, { message, error }] of Object.entries(malformed)) {
   });
 }
 
-test("random bytes throw nothing but MalformedFrame", () => {
+test("random bytes throw nothing but MalformedFrame", async () => {
   const parse = (message: Uint8Array): void => {
     try {
       parseFrames(message);
@@ -121,9 +121,9 @@ test("random bytes throw nothing but MalformedFrame", () => {
       assert.instance(error, MalformedFrame);
     }
   };
-  void fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), parse), { numRuns: runs(1_000) });
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), parse), { numRuns: runs(1_000) });
   // Nearly valid: one byte of a valid message is changed.
-  void fc.assert(
+  await fc.assert(
     fc.property(frames, fc.nat(), fc.nat(255), (sent, at, value) => {
       const message = messageOf(sent);
       message[at % message.byteLength] = value;

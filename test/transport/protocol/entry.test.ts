@@ -122,8 +122,8 @@ test("entries, outcomes and lists with missing or extra bytes are rejected", () 
     { numRuns: runs(30) },
   ));
 
-test("arbitrary bytes are decoded or rejected, and never crash a decoder", () => {
-  for (const decode of [decodeEntryData, decodeOutcomes, anyList]) assertHandlesRandomBytes(decode);
+test("arbitrary bytes are decoded or rejected, and never crash a decoder", async () => {
+  for (const decode of [decodeEntryData, decodeOutcomes, anyList]) await assertHandlesRandomBytes(decode);
 });
 
 test("a count that exceeds the message is rejected", () => {

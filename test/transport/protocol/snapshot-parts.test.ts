@@ -35,7 +35,7 @@ async function copy({ tripMs = 80, isNeeded = () => true, alter = (part) => part
     return alter(part, number);
   };
   const parts = new ReadAhead(standardClock, request, isNeeded);
-  for (let offset = 0; offset < SNAPSHOT.length; ) {
+  for (let offset = 0; offset < SNAPSHOT.length;) {
     const bytes = isNeeded(offset, offset + 1) ? (await parts.read(offset)).bytes : SNAPSHOT.slice(offset, offset + 1);
     assert.equal(bytes, SNAPSHOT.slice(offset, offset + bytes.length));
     offset += bytes.length;

@@ -199,7 +199,7 @@ export class ActorCalls implements CallOwner {
 
   /** Sends a call, and then the later calls of its sequence that have waited for it to be sent. */
   #send(first: Call): void {
-    for (let call: Call | undefined = first; call !== undefined; ) {
+    for (let call: Call | undefined = first; call !== undefined;) {
       this.#sendAttempt(call);
       if (call.isWaiting) return;
       let next: SequenceLink | null | undefined = call.link?.next;

@@ -95,7 +95,7 @@ export const actorsStatus = ({ environment, messenger, machine, abort }: ActorsS
     checkOptions("actors.list", options, READ_OPTIONS);
     for (let slot = 0; slot < SLOTS; slot++) {
       let after: string | undefined;
-      for (let more = true; more; ) {
+      for (let more = true; more;) {
         const page = await machine().list({ name: `${name}/`, slot, after }, options);
         yield* page.ids;
         after = page.ids.at(-1);
@@ -116,7 +116,7 @@ export const actorsStatus = ({ environment, messenger, machine, abort }: ActorsS
 
   async *listSetAside(options = {}) {
     checkOptions("actors.listSetAside", options, READ_OPTIONS);
-    for (let skip = 0, more = true; more; ) {
+    for (let skip = 0, more = true; more;) {
       const page = await machine().setAside({ skip }, options);
       for (const call of page.calls) yield { ...call, args: decodeArgs(call.args) };
       skip += page.calls.length;

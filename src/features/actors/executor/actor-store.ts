@@ -423,7 +423,7 @@ export class ActorStore {
     this.#writtenRows.clear();
     this.#isReplaced = false;
     const backoff = new RetryBackoff(environment);
-    for (let unknown: unknown = null; ; ) {
+    for (let unknown: unknown = null; ;) {
       try {
         this.#revision = await machine().save(request);
         this.#savedState = actor === null ? null : state;

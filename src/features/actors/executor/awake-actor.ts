@@ -341,7 +341,7 @@ export class AwakeActor {
       this.stop();
       return;
     }
-    for (let wasHook = false; this.#hasWaiting; ) {
+    for (let wasHook = false; this.#hasWaiting;) {
       if (this.#isMovingFor(false)) return this.#rejectWaiting();
       const next = this.#chooseNext(wasHook);
       const isCall = typeof next !== "string" && "call" in next;

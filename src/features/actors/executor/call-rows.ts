@@ -140,7 +140,7 @@ export class CallRows {
 
   /** Asks for the rows again for each page, so that a waiting iterator keeps no version that `getRows` has dropped. */
   *#iterate(getRows: () => RowSet, range: KeyRange, limit: number): Generator<[string, unknown]> {
-    for (let [rest, left] = [range, limit]; left > 0; ) {
+    for (let [rest, left] = [range, limit]; left > 0;) {
       const rows = getRows().readFirst(rest).slice(0, left);
       const [lastKey] = rows.at(-1) ?? [];
       if (lastKey === undefined) return;

@@ -112,7 +112,7 @@ export class DueCalls {
     this.#running++;
     const haveRun = (await wake(name)?.handleDue(calls)) === true;
     const ids = calls.map(({ id }) => id);
-    for (const backoff = new RetryBackoff(environment); !haveRun && !lease.signal.aborted; ) {
+    for (const backoff = new RetryBackoff(environment); !haveRun && !lease.signal.aborted;) {
       try {
         await this.#send((options) => machine().returnCalls({ executor, name, ids }, options));
         break;

@@ -70,7 +70,7 @@ export class Revocations {
     const { signal } = lease;
     const readPage = () => machine().revocations({ afterIndex: this.#lastIndex }, { signal });
     try {
-      for (let hasMore = true; hasMore; ) {
+      for (let hasMore = true; hasMore;) {
         const { revocations, more } = await retryUntilAvailable(environment, readPage, signal);
         for (const revocation of revocations) this.#ids.add(revocation);
         this.#lastIndex = revocations.at(-1)?.index ?? this.#lastIndex;

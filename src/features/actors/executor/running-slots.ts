@@ -9,7 +9,7 @@
 import { retryUntilAvailable } from "../../../base/async/retry.ts";
 import { waitAtMost } from "../../../base/async/wait.ts";
 import { SeededMap } from "../../../base/collections/seeded-map.ts";
-import { type LeaseHandle } from "../../../client/lease.ts";
+import type { LeaseHandle } from "../../../client/lease.ts";
 import type { AnyActor } from "../definition.ts";
 import { isKeptSlot, keptSlotOf, MAX_KEPT, type OwnedSlot, splitName } from "../machine/state.ts";
 import { type ActorAccess, KEEP_ALIVE_MS } from "../messages.ts";

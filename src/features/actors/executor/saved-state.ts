@@ -69,7 +69,7 @@ async function loadJoins(options: LoadOptions, count: number): Promise<string[]>
 async function loadRows(options: LoadOptions, { saveId, rowCount }: SavedActor): Promise<RowSet | null> {
   const { name, machine } = options;
   const pages: Uint8Array[] = [];
-  for (let start: string | null = ""; start !== null; ) {
+  for (let start: string | null = ""; start !== null;) {
     const request: { name: string; start: string; maxBytes: number } = { name, start, maxBytes: MAX_LOADED_BYTES };
     const part = await read(options, (call) => machine().pages(request, call));
     if (part.saveId !== saveId) return null;

@@ -69,8 +69,8 @@ export function applyPatch(base: Uint8Array, patch: Uint8Array, maxBytes: number
 function extend(base: Uint8Array, target: Uint8Array, copy: Copy, min: number, max: number): Copy {
   const shift = copy.offset - copy.start;
   let { start, end } = copy;
-  for (const limit = Math.max(min, -shift); start > limit && target[start - 1] === base[start - 1 + shift]; ) start--;
-  for (const limit = Math.min(max, base.length - shift); end < limit && target[end] === base[end + shift]; ) end++;
+  for (const limit = Math.max(min, -shift); start > limit && target[start - 1] === base[start - 1 + shift];) start--;
+  for (const limit = Math.min(max, base.length - shift); end < limit && target[end] === base[end + shift];) end++;
   return { start, end, offset: start + shift };
 }
 

@@ -52,7 +52,7 @@ export const packRows = (rows: readonly EncodedRow[]): Uint8Array => rows.reduce
 export function unpackRows(bytes: Uint8Array): EncodedRow[] {
   const rows: EncodedRow[] = [];
   let previous: string | null = null;
-  for (const reader = new ByteReader(bytes); reader.remaining > 0; ) {
+  for (const reader = new ByteReader(bytes); reader.remaining > 0;) {
     const key = reader.shortText();
     const value = reader.raw(reader.count());
     if (previous !== null && key <= previous) throw new RangeError("rows are not in the order of their keys");

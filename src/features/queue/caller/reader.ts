@@ -210,7 +210,7 @@ export class JobReader<T> {
     const watch = this.#client.jobWatches.open(this.#queue, id, () => true);
     try {
       let { job, revision } = await this.#readFirst(id, false, signal);
-      for (let data = job.data; ; ) {
+      for (let data = job.data; ;) {
         data = job.data ?? data; // Remembers the data, because the cluster no longer has it once the job is removed.
         yield toJobInfo({ ...job, data });
         if (job.finishedAt !== undefined) return;

@@ -50,7 +50,7 @@ export function findChild(state: State, link: OfJob, key: number, index: number)
 
 /** Yields the parent of a job, the parent of that, and so on. Completed parents count too, unlike in `findParent`. */
 export function* ancestorsOf(state: State, job: StoredJob) {
-  for (let link = job.parent; link !== undefined; ) {
+  for (let link = job.parent; link !== undefined;) {
     const parent = state.findJob(link);
     if (parent?.children?.key !== link.key) return;
     yield [link.queue, parent as Parent] as const;

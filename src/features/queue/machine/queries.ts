@@ -392,7 +392,7 @@ export function oldestWaitingAt(queue: QueueState | undefined): number | null {
   let oldestAt = Number.POSITIVE_INFINITY;
   let visits = 0;
   for (const [group, { waiting: count }] of queue.counts) {
-    for (let job = count > 0 ? waiting.firstOf(group) : undefined; job !== undefined; ) {
+    for (let job = count > 0 ? waiting.firstOf(group) : undefined; job !== undefined;) {
       oldestAt = Math.min(oldestAt, dueAtOf(job));
       if (++visits === MAX_METRIC_VISITS) return oldestAt;
       job = waiting.firstOf(group, cursorOf(job).rank + 1);

@@ -71,7 +71,7 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): Jo
   for (let i = 0; i < count && queue.stalled.size > 0; i++)
     cancelStalledAttempt(queue, consumerOf(requester, first + i));
   const jobs: JobInResponse[] = [];
-  for (let bytes = 0; jobs.length < count; ) {
+  for (let bytes = 0; jobs.length < count;) {
     const consumer = consumerOf(requester, first + jobs.length);
     // Ending a cancelled job can end all its ancestors, which is much work.
     if (endIfCancelled(queue, consumer, context) && queue.state.batch.isFull) break;

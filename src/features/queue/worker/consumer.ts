@@ -115,7 +115,7 @@ class Consumer {
     const { options } = this.#caller;
     const { visibilityTimeoutMs } = options;
     const { signal } = this.#ended;
-    for (let { mustWait } = this.#requests; this.#calls.size > 0; ) {
+    for (let { mustWait } = this.#requests; this.#calls.size > 0;) {
       const share = mustWait ? await this.#wait() : Number.POSITIVE_INFINITY;
       signal.throwIfAborted();
       this.#setOpen(false);

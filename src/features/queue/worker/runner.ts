@@ -95,7 +95,7 @@ export class Runner<T> {
   async #acknowledge(job: TakenJob<T>, returned: EncodedResult): Promise<string | undefined> {
     let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
     // Does not use `retryUntilAvailable`, which needs the costly signal `job.ended` from the start.
-    for (const backoff = new RetryBackoff(this.#environment); ; ) {
+    for (const backoff = new RetryBackoff(this.#environment); ;) {
       try {
         await job.complete(outcome, this.#sendAck);
         return outcome.resultError;

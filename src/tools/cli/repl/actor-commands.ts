@@ -87,7 +87,7 @@ async function readRows(
 ): Promise<Page<SavedRow>> {
   const items: SavedRow[] = [];
   const read = (start: string) => client.machine(actors).pages({ name, start, maxBytes: MAX_LOADED_BYTES }, { signal });
-  for (let start: string | null = after !== null && after > prefix ? after : prefix; start !== null; ) {
+  for (let start: string | null = after !== null && after > prefix ? after : prefix; start !== null;) {
     const { pages, next } = await read(start);
     for (const page of pages) {
       for (const [key, value] of unpackRows(page)) {

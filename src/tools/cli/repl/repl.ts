@@ -47,7 +47,8 @@ export interface Repl {
 
 /** Reads commands and runs them one at a time. */
 export function startRepl(options: ReplOptions): Repl {
-  const { context, processes = [], input: keys = process.stdin, output = process.stdout } = options;
+  const { context, processes = [], output = process.stdout } = options;
+  const keys: NodeJS.ReadableStream = options.input ?? process.stdin;
   const clear: ReplCommand = {
     name: "clear",
     topic: "repl",

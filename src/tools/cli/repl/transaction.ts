@@ -43,7 +43,7 @@ function parseTransaction(given: readonly string[]): ParsedTransaction {
   const comparisons: Comparison[] = [];
   if (words[0] === "if") {
     words.shift();
-    for (let word = words[0]; word !== undefined && word !== "then"; word = words[0]) {
+    for (let word = words.at(0); word !== undefined && word !== "then"; word = words.at(0)) {
       comparisons.push(parseComparison(word));
       words.shift();
     }

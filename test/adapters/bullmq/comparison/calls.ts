@@ -1,7 +1,8 @@
 /** The calls of BullMQ's API that a sequence can have, each with its random arguments. */
 
 import { type FlowJob, type Job, type JobsOptions, type JobType, UnrecoverableError } from "bullmq";
-import fc, { type Arbitrary } from "fast-check";
+import type { Arbitrary } from "fast-check";
+import * as fc from "fast-check";
 import { DEDUPLICATION_IDS, HOUR_MS, type QueueObjects, type Side, STATES, type State, type Topic } from "./side.ts";
 
 /** The time by which the program's clock advances with each call. */

@@ -6,7 +6,7 @@
 
 import { isDeepStrictEqual } from "node:util";
 import { Job } from "bullmq";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { standardClock } from "../../../../src/base/async/clock.ts";
 import { createDate, replace } from "../../../support/virtual-time.ts";
 import type { Backends } from "./backends.ts";
@@ -46,7 +46,7 @@ const LENGTH = 50;
 /** Returns plain objects without undefined fields. */
 const copy = <T>(value: T): T => JSON.parse(JSON.stringify(value));
 
-export function randomSequence(topics: readonly Topic[], seed: number): Sequence {
+export async function randomSequence(topics: readonly Topic[], seed: number): Promise<Sequence> {
   const rarely = fc.nat(9).map((chance) => chance === 0);
   const calls = Object.entries(callsOf(topics)).map(([name, { weight, args }]) => ({
     weight,
@@ -64,7 +64,8 @@ export function randomSequence(topics: readonly Topic[], seed: number): Sequence
     settings: workerSettings(topics),
     calls: fc.array(fc.oneof(...calls), { minLength: LENGTH, maxLength: LENGTH }),
   });
-  return copy(fc.sample(sequence, { seed, numRuns: 1, unbiased: true })[0] as Sequence);
+  const [sample] = await fc.sample(sequence, { seed, numRuns: 1, plugins: [fc.unbiased()] });
+  return copy(sample as Sequence);
 }
 
 /** Chooses the job and the queue of a call. Returns null if no job fits. @param known also has the removed jobs */

@@ -114,7 +114,7 @@ class BacklogWorkload implements FeatureWorkload {
         visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS,
         concurrency: 2,
       });
-      for (let before = Number.POSITIVE_INFINITY; this.#backlog > 0 && this.#backlog < before; ) {
+      for (let before = Number.POSITIVE_INFINITY; this.#backlog > 0 && this.#backlog < before;) {
         before = this.#backlog;
         await worker.sleep(WAIT_MS);
       }

@@ -84,7 +84,7 @@ export const createQueueWaitWorkload: CreateFeatureWorkload = ({ report, transit
     const queue = client.queue<null>(name, OPTIONS);
     await Promise.all([queue.drain({ states: UNSTARTED }), queue.resume(), queue.setLimits(WITHOUT_LIMITS)]); // Undoes an operation that has failed.
     const id = await prng.pick(WAYS_TO_ADD)(queue, 1 + prng.below(MAX_HOLD_MS), worker);
-    for (let probes = 0; !started.has(id); ) {
+    for (let probes = 0; !started.has(id);) {
       if (probes === maxProbes)
         return report("jobs-start", `job ${id} does not start, although a worker of ${name} waits`);
       const { leader } = client;

@@ -103,7 +103,7 @@ async function checkDamage({ report }: FeatureContext, worker: Worker, cluster: 
   const paths = getPayloadFiles(disk).filter((path) => findIn(path) >= 0);
   for (const path of paths) disk.flipBit(path, 8 * findIn(path) + worker.prng.below(8 * damaged.length));
   const isLost = cluster.ids.length === 1 && paths.length > 0;
-  for (const expected = new Set(isLost ? [intact] : [damaged, intact]); expected.size > 0; ) {
+  for (const expected = new Set(isLost ? [intact] : [damaged, intact]); expected.size > 0;) {
     const job = await queue.take({ signal: abortAfter(worker, TIMEOUT_MS) });
     if (job.data !== intact && (job.data !== damaged || isLost))
       report("payloads-exact", `a job has the data ${job.data}`);

@@ -2,7 +2,7 @@
 
 import { stripVTControlCharacters } from "node:util";
 import { Chalk } from "chalk";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import {
   fitTable,
@@ -114,7 +114,7 @@ test("a table shows each row as a block if it is asked for all columns, or if sh
   assert.equal(fitted(50), [[...start, "reason | the server has responded with the status", " | 503"], []]);
 });
 
-test("no text and no table is wider than the terminal, and wrapping loses only spaces", () => {
+test("no text and no table is wider than the terminal, and wrapping loses only spaces", async () => {
   const part = fc.constantFrom("a", "word", " ", "  ", "\n", '"', "日本", "🎉", "x".repeat(40), red("bad news"));
   const text = fc.array(part, { maxLength: 20 }).map((parts) => parts.join(""));
   const rows = fc.array(fc.array(text, { minLength: 3, maxLength: 3 }), { minLength: 1, maxLength: 3 });
@@ -131,7 +131,7 @@ test("no text and no table is wider than the terminal, and wrapping loses only s
       assert.is(withoutSpaces(wrap(one, width)), withoutSpaces(one));
     },
   );
-  fc.assert(property, { numRuns: 200 });
+  await fc.assert(property, { numRuns: 200 });
 });
 
 test.run();

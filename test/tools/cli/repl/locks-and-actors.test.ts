@@ -51,7 +51,7 @@ test("a page ends with the command for the next one, whatever characters the nam
   withRepl(async ({ client, run }) => {
     for (const name of ["--a 'b", '--c\\"', `--d${ESCAPES}`]) await client.lock(name);
     const names: string[] = [];
-    for (let line: string | undefined = "locks --limit 1 -- --"; line !== undefined; ) {
+    for (let line: string | undefined = "locks --limit 1 -- --"; line !== undefined;) {
       const [, first = "", next]: (string | undefined)[] = await run(line);
       names.push(first.split(" | ")[0] ?? "");
       line = next?.replace("The next ones: ", "");

@@ -19,7 +19,7 @@ export async function stopAdding(send: Send): Promise<void> {
 /** Runs the jobs that can start now. Returns a description of the unfinished jobs, or null if there are none. */
 export async function runJobs(send: Send): Promise<string | null> {
   for (const queue of QUEUES) await wakeJobs(send, queue);
-  for (let hasRun = true; hasRun; ) {
+  for (let hasRun = true; hasRun;) {
     hasRun = false;
     for (const queue of QUEUES) {
       // A parent is allowed to wait for a failed dependency, until that is removed.

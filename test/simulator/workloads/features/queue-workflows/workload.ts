@@ -86,7 +86,7 @@ export class WorkflowWorkload implements FeatureWorkload {
     this.#hasRecovered = true;
     await using _running = this.#startWorker(worker, MAX_OPEN_JOBS);
     const getProgress = (): number => [...this.#jobs.values()].reduce((sum, { progress }) => sum + progress, 0);
-    for (let standstillMs = 0; this.#open.length > 0; ) {
+    for (let standstillMs = 0; this.#open.length > 0;) {
       const [progress, startMs] = [getProgress(), this.#context.nowMs()];
       for (const job of this.#open) await this.#help(worker, job);
       await worker.sleep(CHECK_INTERVAL_MS);
