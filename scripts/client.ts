@@ -3,6 +3,5 @@
 //   this command    src/tools/cli/client.ts
 //   the client      src/client, where leader-search.ts finds the leader
 //   the REPL        src/tools/cli/repl
-//
-// Plain JavaScript, so that every Node can read it. run.ts finds a Node that runs TypeScript.
-require("./run.ts");
+
+import "./run.ts";

@@ -1,5 +1,4 @@
 // Shows and checks the files of a node, or a backup. The command is src/tools/cli/inspect.ts, and the formats of the
 // files are in src/storage.
-//
-// Plain JavaScript, so that every Node can read it. run.ts finds a Node that runs TypeScript.
-require("./run.ts");
+
+import "./run.ts";

@@ -1,4 +1,4 @@
-// Plain JavaScript, so that every Node can read it. npm runs this script in two cases: after `npm ci` in a clone, and
-// when another project installs Conclave from a git URL. Only the second case needs a build. INIT_CWD, the folder in
-// which the user has started npm, tells the cases apart.
-if (!`${process.env["INIT_CWD"]}`.startsWith(process.cwd())) void import("./release/build.ts");
+// npm runs this script in two cases: after `npm ci` in a clone, and when another project installs Conclave from a git
+// URL. Only the second case needs a build. INIT_CWD, the folder in which the user has started npm, tells the cases apart.
+
+if (!`${process.env["INIT_CWD"]}`.startsWith(process.cwd())) await import("./release/build.ts");

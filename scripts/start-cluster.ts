@@ -10,6 +10,5 @@
 //   the WebSockets  src/os/network. src/transport/link has the protocol that runs over them
 //   the disk        src/os/disk. src/storage has the log and the snapshots that are written to it
 //   the REPL        src/tools/cli/repl, with `kill`, `pause` and `isolate` in src/tools/cli/demo/commands.ts
-//
-// Plain JavaScript, so that every Node can read it. run.ts finds a Node that runs TypeScript.
-require("./run.ts");
+
+import "./run.ts";

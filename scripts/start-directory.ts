@@ -2,6 +2,5 @@
 //
 //   this command    src/tools/cli/directory.ts
 //   the directory   src/directory/directory.ts
-//
-// Plain JavaScript, so that every Node can read it. run.ts finds a Node that runs TypeScript.
-require("./run.ts");
+
+import "./run.ts";

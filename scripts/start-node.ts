@@ -3,6 +3,5 @@
 //   this command    src/tools/cli/node.ts
 //   Raft            src/raft, whose index.ts maps the files to the sections of the paper
 //   the node        src/server/node.ts, which gives Raft its disk, its network and its state machine
-//
-// Plain JavaScript, so that every Node can read it. run.ts finds a Node that runs TypeScript.
-require("./run.ts");
+
+import "./run.ts";

@@ -136,7 +136,7 @@ function report(file: string, run: FileRun, earlierFiles: readonly string[]): vo
   if (failed > 0) {
     console.log(output);
     if (!hasExited && total + notRun === 0) console.log("  The file has run no test. Does it end with `test.run()`?");
-    if (SEED !== undefined) console.log(`  To repeat it: CONCLAVE_TEST_SEED=${SEED} npx node test/${file}`);
+    if (SEED !== undefined) console.log(`  To repeat it: CONCLAVE_TEST_SEED=${SEED} node test/${file}`);
     if (earlierFiles.length > 0) console.log(`  Its process had already run: ${earlierFiles.join(" ")}\n`);
   } else if (showsEachFile) {
     const notes = output.split("\n").filter((line) => /^(skipped|note): /.test(line));

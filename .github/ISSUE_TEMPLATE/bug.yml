@@ -23,7 +23,7 @@ body:
     id: versions
     attributes:
       label: Versions of Conclave, the runtime and the system
-      placeholder: Conclave 0.1.0, Node 24.21, Debian 12
+      placeholder: Conclave 0.1.0, Node 26.15, Debian 12
     validations:
       required: true
   - type: dropdown

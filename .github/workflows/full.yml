@@ -33,7 +33,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 180
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       # Without `--privileged`, the tests that create namespaces, mounts and containers are skipped.
       options: --init --privileged
       # Tests mount overlays in /tmp. That fails on the root file system of a container, which is an overlay itself.

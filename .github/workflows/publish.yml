@@ -27,7 +27,7 @@ jobs:
           [ "$(jq -r .repository.url package.json)" = "$url" ] || fail "repository.url in package.json is not $url."
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
       - run: npm ci
       - run: npm pack
       - uses: actions/upload-artifact@v5
@@ -48,7 +48,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
       - id: pages
         uses: actions/configure-pages@v5
       - run: npm ci
@@ -77,7 +77,7 @@ jobs:
           name: package
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
       # Only the first release needs the token, because npm can trust a workflow only for a package that exists.
       - if: env.NPM_TOKEN != ''
         run: npm config set "$(npm config get registry | sed 's/^https://'):_authToken" "$NPM_TOKEN"

@@ -19,7 +19,7 @@ jobs:
     timeout-minutes: 60
     # .ci/install installs packages of Debian as root. Tests kill processes, and `--init` removes their orphans.
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v5
@@ -41,6 +41,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
       - run: npm ci
       - run: npm test

@@ -26,8 +26,8 @@ const ENTRIES = Object.fromEntries(
   Object.values(EXPORTS).map((source) => [source.slice("./src/".length, -".ts".length), source]),
 );
 /**
- * The dependencies that are bundled into the package, as far as it uses them. A bundle loads faster, and an old Node
- * can't `require` some of them.
+ * The dependencies that are bundled into the package, as far as it uses them. A bundle loads faster, and Jest can't
+ * `require` some of them.
  */
 const CONTAINED = ["chalk", "nanoid", "sorted-btree", "valibot", "fast-string-width", "fast-string-truncated-width"];
 const external = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }).filter(
@@ -102,7 +102,7 @@ async function writeModules(): Promise<void> {
     },
     output: { ...output("esm", { hasCommands: true }), dir: "dist" },
   });
-  // Jest, and Node before 20.19, cannot `require` ES modules. Jest cannot `import()` either.
+  // Jest can neither `require` ES modules nor use `import()`.
   await build({
     ...options,
     input: { ...ENTRIES, ...LIGHT_ENTRIES },

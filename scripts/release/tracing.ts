@@ -26,12 +26,10 @@ export const THREAD_ENTRIES = Object.fromEntries(
  * Returns the footer of a chunk: a function that lists the other files that the chunk needs. Nothing calls the
  * function. The tracer evaluates its paths and follows the imports of those files, but bundlers see only strings.
  */
-export function listTracedFiles({ fileName, isEntry, modules }: RenderedChunk, format: "esm" | "cjs"): string {
+export function listTracedFiles({ fileName, modules }: RenderedChunk, format: "esm" | "cjs"): string {
   const isStarted = (source: string): boolean =>
     Object.values(modules).some(({ code }) => code?.includes(`"${source}"`));
   const needed = Object.entries(THREADS).flatMap(([source, name]) => (isStarted(source) ? `${name}.js` : []));
-  // Node 20.19 resolves `require` to the ES module, but @vercel/nft expects that only from Node 22 on.
-  if (format === "cjs" && isEntry) needed.push(fileName);
   if (needed.length === 0) return "";
   const [ownFile, variable] = format === "cjs" ? [`require/${fileName}`, "__filename"] : [fileName, "import.meta.url"];
   const paths = needed.map((file) => `${variable} + "/${path.posix.relative(ownFile, file)}"`);

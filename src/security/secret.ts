@@ -184,7 +184,7 @@ export function deriveSecret({ authority, grants, parent }: Secret, grant: Grant
   throw invalidArgument(`${problem}. Allow a common prefix instead of many names.`);
 }
 
-/** The `parent` of each secret as a key. Node 24 takes several times as long for an HMAC whose key is an array. */
+/** The `parent` of each secret as a key. Node takes several times as long for an HMAC whose key is an array. */
 const parentKeys = new WeakMap<Uint8Array, KeyObject>();
 
 /** @internal Returns the bytes of the secret that is derived with these grants. */

@@ -1,4 +1,4 @@
-/** The agent in the guide to workflows works with the package `ai`, which needs Node 22 and so is installed here. */
+/** The agent in the guide to workflows works with the package `ai`. */
 
 // @full-tier @node-only
 
@@ -43,7 +43,7 @@ test.slow(
   "an agent of the package `ai` repeats no call of its model, and pays only what a person has approved",
   async () => {
     const files = { "agent.js": programOf("agent.js", "run-a-workflow"), "main.js": MAIN };
-    const project = await installProject("ai", { packages: { ai: "7.1.23", zod: "4.6.7" }, files });
+    const project = await installProject("ai", { packages: { ai: "7.1.27", zod: "4.7.4" }, files });
     const output = await run(process.execPath, ["main.js"], project);
     assert.match(output, /^(Refund \d+ euros.*\n){2}done \[ 40 \] 2\n$/);
   },

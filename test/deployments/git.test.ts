@@ -14,7 +14,7 @@ import { binOf } from "./guide.ts";
 import { removeAll, run, writeFiles } from "./project.ts";
 
 /** Bun and Deno are those of this project. */
-const TOOLS = [`node-${process.platform}-${process.arch}@20.20.2`, "pnpm@12.31.0"];
+const PNPM = "pnpm@12.31.0";
 const GUIDE = readFileSync(path.join(PROJECT, "src/guides/how-to/install.md"), "utf8");
 
 const PROGRAM = `
@@ -44,12 +44,12 @@ const getRepository = once(async () => {
   return repository;
 });
 
-/** The PATH of a user who has Node 20, without the other programs of this project, which `npm test` adds. */
+/** The PATH of a user who has pnpm, without the other programs of this project, which `npm test` adds. */
 const getPath = once(async () => {
   const tools = createProject("tools");
-  await npmInstall(tools, TOOLS);
+  await npmInstall(tools, [PNPM]);
   const folders = (process.env["PATH"] ?? "").split(path.delimiter).filter((folder) => !folder.startsWith(PROJECT));
-  return [path.dirname(binOf(tools, "node")), ...folders].join(path.delimiter);
+  return [path.dirname(binOf(tools, "pnpm")), ...folders].join(path.delimiter);
 });
 
 async function type(command: string, cwd: string): Promise<string> {
@@ -96,9 +96,8 @@ const slow = (name: string, body: () => Promise<void>): void =>
   test.skipIf(NO_GIT).slow(name, body, { timeoutMs: 900_000 });
 test.after(removeAll);
 
-slow("npm on Node 20 installs the package, with its types and its command", async () => {
+slow("npm installs the package, with its types and its command", async () => {
   const project = copyAs("node", await installWithNpm());
-  assert.match(await type("node --version", project), "v20.");
   await checkInstallation(project, "node", "npx --no-install");
   const types = ["--types", "node", "--typeRoots", path.join(PROJECT, "node_modules", "@types")];
   await run(binOf(PROJECT, "tsc"), ["--checkJs", "--noEmit", "--strict", ...types, "main.js"], project);

@@ -2,7 +2,6 @@
 
 // @long
 
-import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
@@ -16,7 +15,6 @@ import {
   LONG_TIMEOUTS,
   type LogLine,
   leaderOf,
-  PROJECT,
   Running,
   scriptCommand,
   withCluster,
@@ -27,14 +25,6 @@ const test = suite("end-to-end: scripts");
 const isNode = !("Deno" in globalThis) && !("Bun" in globalThis);
 // The slow tests take minutes, so Deno and Bun run only the quick ones.
 if (!isNode) Object.assign(test, { slow: () => {}, full: () => {} });
-
-/** Returns the path of the Node that is installed on this host, not of the one in node_modules. */
-const systemNode = (): string =>
-  (process.env["PATH"] ?? "")
-    .split(path.delimiter)
-    .filter((folder) => !folder.includes("node_modules"))
-    .map((folder) => path.join(folder, "node"))
-    .find((file) => existsSync(file)) ?? process.execPath;
 
 /** Returns false also for a zombie: a process that has ended, but was not reaped yet. */
 const isAlive = (pid: number): boolean => {
@@ -58,13 +48,12 @@ test.after(async () => {
   }
 });
 
-/** Runs `start-cluster`. @param runtime by default, that of this test */
-async function launch(nodes: number, args: readonly string[] = [], runtime?: string) {
+/** Runs `start-cluster`. */
+async function launch(nodes: number, args: readonly string[] = []) {
   const cluster = await Cluster.prepare(nodes);
-  const [ownRuntime, rest] = scriptCommand("start-cluster.ts");
-  const script = runtime === undefined ? rest : [path.join(PROJECT, "scripts", "start-cluster.ts")];
+  const [runtime, script] = scriptCommand("start-cluster.ts");
   const all = [...script, "--config", cluster.configFile, "--data-dir", cluster.dataDir, ...JSON_LOG, ...args];
-  const launcher = new Running(runtime ?? ownRuntime, all);
+  const launcher = new Running(runtime, all);
   started.push({ cluster, launcher });
   return { cluster, launcher };
 }
@@ -139,70 +128,6 @@ test.slow("a closed output ends a piped `watch`, and the remaining commands run"
     assert.is((await (await cluster.client()).get("a"))?.value, 2);
   });
 });
-
-if (isNode) {
-  test.slow("start-cluster runs piped commands on the installed Node", async () => {
-    const { launcher } = await launch(1, PRETTY_LOG, systemNode());
-    launcher.child.stdin?.end("put a 1\nget a\nquit\n");
-    assert.equal(await launcher.exited, { code: 0, signal: null });
-    assert.match(resultsOf(launcher), /\nok, revision 1\n1\n$/);
-  });
-
-  test.slow("start-cluster runs on the installed Node", async () => {
-    const { launcher } = await launch(1, [], systemNode());
-    await launcher.line(elected);
-    const children = childrenOf(launcher);
-    await launcher.kill("SIGTERM");
-    await Promise.all(children.map(untilEnded));
-    assert.is((await launcher.exited).code, 0);
-  });
-
-  test("on a Node that cannot run TypeScript, a script names the remedy", () => {
-    const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-"));
-    for (const file of ["client.ts", "run.ts", "package.json"]) {
-      writeFileSync(path.join(folder, file), readFileSync(path.join(PROJECT, "scripts", file)));
-    }
-    const old = ["--no-experimental-strip-types", path.join(folder, "client.ts")];
-    assert.throws(
-      () => execFileSync(process.execPath, old, { stdio: "pipe" }),
-      (error: Error) => /npm ci/.test(error.message) && "status" in error && error.status === 1,
-    );
-    rmSync(folder, { recursive: true });
-  });
-} else {
-  test.skip("start-cluster runs on the installed Node", "it tests the installed Node");
-  test.skip("on a Node that cannot run TypeScript, a script names the remedy", "it tests the installed Node");
-}
-
-/** Why the next test is skipped, or null. */
-const skipReason = isNode
-  ? execFileSync(systemNode(), ["-p", "process.features.typescript"], { encoding: "utf8" }).startsWith("strip")
-    ? "the installed Node runs TypeScript itself"
-    : null
-  : "it tests the installed Node";
-const OLDER_NODE_KILLED =
-  "if start-cluster is killed on an older Node, which has started a newer one, all processes end within two seconds";
-
-if (skipReason === null) {
-  test.slow(OLDER_NODE_KILLED, async () => {
-    const { cluster, launcher } = await launch(3, [], systemNode());
-    await launcher.line(elected);
-    const children = childrenOf(launcher);
-    // A paused client must not delay the end of the others.
-    const pausedClient = cluster.run("client.ts", []);
-    pausedClient.child.stdin?.write("put a 1\n");
-    await pausedClient.text(/ok, revision 1/);
-    process.kill(pausedClient.pid, "SIGSTOP");
-    const killed = performance.now();
-    await launcher.kill("SIGKILL");
-    await Promise.all(children.map(untilEnded));
-    const tookMs = performance.now() - killed;
-    await pausedClient.kill("SIGKILL");
-    assert.ok(tookMs < 2_000, `it took ${tookMs} ms`);
-  });
-} else {
-  test.skipSlow(OLDER_NODE_KILLED, skipReason);
-}
 
 test.slow("if start-cluster is killed, its children end within two seconds", async () => {
   const { launcher } = await launch(3);

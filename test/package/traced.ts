@@ -88,11 +88,11 @@ export interface Traced {
   readonly traces: Readonly<Record<TracedProgram, Trace>>;
 }
 
-/** Installs the package, and traces each program separately. @param node the Node that runs the tracer */
-export async function tracePrograms(node: Promise<string>): Promise<Traced> {
-  const project = await installProject("traced", { packages: { "@vercel/nft": "1.11.23", pg: "8.23.1" } });
+/** Installs the package, and traces each program separately. */
+export async function tracePrograms(): Promise<Traced> {
+  const project = await installProject("traced", { packages: { "@vercel/nft": "1.11.36", pg: "8.23.1" } });
   writeFiles(project, { ...SOURCES, "square.mjs": "export default (job) => job.data ** 2;", "trace.mjs": TRACER });
-  return { project, traces: JSON.parse(await run(await node, ["trace.mjs", ...Object.keys(SOURCES)], project)) };
+  return { project, traces: JSON.parse(await run(process.execPath, ["trace.mjs", ...Object.keys(SOURCES)], project)) };
 }
 
 /** Copies the traced files of a program to an empty folder, and runs it there. @returns the lines of its output */

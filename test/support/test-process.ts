@@ -11,11 +11,11 @@ const PIPES_TIMEOUT_MS = 10_000;
 /** The child writes this to both pipes after the output of each file that has passed. */
 const END_MARKER = "<end of the test file>";
 /**
- * Flags for the V8 of Node 24. Disks in memory allocate many buffers, for which V8 would collect the whole heap several
+ * Flags for the V8 of Node 26. Disks in memory allocate many buffers, for which V8 would collect the whole heap several
  * times a second. That takes a third of the CPU time of tests with large values.
  */
 const FEWER_COLLECTIONS =
-  !("Deno" in globalThis || "Bun" in globalThis) && process.versions.node.startsWith("24.")
+  !("Deno" in globalThis || "Bun" in globalThis) && process.versions.node.startsWith("26.")
     ? ["--external-memory-accounted-in-global-limit", "--initial-old-space-size=512"]
     : [];
 

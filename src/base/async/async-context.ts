@@ -23,7 +23,7 @@ export const newContextVariable = <T>(): { run<R>(value: T, run: () => R): R; ge
 /** Returns a function that calls `callback` in the current context. */
 export function bindContext<Args extends unknown[], T>(callback: (...args: Args) => T): (...args: Args) => T {
   const context = new Context("conclave");
-  // Each call gets a copy of the context. Before Node 24, `enterWith` would change it for all later calls.
+  // Each call gets a copy of the context. With `--no-async-context-frame`, `enterWith` would change it for all later calls.
   return (...args) =>
     context.runInAsyncScope(() => new Context("conclave").runInAsyncScope(callback, undefined, ...args));
 }

@@ -1,5 +1,5 @@
 /**
- * The module `node:http`. Since Node 22, an `import` of it reads all of its properties, which loads the library behind
+ * The module `node:http`. On Node, an `import` of it reads all of its properties, which loads the library behind
  * `fetch`. That library takes 7 MB, and more time than loading the whole client of the package.
  */
 

@@ -19,7 +19,7 @@ const BUILD = /^(file:.*\/dist)(\/require)?\/chunks\/[^/]*$/;
 // CommonJS bundles have no `import.meta.url`.
 const getOwnUrl = (): string => (import.meta as { readonly url?: string }).url ?? "";
 
-/** Whether this is the build for `require`, which Jest and Node before 20.19 load. */
+/** Whether this is the build for `require`, which Jest loads. */
 export const isCommonJsBuild = (): boolean => BUILD.exec(getOwnUrl())?.[2] !== undefined;
 
 /**

@@ -8,7 +8,7 @@ import { PROJECT } from "../../package/packed.ts";
 import { run } from "../project.ts";
 
 /**
- * Runs a script that fills the working directory, unless it has done so before. `$0` is the folder of the repository.
+ * Runs a script that fills the working directory, unless it has done so before.
  *
  * @returns the filled folder
  */
@@ -21,7 +21,7 @@ async function cached(name: string, script: string): Promise<string> {
     rm -rf ${folder} ${folder}.done; mkdir ${folder}; cd ${folder}
     ${script}
     touch ${folder}.done`;
-  await run("flock", [`${folder}.lock`, "sh", "-ec", once, PROJECT], os.tmpdir());
+  await run("flock", [`${folder}.lock`, "sh", "-ec", once], os.tmpdir());
   return folder;
 }
 
@@ -30,14 +30,14 @@ async function cached(name: string, script: string): Promise<string> {
  * of the package in its cache, but not the package.
  */
 export function baseSystem(): Promise<string> {
-  const { dependencies, devDependencies } = JSON.parse(readFileSync(path.join(PROJECT, "package.json"), "utf8"));
+  const { dependencies } = JSON.parse(readFileSync(path.join(PROJECT, "package.json"), "utf8"));
   const packages = Object.entries(dependencies).map((entry) => entry.join("@"));
   return cached(
-    `node-${devDependencies.node}`,
+    `node-${process.versions.node}`,
     `unshare --mount debootstrap --variant=minbase --include=systemd,dbus,libstdc++6,sudo bookworm .
     rm -r var/cache/apt var/lib/apt/lists usr/share/doc usr/share/locale
     chroot . useradd --create-home --uid 1000 node
-    cp "$0/node_modules/.bin/node" usr/local/bin
+    cp "${process.execPath}" usr/local/bin
     cp -rL "$(dirname "$(realpath "$(command -v npm)")")/.." usr/local/lib/npm
     for name in npm npx; do ln -s ../lib/npm/bin/$name-cli.js usr/local/bin/$name; done
     npm cache add --cache root/.npm ${packages.join(" ")}

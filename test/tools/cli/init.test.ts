@@ -90,9 +90,9 @@ test("an image is built in the project, although its files are in another folder
   assert.equal([project, path.resolve(project, dockerfile)], [process.cwd(), path.join(folder, "Dockerfile")]);
 });
 
-test("the image has the version of Node that the tests use", () => {
-  const { devDependencies } = JSON.parse(readFileSync(path.join(PROJECT, "package.json"), "utf8"));
-  assert.match(textOf("Dockerfile"), `FROM node:${devDependencies.node}-slim\n`);
+test("the image has the major version of Node that the package requires", () => {
+  const { engines } = JSON.parse(readFileSync(path.join(PROJECT, "package.json"), "utf8"));
+  assert.match(textOf("Dockerfile"), `FROM node:${engines.node.replace(">=", "")}.`);
 });
 
 /** Returns the status of a probe. Like Kubernetes, it does not check the certificate. */

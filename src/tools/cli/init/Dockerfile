@@ -2,7 +2,7 @@
 # If your program runs the node itself, copy its files as well, add them to Dockerfile.dockerignore, and start it with
 # an ENTRYPOINT such as ["node", "server.js"]. Close the node at SIGTERM, and pass `maxCloseMs: 25_000` to `join`,
 # because compose.yaml and kubernetes.yaml give a process 30 s to stop.
-FROM node:24.21.0-slim
+FROM node:26.15.1-slim
 ENV NODE_ENV=production
 WORKDIR /app
 COPY package*.json ./

@@ -84,7 +84,7 @@ export const exitCodeOf = (reason: StopReason): number =>
  */
 const ORPHAN_TIMEOUT_MS = HAS_SIGNALS ? 700 : 5_000;
 
-/** Calls `stop` once: for SIGTERM, SIGHUP, Ctrl-C or Ctrl-Break, or when the parent process has ended. */
+/** Calls `stop` once: for SIGTERM, SIGHUP, Ctrl-C or Ctrl-Break, or when its supervisor has ended. */
 export function onStop(stop: (reason: StopReason) => void): void {
   let isStopping = false;
   const stopOnce = (reason: StopReason): void => {
@@ -105,9 +105,5 @@ export function onStop(stop: (reason: StopReason) => void): void {
     setTimeout(() => process.exit(1), ORPHAN_TIMEOUT_MS).unref();
     stopOnce("orphaned");
   };
-  process.on("disconnect", onOrphaned);
-  // The parent might have ended before this call. Deno and Bun can't detect that: they also report false for a process
-  // that never had a channel to its parent.
-  if (process.connected === false && !("Deno" in globalThis || "Bun" in globalThis)) onOrphaned();
   if (isSupervised) process.stdin.on("end", onOrphaned).on("error", onOrphaned).resume();
 }

@@ -1,6 +1,6 @@
 /**
  * Node's cache of compiled code, which all processes of a demo share. Compiling takes most of the start of a process,
- * above all from the sources, where Node also strips the types. Node 20, Deno and Bun have no such cache, or their own.
+ * above all from the sources, where Node also strips the types. Deno and Bun have their own caches.
  */
 
 import { lstatSync, mkdirSync } from "node:fs";
@@ -14,7 +14,7 @@ import * as path from "node:path";
  * @param preferred the folder for the cache. Without one that can be written, a temporary folder of this user is used
  */
 export function useCompileCache(preferred?: string): void {
-  if ("Deno" in globalThis || "Bun" in globalThis || module.enableCompileCache === undefined) return;
+  if ("Deno" in globalThis || "Bun" in globalThis) return;
   if (process.env["NODE_COMPILE_CACHE"] !== undefined || module.getCompileCacheDir() !== undefined) return;
   if (!enableIn(preferred)) enableIn(makePrivateFolder());
 }
