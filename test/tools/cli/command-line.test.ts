@@ -129,7 +129,7 @@ for (const [args, message] of [
     ["client", "--url", "ws://n1:7101", "--config", "c.json"],
     "Option '-u, --url <url>' cannot be used with option '--config <file>'. See --help.",
   ],
-  [["start", "extra"], "Too many arguments for 'start'. Expected 0 arguments but got 1. See --help."],
+  [["start", "extra"], "Too many arguments for 'start'. Expected 0 arguments but got 1: extra. See --help."],
   [
     ["start", "--log-level", "loud"],
     "Option '--log-level <level>' argument 'loud' is invalid. Allowed choices are debug, info, warn, error. See --help.",
