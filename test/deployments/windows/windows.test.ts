@@ -124,7 +124,7 @@ Object.assign(process.stdin, { isTTY: true }).push(
   ["put greeting hello", "pause n1", "kill n1", "restart n1", "get greeting", "quit", ""].join("\\r\\n"),
 );
 process.argv[1] = process.argv[1].replace("type.cjs", "start-cluster.ts");
-require(process.argv[1]);
+import(require("node:url").pathToFileURL(process.argv[1]));
 `;
 
 test("the demo runs from a checkout with CRLF, and stops its processes in order", async () => {
