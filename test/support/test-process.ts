@@ -5,8 +5,8 @@ import { readFileSync } from "node:fs";
 import * as path from "node:path";
 import { RUNTIME_ARGUMENTS } from "./runtime.ts";
 
-/** Longer than the time limit of any test. */
-const FILE_TIMEOUT_MS = 1_800_000;
+/** Longer than the time limit of any test. A file prints a sign after each of its tests. */
+const MAX_SILENCE_MS = 1_800_000;
 const PIPES_TIMEOUT_MS = 10_000;
 /** The child writes this to both pipes after the output of each file that has passed. */
 const END_MARKER = "<end of the test file>";
@@ -65,11 +65,12 @@ export class TestProcess {
     this.#output = "";
     this.#child.stdin.write(`${path.join(import.meta.dirname, "..", file)}\n`);
     const limit = setTimeout(() => {
-      this.#output += `\n${file} did not end within ${FILE_TIMEOUT_MS} ms and was killed.\n`;
+      this.#output += `\n${file} printed nothing for ${MAX_SILENCE_MS} ms, and was killed.\n`;
       this.#child.kill("SIGKILL");
-    }, FILE_TIMEOUT_MS);
+    }, MAX_SILENCE_MS);
     await new Promise<void>((resolve) => {
       this.#onChange = () => {
+        limit.refresh();
         if (this.#hasExited || this.#output.split(END_MARKER).length > 2) resolve();
       };
       this.#onChange();
