@@ -34,7 +34,7 @@ export function baseSystem(): Promise<string> {
   const packages = Object.entries(dependencies).map((entry) => entry.join("@"));
   return cached(
     `node-${process.versions.node}`,
-    `unshare --mount debootstrap --variant=minbase --include=systemd,dbus,libstdc++6,sudo bookworm .
+    `unshare --mount debootstrap --variant=minbase --include=systemd,dbus,libatomic1,libstdc++6,sudo bookworm .
     rm -r var/cache/apt var/lib/apt/lists usr/share/doc usr/share/locale
     chroot . useradd --create-home --uid 1000 node
     cp "${process.execPath}" usr/local/bin
