@@ -7,8 +7,8 @@
  *     repeated   the name of a soft state as short text, and its bytes
  */
 
-import { crc32 } from "node:zlib";
 import { ByteReader, ByteWriter } from "../base/codec/bytes.ts";
+import { crc32 } from "../base/codec/crc32.ts";
 import { checkVersion, type DataFolder, readFile, replaceFile } from "./files.ts";
 
 const FILE = "handover";

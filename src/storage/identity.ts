@@ -9,8 +9,8 @@
  * without content.
  */
 
-import { crc32 } from "node:zlib";
 import * as v from "valibot";
+import { crc32 } from "../base/codec/crc32.ts";
 import type { Disk, Environment } from "../base/environment.ts";
 import { ConclaveError, hasCode } from "../base/errors.ts";
 import {

@@ -8,8 +8,8 @@
  * file, the other file has the previous content.
  */
 
-import { crc32 } from "node:zlib";
 import * as v from "valibot";
+import { crc32 } from "../base/codec/crc32.ts";
 import { type DataFolder, readFile, toDiskError } from "./files.ts";
 
 const memberSchema = v.strictObject({

@@ -11,8 +11,8 @@
  * The first file of the list has the number 1. A payload with the number 0 is missing, because it was damaged.
  */
 
-import { crc32 } from "node:zlib";
 import { ByteReader, ByteWriter } from "../base/codec/bytes.ts";
+import { crc32 } from "../base/codec/crc32.ts";
 import { PayloadHandle } from "../base/codec/payload.ts";
 import { checksumOf, checksumOfBytes } from "../base/codec/payload-checksum.ts";
 import type { DiskFile } from "../base/environment.ts";

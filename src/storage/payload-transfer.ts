@@ -6,7 +6,7 @@
  * A backup copies files in the same way, without their dead records.
  */
 
-import { crc32 } from "node:zlib";
+import { crc32 } from "../base/codec/crc32.ts";
 import { PayloadHandle, type SnapshotPiece } from "../base/codec/payload.ts";
 import { addToTag, type PayloadFileInfo, recordBytesOf, withTag } from "./payload-format.ts";
 

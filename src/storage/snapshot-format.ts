@@ -21,8 +21,8 @@
  * In every version of this format, the first chunk has these fields, and its content starts with the same two.
  */
 
-import { crc32 } from "node:zlib";
 import { ByteReader, ByteWriter } from "../base/codec/bytes.ts";
+import { crc32 } from "../base/codec/crc32.ts";
 import { invalidArgument } from "../base/errors.ts";
 import { checkVersion } from "./files.ts";
 import { bytesOfFiles, decodePayloadList, NO_PAYLOADS, type PayloadList } from "./payload-format.ts";

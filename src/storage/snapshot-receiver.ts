@@ -4,8 +4,8 @@
  * after a restart.
  */
 
-import { crc32 } from "node:zlib";
 import { joinBytes } from "../base/codec/bytes.ts";
+import { crc32 } from "../base/codec/crc32.ts";
 import type { Disk, DiskFile } from "../base/environment.ts";
 import { ConclaveError, hasCode } from "../base/errors.ts";
 import { dataError, removeIfExists, toDiskError } from "./files.ts";

@@ -22,8 +22,8 @@
  * In every version of this format, the header starts with the same three fields and ends with its CRC.
  */
 
-import { crc32 } from "node:zlib";
 import { ByteReader, ByteWriter, utf8Length } from "../base/codec/bytes.ts";
+import { crc32 } from "../base/codec/crc32.ts";
 import type { ConclaveError } from "../base/errors.ts";
 import { checkVersion, DAMAGE_ADVICE, dataError } from "./files.ts";
 

@@ -1,6 +1,6 @@
 /** The checksum of a payload. It has its own file, because the client for browsers can't import `node:zlib`. */
 
-import { crc32 } from "node:zlib";
+import { crc32 } from "./crc32.ts";
 import type { PayloadHandle } from "./payload.ts";
 
 /** Returns a CRC-32 as a signed number, which V8 stores without an allocation. */

@@ -1,6 +1,6 @@
 /** The snapshots that are durable on a disk. Reads their files as a crash would leave them. */
 
-import { crc32 } from "node:zlib";
+import { crc32 } from "../../../src/base/codec/crc32.ts";
 import type { PayloadHandle } from "../../../src/base/codec/payload.ts";
 import { type Configuration, decodeConfiguration } from "../../../src/raft/index.ts";
 import { clusterSaltOf } from "../../../src/storage/identity.ts";

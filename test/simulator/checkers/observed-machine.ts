@@ -1,7 +1,7 @@
 /** Wraps state machines to observe what the nodes apply. */
 
-import { crc32 } from "node:zlib";
 import { ByteWriter } from "../../../src/base/codec/bytes.ts";
+import { crc32 } from "../../../src/base/codec/crc32.ts";
 import type { PayloadHandle } from "../../../src/base/codec/payload.ts";
 import { checksumOf } from "../../../src/base/codec/payload-checksum.ts";
 import type { ApplyContext, RawMachine } from "../../../src/machine/index.ts";

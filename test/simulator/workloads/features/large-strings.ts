@@ -1,6 +1,6 @@
 /** Strings that are large enough to become payloads. Each starts with a label, from which the rest follows. */
 
-import { crc32 } from "node:zlib";
+import { crc32 } from "../../../../src/base/codec/crc32.ts";
 import { MIN_PAYLOAD_BYTES } from "../../../../src/base/codec/payload.ts";
 
 const MAX_EXTRA_LENGTH = 700;
