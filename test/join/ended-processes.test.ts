@@ -102,7 +102,7 @@ test("deleted and incomplete files prove nothing, and incomplete files go away w
     const before = listFiles(folder);
     await watch.look();
     assert.equal([[...watch.ended], listFiles(folder)], [[], before]);
-    for (const name of before) fs.utimesSync(path.join(folder, name), 1, 1);
+    for (const name of before) fs.lutimesSync(path.join(folder, name), 1, 1);
     await watch.look();
     const kept = IS_WINDOWS ? ["live.runs", "live.socket"] : ["live.runs", "live.runs.socket", "live.socket"];
     assert.equal([[...watch.ended], listFiles(folder).sort()], [[], kept]);
