@@ -4,6 +4,7 @@ import * as assert from "uvu/assert";
 import type { SnapshotStore } from "../../src/storage/index.ts";
 import { type DiskOperation, MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../os/code-of.ts";
+import { turns } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
 import { everyCrash } from "./crashes.ts";
 import { FOLDER } from "./plain-log.ts";
@@ -44,6 +45,19 @@ test("a snapshot that is written again ends the reads of its old file, even if i
   gate.release();
   assert.is(await reading, "COMPACTED");
   assert.is(store.latest?.bytes, disk.bytesOf(snapshotPath(5)).byteLength);
+});
+
+test("a read does not return the new file of a snapshot before the store has learned of its rename", async () => {
+  const { disk, store } = await storeWith(5);
+  const rename = disk.rename.bind(disk);
+  let reading: Promise<unknown> | undefined;
+  disk.rename = async (from, to) => {
+    await rename(from, to);
+    reading = codeOf(store.readChunks(5, 0, 100));
+    await turns(10);
+  };
+  await store.write(headerOf(5), [Uint8Array.of(1)]);
+  assert.is(await reading, "COMPACTED");
 });
 
 test("an empty folder has no snapshots", async () => {
