@@ -221,7 +221,7 @@ export abstract class BackendConnection extends BackendBase {
 
   /** BullMQ's backend for Redis has its connection here. */
   get client(): Promise<object> {
-    return Promise.resolve(createRedisClient(this.conclave));
+    return Promise.resolve(createRedisClient(this.conclave, async () => (await this.getClientList()).join("\n")));
   }
 
   async waitUntilReady(): Promise<void> {

@@ -1,6 +1,6 @@
 /**
- * Stands in for the client that BullMQ's backend for Redis offers. It supports only `INFO`, because the page of
- * bull-board becomes blank if its "Redis details" fail.
+ * Stands in for the client that BullMQ's backend for Redis offers. It supports only what bull-board needs: `info`, without
+ * which its page becomes blank, and `clientList`, with which it warns of a queue that has no workers.
  */
 
 import { programTimeMs } from "../../base/async/clock.ts";
@@ -27,13 +27,14 @@ async function readInfo(client: Client): Promise<string> {
 /** Libraries read these properties to tell a promise, a Redis Cluster and a closed connection from a client. */
 const PROBED: readonly unknown[] = ["then", "nodes", "status"];
 
-export function createRedisClient(client: Client): object {
+/** @param clientList lists the connections of one queue, in the format of Redis's `CLIENT LIST` */
+export function createRedisClient(client: Client, clientList: () => Promise<string>): object {
   const refuse = (name: string) => () => {
     const alternative = "Call the methods of the queue, or use Conclave's client for keys and locks.";
     throw notSupported(`\`${name}\` of a client of Redis`, alternative);
   };
   return new Proxy(
-    { info: () => readInfo(client) },
+    { info: () => readInfo(client), clientList },
     {
       get: (target, name) =>
         name in target || typeof name === "symbol" || PROBED.includes(name) ? Reflect.get(target, name) : refuse(name),

@@ -14,7 +14,7 @@ const test = suite("end-to-end: bull-board");
 
 const HOUR_MS = 3_600_000;
 
-/** The buttons of a job have no names, so the test finds them by their order. */
+/** The buttons of a job in each state, in their order. */
 const JOB_BUTTONS = {
   failed: ["retry", "duplicate", "update", "clean"],
   delayed: ["promote", "reschedule", "duplicate", "update", "clean"],
@@ -49,11 +49,11 @@ class Board {
     return this.page.getByRole(role, { name, exact: true }).first().click();
   }
 
-  /** Clicks a button that changes something, and waits for the response. */
+  /** Clicks a button of the open dialog, and waits for the response. */
   async submit(name: string): Promise<void> {
     const responded = this.page.waitForResponse((response) => response.request().method() !== "GET");
-    await this.click("button", name);
-    const response = await responded;
+    const dialog = this.page.locator("[role=dialog], [role=alertdialog]");
+    const [response] = await Promise.all([responded, dialog.getByRole("button", { name, exact: true }).click()]);
     assert.ok(response.ok(), `${response.url()}: ${response.ok() || (await response.text())}`);
   }
 
@@ -110,6 +110,7 @@ onBoard("the board shows queues, jobs, flows, workers, metrics and the cluster",
   await board.open("");
   await board.see("4 Jobs");
   await page.getByRole("listitem").filter({ hasText: "mails" }).getByText("No workers").waitFor();
+  assert.is(await page.getByText("No workers").count(), 1);
   await board.click("link", "orders");
   await board.click("link", "COMPLETED 3");
   await board.see("basket");
@@ -145,7 +146,7 @@ onBoard("the board shows queues, jobs, flows, workers, metrics and the cluster",
 
   await page.locator("header li button").first().click(); // Opens the "Redis details".
   await board.see(/^Conclave \d+\.\d+/);
-  await board.see(/^[\d.]+ \w*B of [\d.]+ \w*B$/);
+  await board.see(/^[\d.]+ \w*B \/ [\d.]+ \w*B/);
   assert.not.match(String(await page.getByRole("dialog").textContent()), /NaN|undefined/);
 });
 
@@ -167,7 +168,7 @@ onBoard("the board adds, changes, retries, promotes and removes jobs", async ({ 
   await board.chooseForJob("orders", "delayed", "duplicate");
   await board.submit("Duplicate");
   await board.chooseForJob("orders", "delayed", "clean");
-  await board.submit("Confirm");
+  await board.submit("Clean");
   await board.chooseForJob("orders", "delayed", "reschedule");
   await board.submit("Save");
   const [left, ...others] = await orders.getDelayed();
@@ -194,7 +195,7 @@ onBoard("the board adds, changes, retries, promotes and removes jobs", async ({ 
   await mails.add("reminder", {}, { timestamp: Date.now() - HOUR_MS, delay: 2 * HOUR_MS });
   await board.open("queue/mails?status=delayed");
   await board.click("button", "Clean all");
-  await board.submit("Confirm");
+  await board.submit("Clean all");
   assert.equal(await mails.getJobs(), []);
 
   await mails.add("welcome", {}, { jobId: "urgent", priority: 5 });
@@ -239,11 +240,11 @@ onBoard("the board pauses, limits, empties and obliterates queues, and manages s
   await mails.add("welcome", {});
   await mails.add("reminder", {}, { delay: HOUR_MS });
   await board.chooseInMenu("mails", "Empty");
-  await board.submit("Confirm");
+  await board.submit("Empty");
   assert.equal(await mails.getJobCounts("waiting", "delayed"), { waiting: 0, delayed: 1 });
   await mails.pause();
   await board.chooseInMenu("mails", "Obliterate");
-  await board.submit("Confirm");
+  await board.submit("Obliterate");
   assert.equal(await mails.getJobs(), []);
 
   let from = shop.lines.length;
@@ -260,7 +261,7 @@ onBoard("the board pauses, limits, empties and obliterates queues, and manages s
   await board.submit("Save");
   await board.see("every 2h");
   await board.click("button", "Remove scheduler");
-  await board.submit("Confirm");
+  await board.submit("Remove scheduler");
   assert.equal([await orders.getJobSchedulers(), await orders.getDelayed()], [[], []]);
 });
 
