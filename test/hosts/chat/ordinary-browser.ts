@@ -22,6 +22,12 @@ const ARGUMENTS = [
   "--enable-features=IntensiveWakeUpThrottling:grace_period_seconds/1",
 ];
 
+/** Playwright emulates the focus even with `noDefaults`, and such a tab is never hidden. */
+const withoutEmulatedFocus = (message: object): object =>
+  "method" in message && message.method === "Emulation.setFocusEmulationEnabled"
+    ? { ...message, params: { enabled: false } }
+    : message;
+
 /** Starts a browser with one tab, and closes it after the test. */
 export async function withOrdinaryTab(
   file: string,
@@ -36,7 +42,7 @@ export async function withOrdinaryTab(
   const [input, output] = child.stdio.slice(3) as [Duplex, Duplex];
   // Each message is JSON, and ends with a zero. The browser exits when its input ends.
   const transport: ConnectOverCDPTransport = {
-    send: (message) => input.write(`${JSON.stringify(message)}\0`),
+    send: (message) => input.write(`${JSON.stringify(withoutEmulatedFocus(message))}\0`),
     close: () => input.end(),
   };
   let rest = "";
