@@ -1,8 +1,7 @@
 /** The CRC-32 of zlib. Use this function, and not that of `node:zlib`. */
 
 import * as zlib from "node:zlib";
-
-const encoder = new TextEncoder();
+import { encodeText } from "./bytes.ts";
 
 /**
  * Returns the CRC-32 of bytes, or of a text in UTF-8, as an unsigned number.
@@ -13,4 +12,4 @@ const encoder = new TextEncoder();
  * @param start the CRC of the preceding bytes, or a salt
  */
 export const crc32 = (data: Uint8Array | string, start = 0): number =>
-  zlib.crc32((typeof data === "string" ? encoder.encode(data) : data).subarray(), start);
+  zlib.crc32((typeof data === "string" ? encodeText(data) : data).subarray(), start);
