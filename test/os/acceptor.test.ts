@@ -154,6 +154,13 @@ for (const place of ["its own port", "a shared server"]) {
     assert.is(await countResponses(get(path).repeat(1_000)), 1);
   });
 
+  test(`a listener on ${place} handles requests after it has broken a connection, whose parser is reused`, async () => {
+    for (let i = 0; i < 3; i++) {
+      assert.is(await countResponses(get(path, "Content-Length: 9\r\n")), 0);
+      assert.is(await countResponses(get(path)), 1);
+    }
+  });
+
   test(`a listener on ${place} closes a connection whose GET request has a body, or costly headers`, async () => {
     const long = ["Host", "Origin", "Sec-WebSocket-Protocol"].map((name) => `${name}: xn--${"a".repeat(600)}\r\n`);
     const bodies = ["Transfer-Encoding: chunked\r\n", "Content-Length: 9\r\n"];

@@ -71,8 +71,10 @@ export function breakConnection(request: IncomingMessage): void {
   const { socket } = request;
   const parser: unknown = ownConnections.has(socket) && Object.getOwnPropertyDescriptor(socket, "parser")?.value;
   if (typeof parser === "object" && parser !== null) {
-    // Node and Deno reuse parsers, and reset only `onIncoming`. Bun lacks it, and sets all callbacks for each connection.
-    const callback = "Bun" in globalThis ? Reflect.get(parser.constructor, "kOnHeadersComplete") : "onIncoming";
+    // A runtime with `onIncoming` reuses parsers and resets only that callback, so replacing another callback would
+    // break later connections. Bun 1.4 lacks it, and sets all callbacks for each connection.
+    const isReused = Object.hasOwn(parser, "onIncoming");
+    const callback = isReused ? "onIncoming" : Reflect.get(parser.constructor, "kOnHeadersComplete");
     Reflect.set(parser, callback, () => STOP_PARSING);
   }
   request.destroy();
