@@ -3,14 +3,15 @@
 // @own-process: it changes `Object.prototype`.
 
 import { once } from "node:events";
-import { createServer, get } from "node:http";
+import { createServer, get, IncomingMessage } from "node:http";
 import * as https from "node:https";
-import type { AddressInfo } from "node:net";
+import * as net from "node:net";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { environmentOf } from "../../src/join/environment.ts";
 import { configOfSettings } from "../../src/join/options.ts";
+import { channelOf } from "../../src/os/network/exposure.ts";
 import { network } from "../../src/os/network/network.ts";
 import { acceptOn } from "../../src/os/network/shared-server.ts";
 import { realEnvironment } from "../../src/os/real-environment.ts";
@@ -82,12 +83,24 @@ test("an inherited address does not turn a Unix socket into loopback", async () 
   assert.is(response.resume().statusCode, 403);
 });
 
+test("an inherited address does not become the address of a peer that has reset its connection", async () => {
+  const server = net.createServer({ pauseOnConnect: true });
+  afterTest(() => void server.close());
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const client = net.connect((server.address() as net.AddressInfo).port, "127.0.0.1");
+  const [[socket]] = await Promise.all([once(server, "connection"), once(client, "connect")]);
+  afterTest(() => socket.destroy());
+  await once(client.resetAndDestroy(), "close");
+  pollute({ address: "127.0.0.2" });
+  assert.is.not(channelOf(new IncomingMessage(socket), undefined).address, "127.0.0.2");
+});
+
 test("inherited TLS options do not make a dialer trust a server", async () => {
   const server = https.createServer({ ...security?.encryption?.certificate }, (_request, response) => response.end());
   afterTest(() => void server.close());
   await once(server.listen(0, "127.0.0.1"), "listening");
   pollute({ ca: security?.encryption?.authorities, servername: CERTIFICATE_NAME, rejectUnauthorized: false });
-  const { reason } = await closed(connect(network, `wss://127.0.0.1:${(server.address() as AddressInfo).port}`));
+  const { reason } = await closed(connect(network, `wss://127.0.0.1:${(server.address() as net.AddressInfo).port}`));
   assert.match(reason, "not trusted");
 });
 

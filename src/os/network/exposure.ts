@@ -47,10 +47,13 @@ export function channelOf(request: IncomingMessage, security: Security | undefin
   };
 }
 
-/** Checks the own end first, because `remoteAddress` of a Unix socket is the field `address` of an empty object. */
-function addressOf(socket: Socket): string | null {
-  const isTcp = Object.hasOwn(socket.address() ?? {}, "address");
-  return isTcp && socket.remoteAddress ? normalAddress(socket.remoteAddress) : null;
+/**
+ * Returns the peer's IP address, or null for a Unix socket or after a reset. In these cases `remoteAddress` is the field
+ * `address` of an empty object, so it does not count if it could come from a polluted `Object.prototype`.
+ */
+function addressOf({ remoteAddress }: Socket): string | null {
+  const isInherited = remoteAddress === Reflect.get(Object.prototype, "address");
+  return remoteAddress && !isInherited ? normalAddress(remoteAddress) : null;
 }
 
 /** Whether the other side has reset a connection. Its address is then lost, so it looks like that of a Unix socket. */
