@@ -127,7 +127,7 @@ inBrowser("an operator with the secret of a client finds, retries and removes jo
       const press = async (name: string, response: string): Promise<void> => {
         await button(name).first().click();
         await page.getByRole("dialog").getByRole("button", { name }).click();
-        await page.getByText(response).waitFor();
+        await page.getByRole("status").getByText(response).waitFor();
       };
       await page.goto(`${url}#queues`);
       await page.getByRole("link", { name: "--mails/a@b" }).click();
