@@ -10,6 +10,7 @@ import { commandsFileOf, DIGESTS, folderOf, releaseFileOf, saveFile } from "./fi
 import { ACTOR_SCRIPTS } from "./scripts/actors.ts";
 import { CLUSTER_SCRIPTS } from "./scripts/cluster.ts";
 import { KEY_SCRIPTS } from "./scripts/keys.ts";
+import { MALFORMED_SCRIPTS } from "./scripts/malformed.ts";
 import { QUEUE_SCRIPTS } from "./scripts/queues.ts";
 import { ScriptedLog } from "./scripts/scripted-log.ts";
 
@@ -30,6 +31,7 @@ for (const [name, script] of Object.entries({
   ...KEY_SCRIPTS,
   ...QUEUE_SCRIPTS,
   ...ACTOR_SCRIPTS,
+  ...MALFORMED_SCRIPTS,
 })) {
   disks.set(name, await ScriptedLog.record(name, script));
 }

@@ -128,7 +128,7 @@ export class ScriptedLog {
       const [outcome] = type === "query" ? [{ result: this.state.query(call, 0, holes), holes }] : this.send(call);
       if (outcome === undefined || !("result" in outcome)) return undefined;
       const result = decodeCallResult(fillHoles(outcome.result, outcome.holes ?? [], () => new Uint8Array()));
-      // The text of this error lists the valid arguments, so a new optional argument would change the history.
+      // Only `malformed.ts` sends invalid arguments on purpose. Any other script would no longer reach its rule.
       if (result.type === "error") throw new Error(`The script has sent invalid arguments. ${result.message}`);
       return result.type === "done" ? (result.value as never) : undefined;
     };

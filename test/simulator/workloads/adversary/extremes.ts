@@ -43,7 +43,7 @@ const USUAL_CHANCE = 0.5;
 const INVALID_CHANCE = 0.02;
 
 /** The properties of valibot's schemas. Which of them a schema has depends on its `type`. */
-interface Schema extends v.GenericSchema {
+export interface Schema extends v.GenericSchema {
   readonly pipe?: readonly Schema[];
   readonly entries: Readonly<Record<string, Schema>>;
   readonly wrapped: Schema;
@@ -129,14 +129,18 @@ function extremesOfList(createItem: CreateExtreme): CreateExtreme {
 }
 
 /**
- * Creates values near the bounds of a simple schema. The schema's check is an opaque function, so the bounds are read
- * from its message, such as "must be an integer from 1 to 100".
+ * Returns numbers and strings on both sides of the bounds of a simple schema. The schema's check is an opaque function,
+ * so the bounds are read from its message, such as "must be an integer from 1 to 100".
  */
-function extremesOfLeaf(schema: Schema, path: string): CreateExtreme {
+export function valuesNearBounds(schema: Schema): [numbers: number[], strings: string[]] {
   const bounds = (String(schema.message).match(/-?\d+/g) ?? []).map(Number);
   const near = bounds.flatMap((bound) => [bound - 1, bound, bound + 0.5, bound + 1]);
   const lengths = near.filter((length) => Number.isInteger(length) && length > 2 && length <= MAX_TEXT_LENGTH);
-  const long = lengths.flatMap((length) => ["a".repeat(length), "a/".padEnd(length, "a")]);
+  return [near, lengths.flatMap((length) => ["a".repeat(length), "a/".padEnd(length, "a")])];
+}
+
+function extremesOfLeaf(schema: Schema, path: string): CreateExtreme {
+  const [near, long] = valuesNearBounds(schema);
   const all = [...NUMBERS, ...near, ...STRINGS, ...long, ...BINARIES, ...OTHERS];
   const valid = all.filter((value) => v.is(schema, value));
   if (valid.length === 0) throw new RangeError(`the adversary has no valid value for ${path}`);
