@@ -2,7 +2,7 @@
  * The files of the stored history. `versions` has a folder for each cluster version, with these files:
  *
  *     commands.txt        the commands that have an effect in the logs of this version
- *     released.txt        the first release with this version; missing until that release
+ *     released.txt        the commit or tag of each release with this highest version; missing until the first
  *     NAME/data/n1/*.br   the data directory of a node, with a whole log
  *     NAME/digests.br     a line for each entry of that log, see `replay.ts`
  *     NAME/backups/*.br   a backup, which only `application` has
@@ -10,7 +10,7 @@
  * Each `.br` file is compressed with Brotli, because some commands run only after megabytes of similar data.
  */
 
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { brotliCompressSync, brotliDecompressSync } from "node:zlib";
@@ -33,6 +33,10 @@ const listFolders = (parent: string): string[] =>
 
 export const listVersions = (): number[] => listFolders(VERSIONS).map(Number);
 export const listLogs = (version: number): string[] => listFolders(folderOf(version)).sort();
+
+/** Returns the commits of the releases whose highest cluster version is `version`, the oldest first. */
+export const listReleases = (version: number): string[] =>
+  existsSync(releaseFileOf(version)) ? readFileSync(releaseFileOf(version), "utf8").trim().split("\n") : [];
 
 /** Copies the files of one log to a disk in memory, so that no test can change the stored files. */
 export async function loadFiles(version: number, name: string, disk = new MemoryDisk()): Promise<MemoryDisk> {

@@ -5,7 +5,7 @@
 
 // @every-runtime
 
-import { existsSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { dirname } from "node:path";
 import * as assert from "uvu/assert";
 import { messageOf } from "../../src/base/errors.ts";
@@ -15,7 +15,7 @@ import { sleep } from "../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";
 import { APPLICATION, checkData, startNode } from "./application.ts";
 import { ALL_COMMANDS } from "./commands.ts";
-import { BACKUP, commandsFileOf, DATA_DIR, listLogs, listVersions, loadFiles, releaseFileOf } from "./files.ts";
+import { BACKUP, commandsFileOf, DATA_DIR, listLogs, listReleases, listVersions, loadFiles } from "./files.ts";
 import { findDifference } from "./replay.ts";
 
 const test = suite("stored history");
@@ -25,7 +25,7 @@ const GUIDE = 'See "Record the stored history" in test/README.md.';
 /** Virtual time always begins at the same moment, but a node has to start later than its files were written. */
 const DOWNTIME_MS = 10_000;
 
-const isReleased = (version: number): boolean => existsSync(releaseFileOf(version));
+const isReleased = (version: number): boolean => listReleases(version).length > 0;
 
 function adviceFor(version: number): string {
   if (version === highest && !isReleased(version)) {

@@ -1,12 +1,12 @@
 /** `npm run history` records the stored history of the highest cluster version, unless that version is released. */
 
-import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { rmSync, writeFileSync } from "node:fs";
 import { encodeText } from "../../src/base/codec/bytes.ts";
 import { warningOutput } from "../../src/base/warning.ts";
 import { CLUSTER_VERSIONS } from "../../src/transport/link/hello.ts";
 import { APPLICATION, recordApplication } from "./application.ts";
 import { ALL_COMMANDS, describeLog } from "./commands.ts";
-import { commandsFileOf, DIGESTS, folderOf, releaseFileOf, saveFile } from "./files.ts";
+import { commandsFileOf, DIGESTS, folderOf, listReleases, saveFile } from "./files.ts";
 import { ACTOR_SCRIPTS } from "./scripts/actors.ts";
 import { CLUSTER_SCRIPTS } from "./scripts/cluster.ts";
 import { KEY_SCRIPTS } from "./scripts/keys.ts";
@@ -15,10 +15,10 @@ import { QUEUE_SCRIPTS } from "./scripts/queues.ts";
 import { ScriptedLog } from "./scripts/scripted-log.ts";
 
 const version = CLUSTER_VERSIONS.highest;
-if (existsSync(releaseFileOf(version))) {
-  const release = readFileSync(releaseFileOf(version), "utf8").trim();
+const [release] = listReleases(version);
+if (release !== undefined) {
   console.error(
-    `Nothing was recorded, because users have logs of cluster version ${version} since release ${release}. ` +
+    `Nothing was recorded, because users have logs of cluster version ${version} since commit ${release}. ` +
       "Raise `highest` in src/transport/link/hello.ts, and record the new version.",
   );
   process.exit(1);
