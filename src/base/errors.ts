@@ -77,6 +77,7 @@ export const ERROR_CODES = {
   REMOVED: "The node was removed from its cluster. To add it again, it needs an empty data directory and `joinUrls`.",
   DATA_CORRUPT: "The log or a snapshot is damaged. The message names the file and the offset.",
   DATA_TOO_NEW: "The data of the node or its cluster needs a newer release of Conclave. The message says which data.",
+  DATA_TOO_OLD: "The data or the backup is from before release 0.1.0, and has to be converted.",
   DATABASE_UNREACHABLE: "The database of the option `storage` does not respond, or accepts no connections now.",
   DATABASE_REJECTED: "The database has rejected the user or a statement. The message has the reason and the remedy.",
   DISK_FULL: "The disk is full. Nothing is written until space is free.",

@@ -59,6 +59,7 @@ export class ReplicatedState {
   #deadlines = new Deadlines();
   #leases = new LeaseTable(this.#deadlines);
   #revocations = new RevocationList(this.#deadlines);
+  #isNew = true;
   #isRestoring = false;
   #onChange: ChangeListener = () => {};
 
@@ -133,6 +134,11 @@ export class ReplicatedState {
 
   get version(): ClusterVersion {
     return this.#version;
+  }
+
+  /** True until a snapshot is restored, or an entry other than a tick is applied. */
+  get isNew(): boolean {
+    return this.#isNew;
   }
 
   /** The highest cluster version that this node supports. */
@@ -215,7 +221,8 @@ export class ReplicatedState {
    *
    * @param data null for an entry of Raft itself, such as a configuration
    * @param term the term of the entry
-   * @throws ConclaveError `DATA_TOO_NEW`, `MACHINE_MISSING` if the entry activates code that this node lacks
+   * @throws ConclaveError `DATA_TOO_NEW`, `MACHINE_MISSING` if the entry activates code that this node lacks;
+   * `MACHINE_FAILED` if the state can't be converted to a new version
    */
   apply(index: number, data: Uint8Array | null, term = 1): Applied | null {
     this.#checkUsable();
@@ -236,6 +243,7 @@ export class ReplicatedState {
     this.#runner.beginEntry(index, this.#version.active, this.#deadlines, this.#leases, this.#revocations);
     this.#leases.beginEntry(index, this.#quota.bytes);
     const applied = this.#applyData(index, decoded, times.timeMs);
+    if (tick === null) this.#isNew = false;
     this.#runner.trim();
     // Without a history there is no timer, so a cluster that has nothing to forget writes nothing.
     if (!this.#deadlines.has("timer", HISTORY_TIMER) && this.#machine.hasHistory) {
@@ -272,10 +280,7 @@ export class ReplicatedState {
         this.#version = { ...this.#version, supported: decoded.version, supportedSinceMs: timeMs };
         return { type: "version-supported" };
       case "activate-version":
-        checkClusterVersion(decoded.version, this.highestVersion);
-        if (decoded.version <= this.#version.active) return null;
-        this.#version = { ...this.#version, active: decoded.version, supported: decoded.version };
-        return { type: "version-activated", version: decoded.version };
+        return this.#activate(decoded.version);
       case "activate-machine":
         if (this.#machine.custom === undefined) throw customMachineMissing();
         this.#machine.custom.isActive = true;
@@ -297,6 +302,14 @@ export class ReplicatedState {
       case "compare":
         return { type: "comparing" };
     }
+  }
+
+  #activate(version: number): Applied | null {
+    checkClusterVersion(version, this.highestVersion);
+    if (version <= this.#version.active) return null;
+    for (let next = this.#version.active + 1; next <= version; next++) this.#runner.upgrade(next);
+    this.#version = { ...this.#version, active: version, supported: version };
+    return { type: "version-activated", version, isNewCluster: this.#isNew };
   }
 
   #fireDue(): Applied {
@@ -381,7 +394,7 @@ export class ReplicatedState {
       quotaBytes: this.#quota.bytes,
       diskQuota: this.#quota.disk,
       lastBackupMs: this.lastBackupMs,
-      machine: this.#machine.snapshot(payloads),
+      machine: this.#machine.snapshot(payloads, this.#version.active),
     };
     return { index, pieces: snapshotPieces(index, parts, payloads) };
   }
@@ -405,6 +418,7 @@ export class ReplicatedState {
       const { version, deadlines, leases, sessions, revocations } = head;
       await this.#machine.restore(readMachine(iterator, index), payloads);
       this.#version = version;
+      this.#isNew = false;
       this.#sessions = new ClientSessions(sessions);
       this.#revocations = revocations;
       this.#quota.bytes = head.quotaBytes;

@@ -31,9 +31,10 @@ export interface StartedNode extends RunningNode {
 /**
  * Starts a node from parts that `join` or the command line has chosen and checked.
  *
- * @throws ConclaveError `DATA_LOCKED`, `DATA_FOREIGN`, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DISK_FAILED`, `DISK_FULL`,
- * `ADDRESS_IN_USE`, `LISTEN_FAILED`, `REMOVED`, `WRONG_CLUSTER`, `DATA_ROLLED_BACK`, `DATA_COPIED`, `ENTRIES_LOST`,
- * `DIVERGED`, `CONFIG_INVALID`, `INVALID_ARGUMENT` if a new cluster cannot be forced, or a backup not be restored
+ * @throws ConclaveError `DATA_LOCKED`, `DATA_FOREIGN`, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DATA_TOO_OLD`, `DISK_FAILED`,
+ * `DISK_FULL`, `ADDRESS_IN_USE`, `LISTEN_FAILED`, `REMOVED`, `WRONG_CLUSTER`, `DATA_ROLLED_BACK`, `DATA_COPIED`,
+ * `ENTRIES_LOST`, `DIVERGED`, `CONFIG_INVALID`, `INVALID_ARGUMENT` if a new cluster cannot be forced, or a backup not be
+ * restored
  */
 export async function startNode(given: NodeOptions): Promise<StartedNode> {
   const onEvent = ignoreErrors(given.onEvent);

@@ -77,7 +77,7 @@ export class TurnHooks {
   /** Runs for each applied entry. */
   afterEntry(entry: Entry, applied: Applied | null): void {
     const { raft, replicated, onEvent, requestMaintenance } = this.#context;
-    const { quota, diskQuota, machineWarnings, stateCheck } = this.#parts;
+    const { quota, diskQuota, machineWarnings, snapshots, stateCheck } = this.#parts;
     quota.handleApplied(applied);
     machineWarnings.handleApplied(entry, replicated.warnings);
     if (raft.role.name === "leader" && entry.index + 1 === raft.role.noopIndex) requestMaintenance();
@@ -88,7 +88,10 @@ export class TurnHooks {
       onEvent({ type: "sessions-expired", count: applied.count });
     }
     if (applied?.type === "secret-revoked") this.#handleRevocation(applied.revocation);
-    if (applied?.type === "version-activated") onEvent(applied);
+    if (applied?.type === "version-activated" && !applied.isNewCluster) {
+      onEvent({ type: "version-activated", version: applied.version });
+      snapshots.writeSoon(); // No later start then needs the rules of the old version.
+    }
   }
 
   #handleRevocation(revocation: Revocation): void {

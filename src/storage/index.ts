@@ -11,6 +11,7 @@
  * | `payloads-0000000000000042-TAG` | data, results and stacks of jobs, which snapshots refer to. With `.part`: being received | `payload-format.ts` |
  * | `new-cluster-ID.snap` | the first snapshot of a forced new cluster | `force-new-cluster.ts` |
  * | `diverged-0000000000000042` | empty: the state of this node differed from that of the majority at entry 42, so the node does not start | `snapshot-store.ts` |
+ * | `written-by` | the release that most recently opened the data | `release-file.ts` |
  * | `handover` | soft state for the next process, between a stop and the next start | `handover-file.ts` |
  * | `lock`, `lock.*` | the process that uses the directory | `os/disk/data-lock.ts` |
  * | `*.new` | a file that is being written, or that a crash has left unfinished | |
@@ -54,6 +55,7 @@ export type { ObservedMember } from "./observed-members.ts";
 export type { PayloadFileInfo } from "./payload-format.ts";
 export { type CopyBudget, countSizes, type SnapshotSizes } from "./payload-plan.ts";
 export type { PayloadStore } from "./payload-store.ts";
+export { readRelease, writeRelease } from "./release-file.ts";
 export { retryReads, waitForDescriptors } from "./retrying-disk.ts";
 export {
   readSnapshot,

@@ -77,6 +77,8 @@ export interface LogHandler extends RecordHandler {
    * that entry and older ones.
    */
   base(index: number, term: number): void;
+  /** Called after the last record, and before the log is repaired. If it throws, no file has changed. */
+  end?(): void;
 }
 
 /** The state of the log at the start of a segment. */

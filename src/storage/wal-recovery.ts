@@ -101,14 +101,17 @@ async function recoverSegment(
   try {
     const bytes = await file.read(0, await file.size());
     const scan = scanSegment(salt, bytes, expected);
+    if (scan !== null) {
+      if (scan.damage !== null) throw segmentError(folder, segment, scan.end, scan.damage);
+      replaySegment(folder, scan, index, handler);
+    }
+    if (isNewest) handler.end?.();
     if (scan === null) {
       await file.close();
       await disk.remove(segmentPath(folder, segment));
       await disk.syncFolder(folder);
       return null;
     }
-    if (scan.damage !== null) throw segmentError(folder, segment, scan.end, scan.damage);
-    replaySegment(folder, scan, index, handler);
     if (isNewest && !disk.isAppendOnly) await rewriteLastFrame(data, file, bytes, scan);
     return scan;
   } catch (error) {

@@ -3,6 +3,7 @@
  *
  *     commands.txt        the commands that have an effect in the logs of this version
  *     released.txt        the commit or tag of each release with this highest version; missing until the first
+ *     upgrades.txt        a digest of the last state of each earlier log, after the activation of this version
  *     NAME/data/n1/*.br   the data directory of a node, with a whole log
  *     NAME/digests.br     a line for each entry of that log, see `replay.ts`
  *     NAME/backups/*.br   a backup, which only `application` has
@@ -26,12 +27,16 @@ export const BACKUP = "/backups/cluster.backup";
 
 export const folderOf = (version: number): string => join(VERSIONS, String(version));
 export const commandsFileOf = (version: number): string => join(folderOf(version), "commands.txt");
+export const upgradesFileOf = (version: number): string => join(folderOf(version), "upgrades.txt");
 export const releaseFileOf = (version: number): string => join(folderOf(version), "released.txt");
 
 const listFolders = (parent: string): string[] =>
   readdirSync(parent, { withFileTypes: true }).flatMap((entry) => (entry.isDirectory() ? entry.name : []));
 
-export const listVersions = (): number[] => listFolders(VERSIONS).map(Number);
+export const listVersions = (): number[] =>
+  listFolders(VERSIONS)
+    .map(Number)
+    .sort((a, b) => a - b);
 export const listLogs = (version: number): string[] => listFolders(folderOf(version)).sort();
 
 /** Returns the commits of the releases whose highest cluster version is `version`, the oldest first. */

@@ -9,18 +9,28 @@ import { readFileSync } from "node:fs";
 import { dirname } from "node:path";
 import * as assert from "uvu/assert";
 import { messageOf } from "../../src/base/errors.ts";
+import { DEFAULT_LIMITS } from "../../src/base/limits.ts";
 import { CLUSTER_VERSIONS } from "../../src/transport/link/hello.ts";
 import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";
 import { APPLICATION, checkData, startNode } from "./application.ts";
 import { ALL_COMMANDS } from "./commands.ts";
-import { BACKUP, commandsFileOf, DATA_DIR, listLogs, listReleases, listVersions, loadFiles } from "./files.ts";
-import { findDifference } from "./replay.ts";
+import {
+  BACKUP,
+  commandsFileOf,
+  DATA_DIR,
+  listLogs,
+  listReleases,
+  listVersions,
+  loadFiles,
+  upgradesFileOf,
+} from "./files.ts";
+import { describeUpgrades, findDifference } from "./replay.ts";
 
 const test = suite("stored history");
 
-const { lowest, highest } = CLUSTER_VERSIONS;
+const { highest } = CLUSTER_VERSIONS;
 const GUIDE = 'See "Record the stored history" in test/README.md.';
 /** Virtual time always begins at the same moment, but a node has to start later than its files were written. */
 const DOWNTIME_MS = 10_000;
@@ -33,9 +43,9 @@ function adviceFor(version: number): string {
   }
   const next = isReleased(highest) ? highest + 1 : highest;
   return (
-    `Users have files of cluster version ${version}, and this change would alter their data. Keep the old behaviour ` +
-    `unless \`context.version >= ${next}\`, set \`highest\` in src/transport/link/hello.ts to ${next}, and record ` +
-    "that version with `npm run history`."
+    `Users have files of cluster version ${version}, and this change would alter their data. Keep the old rule in ` +
+    `\`earlier\` of the machine, set \`highest\` in src/transport/link/hello.ts to ${next}, and record that version ` +
+    "with `npm run history`."
   );
 }
 
@@ -46,8 +56,8 @@ const withAdvice = (version: number, check: () => Promise<void>): Promise<void> 
     throw error;
   });
 
-test("each supported cluster version has a history", () => {
-  for (let version = lowest; version <= highest; version++) {
+test("each cluster version has a history", () => {
+  for (let version = 1; version <= highest; version++) {
     const message = `Cluster version ${version} has no history. Run \`npm run history\`. ${GUIDE}`;
     assert.ok(listVersions().includes(version), message);
   }
@@ -60,6 +70,13 @@ for (const version of listVersions()) {
         const used = readFileSync(commandsFileOf(version), "utf8").split("\n");
         const unused = ALL_COMMANDS.filter((name) => !used.includes(name)).join(", ");
         assert.not(unused, `No stored log uses ${unused} with effect. Extend a script in test/history/scripts.`);
+      }));
+  }
+
+  if (version > 1) {
+    test(`version ${version}: its activation converts the state of each earlier log as recorded`, () =>
+      withAdvice(version, async () => {
+        assert.fixture(await describeUpgrades(version), readFileSync(upgradesFileOf(version), "utf8"));
       }));
   }
 
@@ -87,6 +104,26 @@ for (const version of listVersions()) {
           await node.close();
         }
       }),
+    );
+  }
+
+  if (version < highest) {
+    test.virtual(
+      `version ${version}: after the activation of the newest version, a client reads all data`,
+      ({ disk }) =>
+        withAdvice(highest, async () => {
+          await loadFiles(version, APPLICATION, disk);
+          collectWarningsStartingWith("");
+          await sleep(DOWNTIME_MS);
+          const options = { dataDir: dirname(DATA_DIR) };
+          const first = await startNode(options);
+          await sleep(2 * DEFAULT_LIMITS.activationDelayMs);
+          await first.close();
+          await using node = await startNode(options);
+          assert.is(node.status().clusterVersion, highest);
+          for (const name of ["early", "late"]) await checkData(node.client, name);
+        }),
+      { timeoutMs: 3 * DEFAULT_LIMITS.activationDelayMs },
     );
   }
 }

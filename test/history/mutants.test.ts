@@ -15,13 +15,15 @@ const test = suite("stored history: mutants");
 const PROGRAM = join(import.meta.dirname, "mutant-program.ts");
 const { highest } = CLUSTER_VERSIONS;
 
-/** Returns the output of `history.test.ts` with changed sources. Without the runner's variables, all its tests run. */
-const testWith = (...edits: readonly Edit[]): Promise<string> =>
+/** Returns the output of a program with changed sources. Without the runner's variables, a test file runs all tests. */
+const runWith = (file: string, ...edits: readonly Edit[]): Promise<string> =>
   new Promise((resolve) => {
-    const args = [PROGRAM, JSON.stringify({ name: "of this test", edits })];
+    const args = [PROGRAM, JSON.stringify({ name: "of this test", edits }), file];
     const env = { NODE_COMPILE_CACHE: process.env["NODE_COMPILE_CACHE"] };
     execFile(process.execPath, args, { env }, (_, stdout, stderr) => resolve(stdout + stderr));
   });
+
+const testWith = (...edits: readonly Edit[]): Promise<string> => runWith("history.test.ts", ...edits);
 
 const edit = (file: string, find: string, replace: string): Edit => ({ file, find, replace });
 const insertAfter = (file: string, find: string, added: string): Edit => edit(file, find, find + added);
@@ -51,6 +53,19 @@ test.slow("a new version with a new rule, command and field lacks only its own h
   );
   assert.match(output, `Cluster version ${highest + 1} has no history`);
   assert.is(output.match(/FAIL/g)?.length, 1, output);
+});
+
+test.slow("if a check is loosened, the failure names the command that a replay would now run", async () => {
+  const loosened = edit("features/queue/machine/arguments.ts", "integer(0, MAX_PRIORITY)", "integer(-1, MAX_PRIORITY)");
+  assert.match(
+    await testWith(loosened),
+    /"malformed".*entry \d+ \(queues\.push\).*Users have files of cluster version 1/s,
+  );
+});
+
+test.slow("`npm run history` refuses to record a released version", async () => {
+  const asVersion1 = edit("transport/link/hello.ts", `highest: ${highest} }`, "highest: 1 }");
+  assert.match(await runWith("record.ts", asVersion1), /^Nothing was recorded.* since commit 512f72f56/);
 });
 
 const defaultAttempts = (count: number): Edit =>

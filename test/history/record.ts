@@ -6,7 +6,8 @@ import { warningOutput } from "../../src/base/warning.ts";
 import { CLUSTER_VERSIONS } from "../../src/transport/link/hello.ts";
 import { APPLICATION, recordApplication } from "./application.ts";
 import { ALL_COMMANDS, describeLog } from "./commands.ts";
-import { commandsFileOf, DIGESTS, folderOf, listReleases, saveFile } from "./files.ts";
+import { commandsFileOf, DIGESTS, folderOf, listReleases, saveFile, upgradesFileOf } from "./files.ts";
+import { describeUpgrades } from "./replay.ts";
 import { ACTOR_SCRIPTS } from "./scripts/actors.ts";
 import { CLUSTER_SCRIPTS } from "./scripts/cluster.ts";
 import { KEY_SCRIPTS } from "./scripts/keys.ts";
@@ -45,4 +46,5 @@ for (const [name, disk] of disks) {
   console.log(`${name}: ${digests.length} entries`);
 }
 writeFileSync(commandsFileOf(version), `${[...used].sort().join("\n")}\n`);
+writeFileSync(upgradesFileOf(version), await describeUpgrades(version));
 for (const name of ALL_COMMANDS) if (!used.has(name)) console.log(`No script uses ${name} with effect.`);

@@ -10,9 +10,10 @@ import { SnapshotStore, type WalEntry } from "../../src/storage/index.ts";
 import { snapshotIndexes } from "../../src/storage/snapshot-store.ts";
 import { recoverLog } from "../../src/storage/wal-recovery.ts";
 import type { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
+import { encodeEntryData, stampTimes } from "../../src/transport/protocol/entry.ts";
 import { writeOutcomes } from "../../src/transport/protocol/outcome.ts";
 import { PlainLog } from "../storage/plain-log.ts";
-import { DATA_DIR, DIGESTS } from "./files.ts";
+import { DATA_DIR, DIGESTS, listLogs, listVersions, loadFiles } from "./files.ts";
 import { Journal } from "./journal.ts";
 
 /** A line of the file `digests`. `commands` names the commands that the entry has run when it was recorded. */
@@ -59,6 +60,32 @@ export async function openDataDir(disk: MemoryDisk) {
     return state;
   };
   return { log, loadState };
+}
+
+/**
+ * Activates a version at the end of each log of the earlier versions. Returns a line for each log, with a digest of the
+ * converted state.
+ */
+export async function describeUpgrades(version: number): Promise<string> {
+  let text = "";
+  for (const earlier of listVersions().filter((one) => one < version)) {
+    for (const name of listLogs(earlier)) {
+      const disk = await loadFiles(earlier, name);
+      const { log, loadState } = await openDataDir(disk);
+      const state = await loadState(Math.max(log.start, ...snapshotIndexes(await disk.list(DATA_DIR))));
+      for (const entry of log.entriesAfter(state.appliedIndex)) applyEntry(state, entry);
+      const data = encodeEntryData({ type: "activate-version", version });
+      stampTimes(data, state.time);
+      const result = applyEntry(state, {
+        index: log.lastIndex + 1,
+        term: state.time.term,
+        kind: EntryKind.command,
+        data,
+      });
+      text += `${earlier}/${name} ${result} ${digestOf(state.snapshot().pieces)}\n`;
+    }
+  }
+  return text;
 }
 
 /** Replays a log from its start, and from each snapshot. Describes the first difference, or returns null. */

@@ -4,12 +4,14 @@ import * as assert from "uvu/assert";
 import { saveBackup, testRestore } from "../../src/backup.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
+import { bootstrap, type NodeEvent } from "../../src/index.ts";
 import { defineMachine, Machines } from "../../src/machine/index.ts";
 import type { CommandContext } from "../../src/machine/typed/definition.ts";
 import { Tables } from "../../src/machine/typed/tables.ts";
 import { testClusterWithHooks } from "../../src/tools/testing/test-cluster.ts";
 import { CLUSTER_VERSIONS } from "../../src/transport/link/index.ts";
 import { codeOf } from "../support/network.ts";
+import { peersOf, withNodes } from "../support/nodes.ts";
 import { virtualSuite } from "../support/suite.ts";
 
 const test = virtualSuite("join: cluster versions");
@@ -23,7 +25,10 @@ const newRules = defineMachine({ ...oldRules, commands: { getVersion, added: get
 
 async function start(first: number, nodes = 3) {
   const releases = new Map<string, number>();
-  const cluster = await testClusterWithHooks({ nodes, onEvent: () => {} }, (id) => {
+  const activations: number[] = [];
+  const onEvent = (_: string, event: NodeEvent) =>
+    void (event.type === "version-activated" && activations.push(event.version));
+  const cluster = await testClusterWithHooks({ nodes, onEvent }, (id) => {
     const release = releases.get(id) ?? first;
     const machines = [...BUILT_IN_MACHINES, release === NEW ? newRules : oldRules];
     return { machine: new Machines(new KeyValueMachine(), machines, release) };
@@ -33,6 +38,7 @@ async function start(first: number, nodes = 3) {
   return {
     ...cluster,
     rules,
+    activations,
     async deploy(release: number, ids = cluster.ids): Promise<void> {
       for (const id of ids) {
         releases.set(id, release);
@@ -52,6 +58,34 @@ async function start(first: number, nodes = 3) {
 test("a new cluster starts with the highest version of its release", async () => {
   await using cluster = await start(NEW);
   assert.is(await cluster.rules.added(), NEW);
+});
+
+test("a new cluster reports no activation, and writes no snapshot for it", async () => {
+  await using cluster = await start(NEW);
+  await cluster.getVersionAfter(1);
+  assert.equal(
+    [cluster.activations, cluster.ids.map((id) => cluster.node(id).status().snapshotIndex)],
+    [[], [0, 0, 0]],
+  );
+});
+
+test("a new cluster has the highest version at its first command, also while a member is absent", async () => {
+  await withNodes({ machines: [newRules] }, async (nodes) => {
+    const peers = peersOf("a", "b", "c");
+    await bootstrap({ id: "a", peers, dataDir: "/data", environment: nodes.environmentOf("a") });
+    const [node] = await Promise.all([nodes.start("a", { peers }), nodes.start("b", { peers })]);
+    assert.is(await node.client.machine(newRules).getVersion(), OLD);
+  });
+});
+
+test("each node writes a snapshot after an activation", async () => {
+  await using cluster = await start(OLD);
+  await cluster.deploy(NEW);
+  const { lastIndex } = (await cluster.leader()).status();
+  assert.is(await cluster.getVersionAfter(11), NEW);
+  await cluster.advanceTime(1_000);
+  assert.equal(cluster.activations, [NEW, NEW, NEW]);
+  for (const id of cluster.ids) assert.ok(cluster.node(id).status().snapshotIndex > lastIndex, id);
 });
 
 test("a version and its new command are activated ten minutes after the last node is upgraded", async () => {

@@ -33,7 +33,7 @@ const BATCH = 20;
 const NO_HISTORY = { maxCount: 0, maxBytes: 0 };
 
 class Things extends Tables {
-  readonly things = this.addTable<{ readonly id: string; readonly value: unknown }>();
+  readonly things = this.addTable<{ readonly id: string; readonly value: unknown }>("things");
 }
 
 const things = defineMachine({

@@ -31,8 +31,8 @@ const ON_DISK = { diskQuotaBytes: QUOTA_BYTES };
 const LARGE = "x".repeat(50_000);
 
 class Notes extends Tables {
-  readonly notes = this.addTable<{ readonly id: string; readonly text: string }>({ isExempt: true });
-  readonly ticks = this.addTable<{ readonly id: string; readonly text: string }>({ isExempt: true });
+  readonly notes = this.addTable<{ readonly id: string; readonly text: string }>("notes", { isExempt: true });
+  readonly ticks = this.addTable<{ readonly id: string; readonly text: string }>("ticks", { isExempt: true });
 }
 
 const notes = defineMachine({

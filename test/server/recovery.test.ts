@@ -2,6 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { ConclaveError } from "../../src/base/errors.ts";
 import {
   EMPTY_CONFIGURATION,
   EntryKind,
@@ -44,6 +45,17 @@ function recoverWith(snapshot: Snapshot): Recovery {
   recovery.base(0, 0);
   return recovery;
 }
+
+test("an entry that this release can't apply refuses the start, unless a later record has replaced it", () => {
+  const recovery = new Recovery(snapshotAt(0, 0), MAX_CACHE_BYTES, () => new ConclaveError("DATA_TOO_NEW", "newer"));
+  recovery.base(0, 0);
+  for (const entry of [entryOf(1, 1), { ...entryOf(2, 1), kind: EntryKind.command }, entryOf(3, 1), entryOf(3, 2)]) {
+    recovery.entry(entry);
+  }
+  assert.throws(recovery.end, /newer/);
+  recovery.entry(entryOf(2, 3));
+  assert.not.throws(recovery.end);
+});
 
 test("all entries are recovered, including those that the snapshot covers", () => {
   const recovery = recoverWith(snapshotAt(3, 2));

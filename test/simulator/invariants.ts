@@ -190,6 +190,7 @@ export const INVARIANTS = {
   "elapsed-time-rate":
     "The elapsed time that commands see advances like the clocks of the leaders, also between their terms.",
   "activation-supported": "A leader activates a cluster version only if every connected member supports it.",
+  "new-cluster-version": "A new cluster has the highest version of its release from its first command on.",
   "upgrade-without-outage":
     "During a rolling upgrade, calls that all versions support never fail with `MACHINE_INACTIVE`.",
 

@@ -5,7 +5,7 @@ import { NO_NAME, Tables } from "../../src/machine/typed/tables.ts";
 
 /** One table with a number for each id. */
 export class Numbers extends Tables {
-  readonly #rows = this.addTable<{ readonly id: string; readonly value: number }>();
+  readonly #rows = this.addTable<{ readonly id: string; readonly value: number }>("rows");
 
   /** In the order in which they were added. */
   get ids(): string[] {

@@ -45,8 +45,8 @@ export class LastRuns {
       if (before !== undefined) this.#bySerial.delete(before.serial);
       if (after !== undefined) this.#bySerial.set(after.serial, after);
     };
-    this.#runs = tables.addTable({ sizeOf: sizeOfRun, isExempt: true, onChange });
-    this.#forgotten = tables.addTable({ sizeOf, isExempt: true });
+    this.#runs = tables.addTable("lastRuns", { sizeOf: sizeOfRun, isExempt: true, onChange });
+    this.#forgotten = tables.addTable("forgottenRuns", { sizeOf, isExempt: true });
   }
 
   /**

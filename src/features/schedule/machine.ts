@@ -88,6 +88,7 @@ export const schedules = defineMachine({
     finish: args({ name: NAME, timeMs: COUNT }),
     list: args({ name: PREFIX, ...PAGE }),
   },
+  earlier: { 1: { tables: { ids: ["lastRuns", "forgottenRuns"] } } },
   kinds: { finish: "accepted" },
   commands: {
     /** Returns whether a run is due, and gives it to the owner. */

@@ -11,7 +11,7 @@ import { deferredId } from "../deferred-sizes.ts";
 import type { ApplyContext, RevocationReader, TimerOptions } from "../machine.ts";
 import { type Growth, OverQuota } from "../quota.ts";
 import type { MachineWarning } from "../warnings.ts";
-import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
+import { type AnyMachine, type CommandContext, type DeferredCall, Rejection } from "./definition.ts";
 import { MachineQuota } from "./machine-quota.ts";
 import type { Tables } from "./tables.ts";
 import type { TypedMachineState } from "./typed-machine-snapshot.ts";
@@ -21,7 +21,7 @@ interface CommandTimer extends TimerOptions {
   readonly data: Uint8Array;
 }
 
-export function decodeDeferredCall(data: Uint8Array): { readonly command: string; readonly args: unknown } {
+export function decodeDeferredCall(data: Uint8Array): DeferredCall {
   const [command, args] = decodeValue(data) as [string, unknown];
   return { command, args };
 }
@@ -50,9 +50,10 @@ export class CommandEffects extends MachineQuota implements CommandContext {
   readonly #tables: Tables;
   readonly #context: ApplyContext;
   /** The bytes that are left for changes, timers and attachments. */
-  #bytesLeft = MAX_RESPONSE_BYTES;
+  protected bytesLeft = MAX_RESPONSE_BYTES;
 
-  constructor({ definition, tables, serial, changes }: TypedMachineState, context: ApplyContext) {
+  /** @param definition has the rules of `context.version` */
+  constructor(definition: AnyMachine, { tables, serial, changes }: TypedMachineState, context: ApplyContext) {
     super(definition.name, tables, context.quota);
     this.#tables = tables;
     this.#definition = definition;
@@ -90,7 +91,7 @@ export class CommandEffects extends MachineQuota implements CommandContext {
 
   setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void {
     checkTimer(id, delayMs);
-    const timer = { delayMs, data: this.#encodeDeferredCall(command, args), monotonic: options?.monotonic === true };
+    const timer = { delayMs, data: this.encodeDeferredCall(command, args), monotonic: options?.monotonic === true };
     // Moves the id to the end, because timers with the same delay fire in the order in which they were most recently
     // set.
     this.#timers.delete(id);
@@ -114,7 +115,7 @@ export class CommandEffects extends MachineQuota implements CommandContext {
 
   attach(id: string, command: string, args?: unknown): void {
     checkTimer(id, 0);
-    const data = this.#encodeDeferredCall(command, args);
+    const data = this.encodeDeferredCall(command, args);
     if (!this.#context.attachments.hasLease()) {
       throw new Rejection("INVALID_ARGUMENT", undefined, "This command needs a lease. Pass one as the option `lease`.");
     }
@@ -141,7 +142,7 @@ export class CommandEffects extends MachineQuota implements CommandContext {
   }
 
   /** Encodes a call of a command that is applied later. */
-  #encodeDeferredCall(command: string, args: unknown): Uint8Array {
+  protected encodeDeferredCall(command: string, args: unknown): Uint8Array {
     if (!Object.hasOwn(this.#definition.commands, command)) throw new TypeError(`there is no command "${command}"`);
     return this.#encode([command, args]);
   }
@@ -149,8 +150,8 @@ export class CommandEffects extends MachineQuota implements CommandContext {
   /** @throws RangeError if the command has not bounded its work */
   #encode(value: unknown): Uint8Array {
     try {
-      const bytes = encodeValue(value, { maxBytes: this.#bytesLeft, isTrusted: true });
-      this.#bytesLeft -= bytes.byteLength;
+      const bytes = encodeValue(value, { maxBytes: this.bytesLeft, isTrusted: true });
+      this.bytesLeft -= bytes.byteLength;
       return bytes;
     } catch (error) {
       if (!(error instanceof TooManyBytes)) throw error;

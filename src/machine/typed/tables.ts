@@ -6,25 +6,16 @@
  * also right after a rejection and after a snapshot is restored.
  */
 
-import { ByteReader, type ByteWriter } from "../../base/codec/bytes.ts";
 import type { PayloadHandle } from "../../base/codec/payload.ts";
-import { readState, type WriteOptions, writeValue } from "../../base/codec/value-codec.ts";
 import { SeededMap } from "../../base/collections/seeded-map.ts";
-import { packPieces } from "../pieces.ts";
+import type { SnapshotLoader } from "../machine.ts";
 import type { Growth, Share } from "../quota.ts";
 import { sizeOf, sizeOfText } from "../size.ts";
+import { createRowsLoader, type NumberedTables, type RowFormat, tablesSnapshotPieces } from "./tables-snapshot.ts";
 
 /** A plain value. Once a row is in a table, the row and its nested values must not change. */
 export interface Row {
   readonly id: string;
-}
-
-/**
- * Writes or reads the rows of one name, in their order. Equal rows must give equal bytes, also after they were read.
- */
-export interface RowFormat<R> {
-  write(writer: ByteWriter, row: R): void;
-  read(reader: ByteReader): R;
 }
 
 export interface TableOptions<R> {
@@ -92,13 +83,16 @@ export const NO_NAME = "";
 
 /** Rows by a name, such as that of a queue, and by their id. */
 export class Table<R extends Row> {
+  /** Identifies the table in snapshots, so it must never change. */
+  readonly id: string;
   readonly options: TableOptions<R>;
   readonly #newMap: <Value>() => TextMap<Value>;
   readonly #parts: TextMap<Part<R>>;
   readonly #journal: Journal<R>;
 
   /** Use `Tables.addTable`. */
-  constructor(options: TableOptions<R>, journal: Journal<R>, hasKeysOfUsers: boolean) {
+  constructor(id: string, options: TableOptions<R>, journal: Journal<R>, hasKeysOfUsers: boolean) {
+    this.id = id;
     this.options = options;
     this.#newMap = hasKeysOfUsers ? () => new SeededMap() : () => new Map();
     this.#parts = this.#newMap();
@@ -181,35 +175,11 @@ export class Table<R extends Row> {
   }
 }
 
-/** Returns the options with which a format writes the values of rows. */
-export const writingRows = (payloads: PayloadHandle[]): WriteOptions => ({
-  isTrusted: true,
-  onPayload: (payload) => void payloads.push(payload),
-});
-
-const plainFormat = <R>(payloads: PayloadHandle[]): RowFormat<R> => {
-  const writing = { ...writingRows(payloads), keyNumbers: new Map<string, number>() };
-  const keys: string[] = [];
-  return {
-    write: (writer, row) => writeValue(writer, row, writing),
-    read: (reader) => readState(reader, keys, payloads) as R,
-  };
-};
-
-/**
- * Precedes each item of a snapshot: a row, the table and the name of the rows that follow, or the number of all rows.
- */
-const Item = { row: 0, part: 1, end: 2 } as const;
-
-export interface TablesLoader {
-  add(piece: Uint8Array): void;
+export interface TablesLoader extends SnapshotLoader {
   finish(): Tables;
 }
 
-/**
- * The base class of every machine's state. A subclass adds its tables, always in the same order, and has no rows at
- * first.
- */
+/** The base class of every machine's state. A subclass adds its tables, and has no rows at first. */
 export class Tables {
   readonly #tables: Table<Row>[] = [];
   readonly #journal: Journal = { changes: [], isOpen: false };
@@ -224,8 +194,9 @@ export class Tables {
     this.#hasKeysOfUsers = hasKeysOfUsers;
   }
 
-  addTable<R extends Row>(options: TableOptions<NoInfer<R>> = {}): Table<R> {
-    const table = new Table(options, this.#journal as unknown as Journal<R>, this.#hasKeysOfUsers);
+  addTable<R extends Row>(id: string, options: TableOptions<NoInfer<R>> = {}): Table<R> {
+    if (this.#tables.some((table) => table.id === id)) throw new TypeError(`there are two tables "${id}"`);
+    const table = new Table(id, options, this.#journal as unknown as Journal<R>, this.#hasKeysOfUsers);
     this.#tables.push(table as unknown as Table<Row>);
     this.#canHavePayloads ||= options.payloadBytesOf !== undefined;
     return table;
@@ -355,56 +326,24 @@ export class Tables {
     return largest;
   }
 
-  /** Returns the current rows in pieces. Later commands do not affect them. Equal states give equal pieces. */
-  snapshot(payloads: PayloadHandle[] = []): Iterable<Uint8Array> {
-    const copies = this.#tables.map((table) => ({ options: table.options, parts: table.copyParts() }));
-    function* items(): Generator<(piece: ByteWriter) => void> {
-      let count = 0;
-      for (const [number, { options, parts }] of copies.entries()) {
-        const plain = plainFormat<Row>(payloads);
-        for (const [name, rows] of parts) {
-          yield (piece) => piece.u8(Item.part).u8(number).shortText(name);
-          const format = options.newFormat?.(payloads) ?? plain;
-          for (const row of rows) yield (piece) => format.write(piece.u8(Item.row), row);
-          count += rows.length;
-        }
-      }
-      yield (piece) => piece.u8(Item.end).count(count);
-    }
-    return packPieces(new Uint8Array(0), items(), (piece, write) => write(piece));
+  /**
+   * Returns the current rows in pieces. Later commands do not affect them. Equal states give equal pieces.
+   *
+   * @param numbered selects the format of cluster version 1
+   */
+  snapshot(payloads: PayloadHandle[] = [], numbered?: NumberedTables): Iterable<Uint8Array> {
+    return tablesSnapshotPieces(this.#tables, payloads, numbered);
   }
 
-  /**
-   * Fills an empty state with the pieces of a snapshot. `add` and `finish` throw a RangeError or TypeError if the
-   * pieces are invalid.
-   */
-  load(payloads: PayloadHandle[] = []): TablesLoader {
-    const plainFormats = this.#tables.map(() => plainFormat<Row>(payloads));
-    let addRow: ((reader: ByteReader) => void) | null = null;
-    let count = 0;
-    let isComplete = false;
-    const beginPart = (number: number, name: string): void => {
-      const table = this.#tables[number];
-      const format = table?.options.newFormat?.(payloads) ?? plainFormats[number];
-      if (table === undefined || format === undefined) throw new RangeError(`there is no table ${number}`);
-      addRow = (reader) => {
-        const row = format.read(reader);
-        this.#count(table.write(name, row.id, row));
-        count++;
-      };
-    };
+  /** Fills an empty state with the pieces of a snapshot. @param numbered is for a snapshot of cluster version 1 */
+  load(payloads: PayloadHandle[] = [], numbered?: NumberedTables): TablesLoader {
+    const loader = createRowsLoader<Row, Table<Row>>(this.#tables, payloads, numbered, (table, name, row) =>
+      this.#count(table.write(name, row.id, row)),
+    );
     return {
-      add(piece) {
-        for (const reader = new ByteReader(piece); reader.remaining > 0;) {
-          const item = isComplete ? null : reader.u8();
-          if (item === Item.row && addRow !== null) addRow(reader);
-          else if (item === Item.part) beginPart(reader.u8(), reader.shortText());
-          else if (item === Item.end && reader.count() === count) isComplete = true;
-          else throw new RangeError("rows of a state are missing or invalid");
-        }
-      },
+      add: loader.add,
       finish: () => {
-        if (!isComplete) throw new RangeError("the last pieces of a state are missing");
+        loader.finish();
         return this;
       },
     };

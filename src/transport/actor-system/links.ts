@@ -113,6 +113,13 @@ const NO_ROUTE: LinkAdmission = {
 };
 export const STOPPING = "the process is stopping";
 
+export interface ConnectedProcess {
+  readonly name: string;
+  readonly connectedAt: number;
+  /** The highest cluster version that the process supports. */
+  readonly highestVersion: number;
+}
+
 export class Links {
   readonly #options: LinksOptions;
   readonly #acceptingOwner: LinkOwner;
@@ -180,14 +187,15 @@ export class Links {
     return this.#openLinks.size;
   }
 
-  /** Returns the names that connected processes have stated, each with the time of its oldest link. Oldest first. */
-  getProcesses(): ReadonlyMap<string, number> {
-    const processes = new Map<string, number>();
+  /** Returns the processes that have stated a name, each with the time of its oldest link. Oldest first. */
+  getProcesses(): ConnectedProcess[] {
+    const processes = new Map<string, ConnectedProcess>();
     for (const { peer, openedAt } of this.#openLinks.values()) {
-      const name = peer.hello.processName;
-      if (name !== undefined && !processes.has(name)) processes.set(name, openedAt);
+      const { processName: name, versions } = peer.hello;
+      if (name === undefined || processes.has(name)) continue;
+      processes.set(name, { name, connectedAt: openedAt, highestVersion: versions.highest });
     }
-    return processes;
+    return [...processes.values()];
   }
 
   /** Returns the highest cluster version that all connected programs support. */

@@ -28,7 +28,7 @@ import {
 import type { ActorRef, Behaviour, Delivery, MailboxContext, MessageSender, Peer, Responder } from "./actor.ts";
 import { Asks, unreachable } from "./asks.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
-import { type FindRelay, type LinkEvent, Links, type ListenAt, STOPPING } from "./links.ts";
+import { type ConnectedProcess, type FindRelay, type LinkEvent, Links, type ListenAt, STOPPING } from "./links.ts";
 import { Mailbox } from "./mailbox.ts";
 import { type Envelope, normalizeUrl, type Protocol, parseAddress, readEnvelope } from "./protocol.ts";
 import { Kind, LinkPeer, RemoteRef, type Route, responderOver, sendError } from "./remote.ts";
@@ -220,7 +220,7 @@ export class ActorSystem {
   }
 
   /** See `Links.getProcesses`. */
-  getProcesses(): ReadonlyMap<string, number> {
+  getProcesses(): ConnectedProcess[] {
     return this.#links.getProcesses();
   }
 

@@ -11,9 +11,10 @@ import { CloseCode, type LinkRejection } from "./close.ts";
 
 /**
  * The cluster versions that this release supports. One number covers the messages, the stored formats and the rules of
- * all commands, see `machine/cluster-version.ts`. `lowest` only limits to which processes this release connects.
+ * all commands, see `machine/cluster-version.ts`. `lowest` only limits to which processes this release connects: it
+ * opens the stored data of all earlier versions.
  */
-export const CLUSTER_VERSIONS: VersionRange = { lowest: 1, highest: 1 };
+export const CLUSTER_VERSIONS: VersionRange = { lowest: 1, highest: 2 };
 const MAX_TEXT_CHARS = 255;
 /** The tag and the length of a field. */
 const FIELD_HEADER_BYTES = 3;

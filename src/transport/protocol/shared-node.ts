@@ -19,9 +19,14 @@ export interface SharedNodeStatus {
   readonly holder: string;
   /**
    * The 100 processes that have been connected for longest. `connectedAt` is in milliseconds since 1970, by the node's
-   * clock. Each process chooses its own name, so escape the name before you show it.
+   * clock. Each process chooses its own name, so escape the name before you show it. `highestVersion` is the highest
+   * cluster version that the process supports. A node of release 0.1.0 does not report it.
    */
-  readonly processes: readonly { readonly name: string; readonly connectedAt: number }[];
+  readonly processes: readonly {
+    readonly name: string;
+    readonly connectedAt: number;
+    readonly highestVersion?: number;
+  }[];
   /** The number of all connected processes. */
   readonly processCount: number;
 }
@@ -32,7 +37,11 @@ export const sharedNodeSchema: v.GenericSchema<unknown, SharedNodeStatus> = v.ob
   storage: v.string(),
   holder: v.string(),
   processes: v.array(
-    v.object({ name: v.string(), connectedAt: v.pipe(v.number(), v.minValue(0), v.maxValue(MAX_DATE_MS)) }),
+    v.object({
+      name: v.string(),
+      connectedAt: v.pipe(v.number(), v.minValue(0), v.maxValue(MAX_DATE_MS)),
+      highestVersion: v.exactOptional(v.number()),
+    }),
   ),
   processCount: v.number(),
 });

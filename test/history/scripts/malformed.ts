@@ -32,8 +32,10 @@ export const MALFORMED_SCRIPTS: Scripts = {
       log.send(encode("unknown"), encodeCall(machine, { type: "query", name: "list", args: {} }));
     }
     for (const [type, own] of Object.entries(FIELDS)) {
-      const requests = invalidValuesOf(fields({ ...own, type: v.literal(type) }) as Schema).map(encodeValue);
-      log.send(...requests.map((args) => encodeCommand({ op: "update", key: "k", args }, RATE_LIMITS)));
+      const requests = invalidValuesOf(fields({ ...own, type: v.literal(type) }) as Schema);
+      log.send(
+        ...requests.map((one) => encodeCommand({ op: "update", key: "k", args: encodeValue(one) }, RATE_LIMITS)),
+      );
     }
 
     const put = { op: "put", key: "k", value: "1" } as const;

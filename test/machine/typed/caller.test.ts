@@ -15,7 +15,7 @@ interface InRoom {
 }
 
 class Rooms extends Tables {
-  readonly visits = this.addTable<{ readonly id: string; readonly caller: string | null }>();
+  readonly visits = this.addTable<{ readonly id: string; readonly caller: string | null }>("visits");
 }
 
 const chat = defineMachine({

@@ -17,13 +17,13 @@ interface Note {
 class Notes extends Tables {
   /** An index: the length of all strings. */
   length = 0;
-  readonly notes = this.addTable<Note>({
+  readonly notes = this.addTable<Note>("notes", {
     sizeOf: ({ text }) => text.length,
     onChange: (_, before, after) => {
       this.length += (after?.text.length ?? 0) - (before?.text.length ?? 0);
     },
   });
-  readonly history = this.addTable<Note>({ sizeOf: ({ text }) => text.length, isExempt: true });
+  readonly history = this.addTable<Note>("history", { sizeOf: ({ text }) => text.length, isExempt: true });
 }
 
 const contentOf = (state: Notes) => [state.bytes, state.length, [...state.snapshot()]];

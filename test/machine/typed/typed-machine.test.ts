@@ -27,7 +27,7 @@ const test = suite("typed machine");
 type Moved = { readonly from: string; readonly to: string; readonly amount: number };
 
 class Bank extends Numbers {
-  readonly history = this.addTable<{ readonly id: string }>();
+  readonly history = this.addTable<{ readonly id: string }>("history");
 
   get opened(): string[] {
     return Array.from(this.history.valuesOf(NO_NAME), ({ id }) => id);

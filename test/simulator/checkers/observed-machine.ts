@@ -41,7 +41,7 @@ export interface StateObserver {
   /** Receives the digest of the current state. */
   checkState(digest: number): void;
   /**
-   * Called after each command and timer, after `ageHistory`, after the activation of the custom machine, and after `trim`
+   * Called after each command and timer, `ageHistory`, `upgrade`, the activation of the custom machine, and after `trim`
    * has dropped old changes or evictable data.
    */
   applied(index: number, command: Uint8Array, result: Uint8Array): void;
@@ -136,9 +136,14 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
       machine.fire(id, data, withPayloadCount(context), kind);
       observer.applied(context.index, new ByteWriter().text(id).raw(data).finish(), NO_RESULT);
     },
-    snapshot: (payloads) => {
+    upgrade: (context) => {
+      beforeCommand(context.index);
+      machine.upgrade?.(context);
+      observer.applied(context.index, NO_RESULT, NO_RESULT);
+    },
+    snapshot: (payloads, version) => {
       observer.checkState(digestOf(machine));
-      return split(machine.snapshot(payloads));
+      return split(machine.snapshot(payloads, version));
     },
     restore: async (parts, payloads) => {
       await machine.restore(joinParts(parts), payloads);

@@ -41,8 +41,8 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/typed/tables.ts",
-        find: "const row = format.read(reader);",
-        replace: 'const row = format.read(reader);\n        if ("starts" in row) row.starts = [];',
+        find: "this.#count(table.write(name, row.id, row))",
+        replace: 'this.#count(table.write(name, row.id, "starts" in row ? { ...row, starts: [] } : row))',
       },
     ],
   },

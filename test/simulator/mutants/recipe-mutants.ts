@@ -184,6 +184,24 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "activation-leaves-timers",
+    rule: "An activation converts the timers together with the rows.",
+    profile: "faulty",
+    features: ["machines"],
+    caughtBy: ["no-unexpected-error"],
+    edits: [{ file: "machine/command-runner.ts", find: "this.#deadlines.convertTimers(convert);", replace: "" }],
+  },
+  {
+    name: "new-cluster-waits-for-activation",
+    rule: "A new cluster activates the highest version before its first command.",
+    profile: "faulty",
+    features: ["machines"],
+    caughtBy: ["new-cluster-version"],
+    edits: [
+      { file: "server/activation.ts", find: "const isNew = this.#isNewCluster;", replace: "const isNew = false;" },
+    ],
+  },
+  {
     name: "snapshot-forgets-version",
     rule: "A snapshot restores the active cluster version.",
     profile: "faulty",

@@ -31,7 +31,8 @@ export interface KillPlan {
 }
 
 /** The files that may remain. The next change of the identity replaces its draft. */
-const FINAL_FILE = /^(identity\.json|observed-|lock|wal-\d+\.log$|snapshot-\d+\.snap$|payloads-\d(?!.*\.part$))/;
+const FINAL_FILE =
+  /^(identity\.json|observed-|lock|written-by$|wal-\d+\.log$|snapshot-\d+\.snap$|payloads-\d(?!.*\.part$))/;
 
 /** Returns the number of steps before which the node was killed. */
 export async function killAtEveryStep(operation: KillableOperation, plan: KillPlan): Promise<number> {

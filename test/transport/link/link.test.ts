@@ -120,9 +120,10 @@ test("a link opens if the cluster versions overlap, and each side learns the fea
 const rejections = [
   {
     name: "a process without a common cluster version",
-    left: { hello: { versions: { lowest: 2, highest: 3 } } },
+    left: { hello: { versions: { lowest: 8, highest: 9 } } },
+    right: { hello: { versions: { lowest: 1, highest: 1 } } },
     code: CloseCode.wrongProtocol,
-    reason: /^right speaks cluster version 1, left cluster versions 2 to 3: update the older one$/,
+    reason: /^right speaks cluster version 1, left cluster versions 8 to 9: update the older one$/,
   },
   {
     name: "a process of another cluster",

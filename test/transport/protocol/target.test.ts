@@ -156,7 +156,7 @@ test("a manipulated query returns only keys of its target from the key-value sto
   ));
 
 class Rooms extends Tables {
-  readonly notes = this.addTable<{ readonly id: string; readonly note: string }>();
+  readonly notes = this.addTable<{ readonly id: string; readonly note: string }>("notes");
 }
 
 /** A machine whose calls have a key: the room. */

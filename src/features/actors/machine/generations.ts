@@ -31,9 +31,13 @@ export class RecentTable<Value> {
   readonly #state: Owner;
   readonly #table: Table<RecentRecord<Value>>;
 
-  constructor(state: Owner, options: Pick<TableOptions<{ readonly value: Value }>, "isExempt" | "onChange"> = {}) {
+  constructor(
+    state: Owner,
+    tableName: string,
+    options: Pick<TableOptions<{ readonly value: Value }>, "isExempt" | "onChange"> = {},
+  ) {
     this.#state = state;
-    this.#table = state.addTable<RecentRecord<Value>>(options);
+    this.#table = state.addTable<RecentRecord<Value>>(tableName, options);
   }
 
   /** Whether the table has no records, not even expired ones. */

@@ -61,6 +61,7 @@ import {
   toSaved,
 } from "./state.ts";
 import { type LoadedPages, NO_ROWS, readChanges } from "./stored-rows.ts";
+import { actorsVersion1 } from "./version-1.ts";
 import { forgetOutdatedLater, raiseNeededVersion, rememberOutdated, willConvert } from "./versions.ts";
 
 export interface ExecutorRequest extends Executor {
@@ -121,6 +122,7 @@ export const actors = defineMachine({
   timerCommands: ["callDue", "resumeCalls", "forgetCalls", "deleteRows", "leave", "forgetExecutor"],
   changes: defineChanges<SlotChange | DueNotice>({ maxCount: 65_536 }),
   args: ACTOR_ARGS,
+  earlier: { 1: actorsVersion1 },
   kinds: {
     join: (state: State) => (state.growthOf([state.slots]).bytes > 0 ? "accepted" : "bookkeeping"),
     save: kindOfSave,

@@ -164,24 +164,24 @@ const FIRST_GENERATIONS: Generations = { youngMs: 0, oldMs: 0 };
  */
 export class State extends Tables {
   /** The executors by id. An executor without types is closing. */
-  readonly executors = this.addTable<WithId<Executor>>(EXEMPT);
+  readonly executors = this.addTable<WithId<Executor>>("executors", EXEMPT);
   /**
    * The executors that are closing or have just ended, by id, with those of their types for which a newer version
    * exists. Such an executor might restart, so newer executors must not yet save states that it can't read.
    */
-  readonly outdatedExecutors = this.addTable<WithId<Pick<Executor, "types">>>(EXEMPT);
+  readonly outdatedExecutors = this.addTable<WithId<Pick<Executor, "types">>>("outdatedExecutors", EXEMPT);
   /** The types by id. */
-  readonly types = this.addTable<ActorType>(EXEMPT);
+  readonly types = this.addTable<ActorType>("types", EXEMPT);
   /** The owners of all slots, by type and slot. */
-  readonly slots = this.addTable<WithId<SlotOwner>>({ sizeOf: () => SLOT_BYTES });
+  readonly slots = this.addTable<WithId<SlotOwner>>("slots", { sizeOf: () => SLOT_BYTES });
   /**
    * The actors that stay with the former owner of their slot until their long calls have ended, by type and
    * `keptSlotOf`.
    */
-  readonly kept = this.addTable<WithId<SlotOwner>>();
+  readonly kept = this.addTable<WithId<SlotOwner>>("kept");
 
   /** The saved actors, by type and id. `stored-rows.ts` explains `rowsId`. */
-  readonly actors: Table<WithId<SavedActor & { readonly rowsId: number }>> = this.addTable({
+  readonly actors: Table<WithId<SavedActor & { readonly rowsId: number }>> = this.addTable("actors", {
     sizeOf: (actor) => sizeOfRow(actor) + TREE_ENTRY_BYTES,
     onChange: (type, before, after) => this.#indexActor(type, before, after),
   });
@@ -189,31 +189,31 @@ export class State extends Tables {
   readonly idsBySlot = new Map<string, Tree<string, undefined>>();
   readonly rows: StoredRows = new StoredRows(this);
 
-  readonly #generations = this.addTable<WithId<Generations>>(EXEMPT);
+  readonly #generations = this.addTable<WithId<Generations>>("generations", EXEMPT);
   /**
    * The recent calls, by type and conversation. Each type has conversations of its own, because a client may have
    * access to only one type.
    */
-  readonly calls: RecentTable<SavedCall> = new RecentTable(this, {
+  readonly calls: RecentTable<SavedCall> = new RecentTable(this, "calls", {
     onChange: (_, before, after) => this.causedMemory.update(before?.value, after?.value),
   });
   /** The final saves of recently deleted actors, by type and id. */
-  readonly deleted: RecentTable<LastSave> = new RecentTable(this);
+  readonly deleted: RecentTable<LastSave> = new RecentTable(this, "deleted");
   /**
    * The ids of the long calls that were recently still open, as keys and values. An id with "/" at its end stands for
    * the calls that the long call's method makes.
    */
-  readonly longCalls: RecentTable<string> = new RecentTable(this, EXEMPT);
+  readonly longCalls: RecentTable<string> = new RecentTable(this, "longCalls", EXEMPT);
   /**
    * The calls that the method of a long call has made, and then that call itself, by the id of the long call. Keys and
    * values are `type/conversation`.
    */
-  readonly conversationsByRoot: RecentTable<string> = new RecentTable(this, EXEMPT);
+  readonly conversationsByRoot: RecentTable<string> = new RecentTable(this, "conversationsByRoot", EXEMPT);
   /**
    * The calls that scheduled and one-way methods have made, kept while these methods might run again. By the id of the
    * timer and `type/conversation`.
    */
-  readonly timerCalls = this.addTable<WithId<{ readonly call: SavedCall }>>({
+  readonly timerCalls = this.addTable<WithId<{ readonly call: SavedCall }>>("timerCalls", {
     isExempt: true,
     onChange: (_, before, after) => this.causedMemory.update(before?.call, after?.call),
   });
@@ -221,18 +221,18 @@ export class State extends Tables {
   /**
    * The one-way calls that have not taken effect, by the sender's type and id. An id is that type, "/" and a number.
    */
-  readonly sentCalls = this.addTable<PendingCall>({
+  readonly sentCalls = this.addTable<PendingCall>("sentCalls", {
     onChange: (_, before, after) => this.causedMemory.update(before, after),
   });
   /** An index of `calls`, `timerCalls` and `sentCalls`. */
   readonly causedMemory = new CausedMemory();
 
   /** The due calls, by the name of the actor and id, in the order in which they fell due. */
-  readonly due = this.addTable<DueCall>(EXEMPT);
+  readonly due = this.addTable<DueCall>("due", EXEMPT);
   /** The actors whose due calls wait for their executor, by `type/slot` and the name of the actor. */
-  readonly ready = this.addTable<WithId>(EXEMPT);
+  readonly ready = this.addTable<WithId>("ready", EXEMPT);
   /** The position in a queue of each `type/slot` that `ready` has. */
-  readonly turns: Table<WithId<{ readonly turn: number }>> = this.addTable({
+  readonly turns: Table<WithId<{ readonly turn: number }>> = this.addTable("turns", {
     isExempt: true,
     onChange: (_, before, after) => {
       if (before !== undefined) this.slotsByTurn.delete(before.turn);
@@ -245,14 +245,14 @@ export class State extends Tables {
    * The actors whose due calls wait for their executor, and whose first due call is a suspect. The id is the actor's
    * name.
    */
-  readonly suspects = this.addTable<WithId>(EXEMPT);
+  readonly suspects = this.addTable<WithId>("suspects", EXEMPT);
   /** The ids of the due calls that are running, by executor and the name of the actor. */
-  readonly taken = this.addTable<WithId<{ readonly callIds: readonly string[] }>>(EXEMPT);
+  readonly taken = this.addTable<WithId<{ readonly callIds: readonly string[] }>>("taken", EXEMPT);
   /** The calls that are set aside, by id, oldest first. A scheduled call also stays among the timers of its actor. */
-  readonly setAside = this.addTable<DueCall & { readonly setAsideAt: number }>(EXEMPT);
+  readonly setAside = this.addTable<DueCall & { readonly setAsideAt: number }>("setAside", EXEMPT);
 
   /** The saved joins, by the name of the actor and the user. See `executor/user-hooks.ts`. */
-  readonly joins: Table<WithId> = this.addTable({
+  readonly joins: Table<WithId> = this.addTable("joins", {
     isExempt: true,
     onChange: (name, before, after) => {
       const count = this.joins.countOf(name) + Number(after !== undefined) - Number(before !== undefined);

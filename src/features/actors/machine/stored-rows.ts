@@ -49,12 +49,12 @@ export class StoredRows {
   readonly #abandoned: Table<{ readonly id: string; readonly type: string; readonly rowsId: number }>;
 
   constructor(tables: Tables) {
-    this.#table = tables.addTable<PageRecord>({
+    this.#table = tables.addTable<PageRecord>("pages", {
       // The id counts twice, because the tree also holds the first key.
       sizeOf: ({ id, bytes }) => RECORD_BYTES + 2 * sizeOfText(id) + BINARY_BYTES + bytes.length,
       onChange: (_, before, after) => this.#index(before, after),
     });
-    this.#abandoned = tables.addTable({ isExempt: true });
+    this.#abandoned = tables.addTable("abandonedRows", { isExempt: true });
   }
 
   /** Returns the memory that the running command has added for rows. */

@@ -39,7 +39,7 @@ export class Garbage {
   constructor(state: Tables, batch: Batch) {
     this.#state = state;
     this.#batch = batch;
-    this.rows = state.addTable({
+    this.rows = state.addTable("garbage", {
       sizeOf: ({ bytes }) => bytes,
       payloadBytesOf: ({ payloadBytes }) => payloadBytes,
       isExempt: true,
@@ -48,7 +48,7 @@ export class Garbage {
 
   /** Adds a table for rows of jobs. @param onChange see `TableOptions` */
   addTable<R extends JobRow>(name: TableName, onChange = (_before?: R, _after?: R): void => {}): Table<R> {
-    const table = this.#state.addTable<R>({
+    const table = this.#state.addTable<R>(name, {
       sizeOf: () => 0,
       isExempt: true,
       onChange: (_, before, after) => onChange(before, after),

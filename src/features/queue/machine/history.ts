@@ -125,11 +125,16 @@ export class JobHistory {
       (before === undefined ? 0 : this.#index(queue, before, -1)) +
       (after === undefined ? 0 : this.#index(queue, after, 1));
     const options = { newFormat: newJobFormat<FinishedJob>, payloadBytesOf: payloadBytesOfJob, onChange };
-    this.#failed = tables.addTable({ ...options, sizeOf: sizeOfFinished, isExempt: true, isEvictable: true });
-    this.#optional = tables.addTable({ ...options, sizeOf: sizeOfOptional, isExempt: true });
-    this.#kept = tables.addTable({ ...options, sizeOf: sizeOfFinished });
-    this.#failedRows = tables.addTable({ sizeOf: () => LIST_BYTES, isExempt: true, isEvictable: true });
-    this.#otherRows = tables.addTable({ sizeOf: () => LIST_BYTES, isExempt: true });
+    this.#failed = tables.addTable("failedJobs", {
+      ...options,
+      sizeOf: sizeOfFinished,
+      isExempt: true,
+      isEvictable: true,
+    });
+    this.#optional = tables.addTable("optionalJobs", { ...options, sizeOf: sizeOfOptional, isExempt: true });
+    this.#kept = tables.addTable("keptJobs", { ...options, sizeOf: sizeOfFinished });
+    this.#failedRows = tables.addTable("failedLists", { sizeOf: () => LIST_BYTES, isExempt: true, isEvictable: true });
+    this.#otherRows = tables.addTable("lists", { sizeOf: () => LIST_BYTES, isExempt: true });
     this.#tables = tables;
     this.#children = children;
     this.#journals = journals;

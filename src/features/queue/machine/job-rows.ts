@@ -6,7 +6,7 @@
 import { type PayloadHandle, payloadBytesOf } from "../../../base/codec/payload.ts";
 import { readState, writeValue } from "../../../base/codec/value-codec.ts";
 import { shallowSizeOf, sizeOf, sizeOfText } from "../../../machine/size.ts";
-import { type RowFormat, writingRows } from "../../../machine/typed/tables.ts";
+import { type RowFormat, writingRows } from "../../../machine/typed/tables-snapshot.ts";
 import { BRIEF_REASON_LENGTH } from "../bounds.ts";
 import {
   type FinishedJob,

@@ -29,6 +29,7 @@ import { scheduleCommands } from "./schedules.ts";
 import { settling } from "./settle.ts";
 import { type Context, State } from "./state.ts";
 import { take } from "./take.ts";
+import { queuesVersion1 } from "./version-1.ts";
 
 /**
  * These commands move or remove jobs, so they have to work in a full queue. They add at most a small, fixed amount for
@@ -115,6 +116,7 @@ export const queues = defineMachine({
   checkSizes: checkArgumentSizes,
   args: createQueueArgs(),
   kinds: createQueueKinds(),
+  earlier: { 1: queuesVersion1 },
   commands: settling(
     {
       ...producerCommands,

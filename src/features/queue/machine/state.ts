@@ -167,7 +167,7 @@ export class State extends Tables {
   /** The queues that the running command has opened, see `settle.ts`. */
   readonly opened = new Set<QueueState>();
 
-  readonly queueRows: Table<QueueRow> = this.addTable({
+  readonly queueRows: Table<QueueRow> = this.addTable("queues", {
     sizeOf: ({ starts }) => QUEUE_BYTES + START_BYTES * starts.length,
     onChange: (name, before, after) => {
       if (after === undefined) this.queues.delete(name);
@@ -176,20 +176,20 @@ export class State extends Tables {
     },
   });
   /** The jobs that have not finished. */
-  readonly jobs: Table<OpenJob> = this.addTable({
+  readonly jobs: Table<OpenJob> = this.addTable("jobs", {
     sizeOf: sizeOfJob,
     payloadBytesOf: payloadBytesOfJob,
     newFormat: newJobFormat,
     onChange: (name, before, after) => this.#queue(name).indexJob(before, after),
   });
-  readonly groups: Table<GroupRow> = this.addTable({
+  readonly groups: Table<GroupRow> = this.addTable("groups", {
     sizeOf: sizeOfGroup,
     onChange: (name, before, after) => this.#queue(name).indexGroup(before, after),
   });
-  readonly deduplications: Table<DeduplicationRow> = this.addTable();
-  readonly schedules: Table<ScheduleRow> = this.addTable();
+  readonly deduplications: Table<DeduplicationRow> = this.addTable("deduplications");
+  readonly schedules: Table<ScheduleRow> = this.addTable("schedules");
   /** The operations that take several commands, see `operations.ts`. */
-  readonly operations: Table<QueueOperation> = this.addTable({
+  readonly operations: Table<QueueOperation> = this.addTable("operations", {
     isExempt: true,
     onChange: (name, before, after) => {
       if (before !== undefined) this.#indexOperation(name, before, -1);
@@ -210,14 +210,14 @@ export class State extends Tables {
    * The state for moving jobs from the PostgreSQL outbox, see `receipts.ts`. These rows belong to no queue, and are
    * stored under the name "".
    */
-  readonly receipts: Table<Row> = this.addTable({ isExempt: true });
-  readonly outbox: Table<Row & { readonly round: number }> = this.addTable({ sizeOf, isExempt: true });
+  readonly receipts: Table<Row> = this.addTable("receipts", { isExempt: true });
+  readonly outbox: Table<Row & { readonly round: number }> = this.addTable("outbox", { sizeOf, isExempt: true });
 
-  readonly jobSchedulers: Table<JobSchedulerRow> = this.addTable({
+  readonly jobSchedulers: Table<JobSchedulerRow> = this.addTable("jobSchedulers", {
     onChange: (name, before, after) => this.#queue(name).indexJobScheduler(before, after),
   });
   /** The most recent number that a queue has used as a job id. It outlasts the queue's jobs, so that no id repeats. */
-  readonly numbers: Table<Row & { readonly last: number }> = this.addTable();
+  readonly numbers: Table<Row & { readonly last: number }> = this.addTable("numbers");
 
   constructor(sizes: Partial<BatchSizes> = {}) {
     super();

@@ -59,7 +59,7 @@ export class Statistics {
   constructor(tables: Tables) {
     // The rows don't count toward the quota, so that counting can't make a command fail. Together they stay below 400
     // KB.
-    this.#rows = tables.addTable({ sizeOf: () => 0, isExempt: true });
+    this.#rows = tables.addTable("statistics", { sizeOf: () => 0, isExempt: true });
   }
 
   get(queue: string): StatisticsRow | undefined {

@@ -33,6 +33,7 @@ const UNUSABLE_DATA: readonly ErrorCode[] = [
   "DATA_COPIED",
   "DATA_CORRUPT",
   "DATA_TOO_NEW",
+  "DATA_TOO_OLD",
 ];
 
 export class Remedies implements Demo {

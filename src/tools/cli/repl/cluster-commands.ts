@@ -10,6 +10,7 @@ import { describeHold } from "../../../features/queue/capacity.ts";
 import { queues } from "../../../features/queue/machine/machine.ts";
 import { describeQuotas } from "../../../machine/quota-use.ts";
 import { hasSecretPrefix, idOfSecret } from "../../../security/secret.ts";
+import { CLUSTER_VERSIONS } from "../../../transport/link/hello.ts";
 import type { QuotaUse } from "../../../transport/protocol/recording.ts";
 import { type TextTable, UNLIMITED_WIDTH } from "../output/layout.ts";
 import { colourOf, colours, describeMissingPayloads, leaderText } from "../output/text.ts";
@@ -105,7 +106,10 @@ function sharedNodeSection(
   { storage, holder, processes, processCount }: SharedNodeStatus,
   context: ReplContext,
 ): Section {
-  const rows = processes.map(({ name, connectedAt }) => [onOneLine(name), timeText(connectedAt, context)]);
+  const rows = processes.map(({ name, connectedAt, highestVersion = CLUSTER_VERSIONS.highest }) => [
+    onOneLine(name) + (highestVersion < CLUSTER_VERSIONS.highest ? " (older release)" : ""),
+    timeText(connectedAt, context),
+  ]);
   if (processCount > rows.length) rows.push([`and ${processCount - rows.length} more`]);
   const place = `The data is in ${onOneLine(storage)}.\nThe node runs in ${onOneLine(holder)}.\n`;
   return { title: place, columns: ["process", "connected since"], rows };
@@ -151,7 +155,7 @@ function statusTable(reports: readonly NodeReport[], { demo }: ReplContext): Tex
     ],
     rows: reports.map((report) => statusRow(report, demo?.isPaused(report.id ?? "") === true)),
     minorColumns: [
-      "version",
+      ...(statuses.every(({ version }) => version === statuses[0]?.version) ? ["version"] : []),
       ...unusedQuotas,
       "loop delay",
       ...(isPartitioned ? [] : ["connections"]),

@@ -12,7 +12,7 @@ import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 import { GrantChecker, type GrantLog } from "./grant-checker.ts";
 
 class Club extends Tables {
-  readonly members = this.addTable();
+  readonly members = this.addTable("members");
 }
 
 const club = defineMachine({

@@ -34,7 +34,7 @@ const BACKUP_SHARE = 0.06;
 const MAX_CHECK_STEPS = 100_000_000;
 
 class Cell extends Tables {
-  readonly values = this.addTable<{ readonly id: ""; readonly value: number }>();
+  readonly values = this.addTable<{ readonly id: ""; readonly value: number }>("values");
 }
 
 const cell = {

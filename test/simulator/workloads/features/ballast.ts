@@ -9,7 +9,9 @@ const LARGE_QUOTA_BYTES = 64 * 1024 * 1024;
 const DISK_BYTES = 540 * 1024;
 
 class Ballast extends Tables {
-  readonly rows = this.addTable<{ readonly id: string; readonly bytes: number }>({ sizeOf: ({ bytes }) => bytes });
+  readonly rows = this.addTable<{ readonly id: string; readonly bytes: number }>("rows", {
+    sizeOf: ({ bytes }) => bytes,
+  });
 }
 
 /** Takes a share of the quota, but no space in messages and snapshots. */

@@ -93,7 +93,7 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
   const work = async (worker: Worker, timeoutMs: number): Promise<void> => {
     const { client, prng, sleep } = worker;
     const isOldClient = prng.chance(OLD_CLIENT_SHARE);
-    const api = client.machine(isOldClient ? oldBank : bank);
+    const api = isOldClient ? client.machine(oldBank) : client.machine(bank);
     const [from, to] = [prng.pick(ACCOUNTS), prng.pick(ACCOUNTS)];
     const amount = 1 + prng.below(MAX_AMOUNT);
     const forMs = prng.between(0, MAX_PLEDGE_MS);

@@ -9,6 +9,7 @@ import {
   defineChanges,
   defineMachine,
   Rejection,
+  type UpgradeContext,
 } from "../../../../src/machine/typed/definition.ts";
 import { NO_NAME, Tables } from "../../../../src/machine/typed/tables.ts";
 import { CLUSTER_VERSIONS } from "../../../../src/transport/link/index.ts";
@@ -35,6 +36,11 @@ interface Pledge {
   readonly amount: number;
 }
 
+/** The same in the next release. */
+interface OwnedPledge extends Omit<Pledge, "from"> {
+  readonly owner: string;
+}
+
 interface Account {
   readonly id: string;
   readonly balance: number;
@@ -43,8 +49,9 @@ interface Account {
 }
 
 class BankState extends Tables {
-  readonly accounts = this.addTable<Account>();
-  readonly pledges = this.addTable<Pledge>();
+  readonly accounts = this.addTable<Account>("accounts");
+  readonly pledges = this.addTable<Pledge>("pledges");
+  readonly ownedPledges = this.addTable<OwnedPledge>("ownedPledges");
 
   /** The number of all changes so far. */
   get emitted(): number {
@@ -115,7 +122,33 @@ const createReceipt = (number: number, context: Context): Receipt => ({
   elapsedMs: context.elapsedMs,
 });
 
-const commands = {
+/** How a release stores a pledge and its timer. */
+interface PledgeStore {
+  get(state: BankState, id: string): Pledge | undefined;
+  put(state: BankState, pledge: Pledge): void;
+  delete(state: BankState, id: string): void;
+  setTimer(id: string, forMs: number, context: Context): void;
+}
+
+const OLD_STORE: PledgeStore = {
+  get: (state, id) => state.pledges.get(NO_NAME, id),
+  put: (state, pledge) => state.pledges.put(NO_NAME, pledge),
+  delete: (state, id) => state.pledges.delete(NO_NAME, id),
+  setTimer: (id, forMs, context) => context.setTimer(id, forMs, "giveBack", id),
+};
+
+/** Has another table, another name for a field, and other arguments of the timer. */
+const NEXT_STORE: PledgeStore = {
+  get(state, id) {
+    const pledge = state.ownedPledges.get(NO_NAME, id);
+    return pledge && { id, from: pledge.owner, amount: pledge.amount };
+  },
+  put: (state, { id, from, amount }) => state.ownedPledges.put(NO_NAME, { id, owner: from, amount }),
+  delete: (state, id) => state.ownedPledges.delete(NO_NAME, id),
+  setTimer: (id, forMs, context) => context.setTimer(id, forMs, "giveBack", { id }),
+};
+
+const commandsWith = (store: PledgeStore) => ({
   transfer(
     state: BankState,
     { from, to, amount }: { readonly from: string; readonly to: string; readonly amount: number },
@@ -135,23 +168,23 @@ const commands = {
   ): Receipt {
     const checkBalance = withdraw(state, from, amount);
     const receipt = createReceipt(emit(state, from, "pledge", context), context);
-    state.pledges.put(NO_NAME, { id: receipt.id, from, amount });
-    context.setTimer(receipt.id, forMs, "giveBack", receipt.id);
+    store.put(state, { id: receipt.id, from, amount });
+    store.setTimer(receipt.id, forMs, context);
     checkBalance();
     return receipt;
   },
 
   /** Restarts the timer of a pledge. */
   prolong(state: BankState, { id, forMs }: { readonly id: string; readonly forMs: number }, context: Context): boolean {
-    if (state.pledges.get(NO_NAME, id) === undefined) return false;
-    context.setTimer(id, forMs, "giveBack", id);
+    if (store.get(state, id) === undefined) return false;
+    store.setTimer(id, forMs, context);
     return true;
   },
 
   redeem(state: BankState, { id, to }: { readonly id: string; readonly to: string }, context: Context): Receipt | null {
-    const pledge = state.pledges.get(NO_NAME, id);
+    const pledge = store.get(state, id);
     if (pledge === undefined) return null;
-    state.pledges.delete(NO_NAME, id);
+    store.delete(state, id);
     context.clearTimer(id);
     deposit(state, to, pledge.amount);
     return createReceipt(emit(state, to, "redeem", context), context);
@@ -159,18 +192,24 @@ const commands = {
 
   /** Called by the timer of a pledge. */
   giveBack(state: BankState, id: string, context: Context): void {
-    const pledge = state.pledges.get(NO_NAME, id);
+    const pledge = store.get(state, id);
     if (pledge === undefined) throw new Rejection("NO_SUCH_PLEDGE");
-    state.pledges.delete(NO_NAME, id);
+    store.delete(state, id);
     deposit(state, pledge.from, pledge.amount);
     emit(state, pledge.from, "return", context);
   },
-};
+});
+
+const oldCommands = commandsWith(OLD_STORE);
+const commands = commandsWith(NEXT_STORE);
 
 const queries = {
   books: (state: BankState): Books => ({
     accounts: ACCOUNTS.map((id) => [id, state.account(id).balance]),
-    pledged: [...state.pledges.valuesOf(NO_NAME)].reduce((sum, { amount }) => sum + amount, 0),
+    pledged: [...state.pledges.valuesOf(NO_NAME), ...state.ownedPledges.valuesOf(NO_NAME)].reduce(
+      (sum, { amount }) => sum + amount,
+      0,
+    ),
     emitted: state.emitted,
   }),
 };
@@ -180,19 +219,30 @@ const changes = defineChanges<BankChange>({ maxCount: MAX_CHANGES });
 export const oldBank = defineMachine({
   name: "bank",
   state: () => new BankState(),
-  commands,
+  commands: oldCommands,
   queries,
   changes,
 });
 
-/** The bank of the next release. It has one more command, and a transfer uses one more fencing token. */
+function upgrade(state: BankState, context: UpgradeContext<BankChange>): void {
+  for (const pledge of [...state.pledges.valuesOf(NO_NAME)]) {
+    OLD_STORE.delete(state, pledge.id);
+    NEXT_STORE.put(state, pledge);
+  }
+  context.convertCalls(({ command, args }) => ({ command, args: { id: args } }));
+}
+
+/** The bank of the next release. It has one more command, and `NEXT_STORE`. A transfer uses one more fencing token. */
 export const bank = defineMachine({
   ...oldBank,
   since: { move: NEXT_VERSION },
+  earlier: { [NEXT_VERSION - 1]: { commands: oldCommands, upgrade } },
   commands: {
     ...commands,
+    giveBack: (state: BankState, { id }: { readonly id: string }, context: Context) =>
+      commands.giveBack(state, id, context),
     transfer(state: BankState, args: Parameters<typeof commands.transfer>[1], context: Context): Receipt {
-      if (context.version >= NEXT_VERSION) context.fencingToken();
+      context.fencingToken();
       return commands.transfer(state, args, context);
     },
     move: (

@@ -112,11 +112,16 @@ export class LogObserver {
     return overrideMachine(machines, {
       apply: (command, context) => {
         if (!this.#isNew(context)) return machines.apply(command, context);
+        if (!this.#context.isUpgrade && context.version !== machines.highestVersion) {
+          this.#context.report("new-cluster-version", `entry ${context.index} has cluster version ${context.version}`);
+        }
         const result = this.#apply(machines, command, context);
         this.#reportCommand(machines, command, this.#payloads.fill(result, context.holes));
         this.#reportKeys(machines);
         return result;
       },
+      upgrade: (context) =>
+        machines.upgrade?.(this.#isNew(context) ? { ...context, ...this.#observeEffects(machines, context) } : context),
       // Observes timers here too, because evicting a key clears its timer.
       trim: (room, getContext) =>
         machines.trim(room, () => {

@@ -28,7 +28,9 @@ const LIMITED_BATCH = 20;
 const FAILED_BATCH = 8;
 
 class Shelves extends Tables {
-  readonly items = this.addTable<{ readonly id: string; readonly sets: readonly Set<number>[] }>({ isExempt: true });
+  readonly items = this.addTable<{ readonly id: string; readonly sets: readonly Set<number>[] }>("items", {
+    isExempt: true,
+  });
 }
 
 /** Its items are large in memory, and small in snapshots. */

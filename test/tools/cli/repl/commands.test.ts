@@ -389,6 +389,13 @@ test("status says until when an upgrade can be rolled back", async () => {
   assert.match(run.printed[3] ?? "", /^A new cluster version is due at 1970-01-01T00:10:00/);
 });
 
+test("in 80 columns, status shows the release of each node while they differ", async () => {
+  const reports = ["0.1.0", "0.2.0"].map((version, i) => ({ ...REPORTS[0], id: `n${i + 1}`, version }));
+  const run = start("status", reports, undefined, { width: 80 });
+  await run.result;
+  assert.match(run.printed.join("\n"), /n1 .* 0\.1\.0\nn2 .* 0\.2\.0/);
+});
+
 test("status names the cause of a disk quota of 0", async () => {
   const run = start("status", [{ ...REPORTS[0], diskQuotaBytes: 0 }]);
   await run.result;
