@@ -4,10 +4,11 @@
  */
 
 import { execFileSync } from "node:child_process";
-import { existsSync, globSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 
 const CHANGELOG = "CHANGELOG.md";
+const HISTORIES = "test/history/versions";
 const SOURCE = "src/server/version.ts";
 /** Matches the heading only if its section has text. */
 const UNRELEASED = /^## Unreleased(?=\n+(?!## )\S)/m;
@@ -25,14 +26,16 @@ function stage(file: string, text: string): void {
 
 const version = process.env["npm_new_version"] ?? "";
 const changelog = readFileSync(CHANGELOG, "utf8");
-if (!/^\d+\.\d+\.\d+$/.test(version)) fail(`"${version}" is not a release. Use three numbers: "npm version 1.2.3".`);
-if (changelog.includes(`\n## ${version}\n`)) fail(`${version} is already released. Choose a higher version.`);
+const number = version.replace(/-dev$/, "");
+if (!/^\d+\.\d+\.\d+$/.test(number)) fail(`"${version}" is not a release. Use three numbers: "npm version 1.2.3".`);
+if (changelog.includes(`\n## ${number}\n`)) fail(`${number} is already released. Choose a higher version.`);
 if (!UNRELEASED.test(changelog)) fail(`${CHANGELOG} has no changes. Describe them under the heading "## Unreleased".`);
 
-stage(CHANGELOG, changelog.replace(UNRELEASED, `## ${version}`));
 stage(SOURCE, readFileSync(SOURCE, "utf8").replace(/(?<=VERSION = ")[^"]+/, version));
-// From now on, users have logs of these cluster versions, so their stored histories must never be recorded again.
-for (const folder of globSync("test/history/versions/*")) {
-  const file = path.join(folder, "released.txt");
-  if (!existsSync(file)) stage(file, `${version}\n`);
+if (version === number) {
+  stage(CHANGELOG, changelog.replace(UNRELEASED, `## ${version}`));
+  // The tag names the commit, which does not exist yet. From now on, the stored history of this cluster version can't
+  // be recorded again, and the tests open the data of this release.
+  const file = path.join(HISTORIES, `${Math.max(...readdirSync(HISTORIES).map(Number))}`, "released.txt");
+  stage(file, `${existsSync(file) ? readFileSync(file, "utf8") : ""}v${version}\n`);
 }

@@ -1,3 +1,3 @@
 /** The version of this package. `npm version` sets it. */
 
-export const VERSION = "0.1.0";
+export const VERSION = "0.2.0-dev";

@@ -27,7 +27,7 @@ async function createRepository(name: string, changes: string) {
     cpSync(path.join(PROJECT, file), path.join(folder, file));
   }
   for (const file of [OLD_HISTORY, NEW_HISTORY]) mkdirSync(path.join(folder, file, ".."), { recursive: true });
-  writeFileSync(path.join(folder, OLD_HISTORY), "0.0.1\n");
+  writeFileSync(path.join(folder, OLD_HISTORY), "v0.0.1\n");
   writeFileSync(path.join(folder, "CHANGELOG.md"), `# Changelog\n\n${changes}${RELEASED}`);
   // The contributor's own settings of git could ask for signatures.
   const shell = (command: string) => run("env", ["GIT_CONFIG_GLOBAL=/dev/null", "sh", "-ec", command], folder);
@@ -40,6 +40,12 @@ test("the sources have the version of the package", () => {
   assert.is(VERSION, manifest.version, 'Set the version with "npm version".');
 });
 
+test("sources with unreleased changes do not have the version of a release", () => {
+  const changelog = readFileSync(path.join(PROJECT, "CHANGELOG.md"), "utf8");
+  const remedy = 'Run "npm version NEXT-dev --no-git-tag-version", so that `status` tells both apart.';
+  assert.is(VERSION.endsWith("-dev"), changelog.includes("\n## Unreleased\n"), remedy);
+});
+
 test.slow("`npm version` tags one commit with the version, the changelog and the released histories", async () => {
   const { shell, read } = await createRepository("accepted", CHANGES);
   await shell("npm version 0.0.2");
@@ -47,7 +53,14 @@ test.slow("`npm version` tags one commit with the version, the changelog and the
   assert.is(JSON.parse(read("package.json")).version, "0.0.2");
   assert.match(read(SOURCE), 'VERSION = "0.0.2";');
   assert.is(read("CHANGELOG.md"), `# Changelog\n\n## 0.0.2\n\n- A fix.\n\n${RELEASED}`);
-  assert.equal([read(OLD_HISTORY), read(NEW_HISTORY)], ["0.0.1\n", "0.0.2\n"]);
+  assert.equal([read(OLD_HISTORY), read(NEW_HISTORY)], ["v0.0.1\n", "v0.0.2\n"]);
+});
+
+test.slow("`npm version` with -dev sets the version, and releases nothing", async () => {
+  const { shell, read } = await createRepository("development", CHANGES);
+  await shell("npm version 0.0.2-dev --no-git-tag-version");
+  assert.match(read(SOURCE), 'VERSION = "0.0.2-dev";');
+  assert.is(await shell("git diff HEAD --name-only; git ls-files --others"), `package.json\n${SOURCE}\n`);
 });
 
 for (const [what, version, changes, message] of [
