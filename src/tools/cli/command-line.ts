@@ -40,6 +40,10 @@ const COMMANDS: Readonly<Record<string, ListedCommand>> = {
     load: () => import("./init.ts"),
   },
   backup: { summary: "save backups of a cluster, once or regularly, and test them", load: () => import("./backup.ts") },
+  "convert-backup": {
+    summary: "convert a backup from before release 0.1.0",
+    load: () => import("./convert-backup.ts"),
+  },
   copy: {
     summary: "copy the keys of a cluster to etcd, or back, while programs use them",
     load: () => import("./copy.ts"),
