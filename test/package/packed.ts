@@ -63,6 +63,9 @@ function rootFolder(): string {
   return folder;
 }
 
+/** Returns a temporary folder that all test files of a run share: see test/run.ts. */
+export const sharedFolder = (): string => process.env["CONCLAVE_TEST_FOLDER"] ?? rootFolder();
+
 /** Removes the temporary folder. */
 export function removeAll(): void {
   if (folder !== null) rmSync(folder, { recursive: true, force: true });
@@ -95,8 +98,8 @@ export function copySources(folderName: string, parent = rootFolder()): string {
 
 /** Runs `npm pack` in a copy of the project, so that the build does not disturb other tests. @returns that copy */
 async function packCopy(): Promise<string> {
-  // All test files of a run use the first copy that is finished: see test/run.ts.
-  const parent = process.env["CONCLAVE_TEST_FOLDER"] ?? rootFolder();
+  // All test files of a run use the first copy that is finished.
+  const parent = sharedFolder();
   const finished = path.join(parent, "packed");
   if (!existsSync(finished)) {
     const copy = copySources("copy", mkdtempSync(path.join(parent, "packing-")));

@@ -30,9 +30,9 @@ export interface PublicName {
  * The TypeScript blocks of a Markdown file as one program. Every line keeps its number. Leaves out the blocks that begin
  * with the name of their file, such as `// room.ts`, because the tests in test/deployments run those.
  */
-export function readGuide(file: string): Example {
+export function readGuide(file: string, root = PROJECT): Example {
   let isCode = false;
-  const lines = readFileSync(path.join(PROJECT, file), "utf8")
+  const lines = readFileSync(path.join(root, file), "utf8")
     .split("\n")
     .map((line, index, all) => {
       if (line.startsWith("```")) isCode = line === "```ts" && !/^\/\/ \S+\.ts$/.test(all[index + 1] ?? "");
@@ -43,8 +43,8 @@ export function readGuide(file: string): Example {
 }
 
 /** The JavaScript blocks of a Markdown file that begin with the name of their module, such as `// lock.mjs`. */
-export function readModules(file: string): (Example & { readonly name: string })[] {
-  const text = readFileSync(path.join(PROJECT, file), "utf8");
+export function readModules(file: string, root = PROJECT): (Example & { readonly name: string })[] {
+  const text = readFileSync(path.join(root, file), "utf8");
   return [...text.matchAll(/^```js\n(\/\/ (\S+\.mjs)\n[\s\S]*?)^```$/gm)].map(
     ({ 1: code = "", 2: name = "", index }) => ({
       file,
