@@ -1,4 +1,4 @@
-/** The present package opens the data of the package of each release, and replaces the last release while it runs. */
+/** The current package opens the data of the package of each release, and replaces the last release while it runs. */
 
 // @slow @node-only @other-packages @long
 
@@ -58,26 +58,20 @@ async function deployUnderLoad(deployment: Deployment): Promise<void> {
   const shop = new Shop({ ...deployment, size: Math.max(2, deployment.size) });
   await shop.startAll(LAST);
   const descriptions = await shop.fill({ holdsWork: false });
-  const loads = new Map<number, string>();
-  const startLoad = async (number: number, name: string): Promise<void> => {
-    loads.set(number, name);
-    await shop.running.get(number)?.call("startLoad", name);
-  };
   const untilAllHaveWorked = async (): Promise<void> => {
-    for (const name of loads.values()) {
-      const before = await shop.call<number>("countRounds", name);
-      while ((await shop.call<number>("countRounds", name)) < before + 3) await sleep(POLL_MS);
+    for (const program of shop.running.values()) {
+      const before = await program.call<number>("countRounds");
+      while ((await program.call<number>("countRounds")) < before + 3) await sleep(POLL_MS);
     }
     await shop.untilAll(({ role }) => role === "leader" || role === "follower");
   };
-  for (const number of shop.running.keys()) await startLoad(number, `first ${number}`);
-  for (const [step, commit] of [undefined, LAST, undefined].entries()) {
+  for (const program of shop.running.values()) await program.call("startLoad");
+  for (const commit of [undefined, LAST, undefined]) {
     for (const number of [...shop.running.keys()]) {
       await untilAllHaveWorked();
       await shop.running.get(number)?.call("stopLoad");
       await shop.stop(number, "close");
-      await shop.start(commit, number);
-      await startLoad(number, `step ${step} ${number}`);
+      await (await shop.start(commit, number)).call("startLoad");
     }
     await untilAllHaveWorked();
     await shop.check(descriptions);

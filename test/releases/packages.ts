@@ -1,4 +1,4 @@
-/** Builds the packages of earlier commits, and installs them into projects beside the present package. */
+/** Builds the packages of earlier commits, and installs them into projects beside the current package. */
 
 import { cpSync, existsSync, globSync, mkdtempSync, symlinkSync } from "node:fs";
 import { rename } from "node:fs/promises";
@@ -32,15 +32,15 @@ export async function buildCommit(commit: string): Promise<string> {
 
 const projects = new Map<string, Promise<string>>();
 
-/** Returns a project with the files of the shop, and with the package of a commit, or the present package. */
-export function projectOf(commit = "present"): Promise<string> {
+/** Returns a project with the files of the shop, and with the package of a commit, or the current package. */
+export function projectOf(commit = "current"): Promise<string> {
   const project = projects.get(commit) ?? install(commit);
   projects.set(commit, project);
   return project;
 }
 
 async function install(commit: string): Promise<string> {
-  const tarballs = commit === "present" ? [await pack()] : globSync(path.join(await buildCommit(commit), "*.tgz"));
+  const tarballs = commit === "current" ? [await pack()] : globSync(path.join(await buildCommit(commit), "*.tgz"));
   const project = createProject(`shop-${shortNameOf(commit)}`);
   await npmInstall(project, tarballs);
   for (const name of OTHER_PACKAGES) {

@@ -1,5 +1,5 @@
 /**
- * The programs in the front page and the guides of each release run with the present code.
+ * The programs in the front page and the guides of each release run with the current code.
  *
  * A program may fail only if the changelog has its upgrade step. That item of the changelog then names the guide, or
  * the test that has failed, in a comment such as `<!-- may fail: run-a-singleton.md -->`.
@@ -7,7 +7,7 @@
 
 // @slow @node-only @other-packages @long
 
-import { globSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { cpSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { start } from "../deployments/guide.ts";
@@ -86,10 +86,10 @@ async function runGuides(checkout: string): Promise<void> {
   checkFailures([...(await runExamples(modules)), ...(await runPrograms(folder, programs))], checkout);
 }
 
-/** Runs a test file of a release. It finds the present package in the place of its own: see `packCopy`. */
+/** Runs a test file of a release. It finds the current package in the place of its own: see `packCopy`. */
 async function runGuideTest(checkout: string, name: string): Promise<void> {
   const shared = mkdtempSync(path.join(sharedFolder(), "release-"));
-  symlinkSync(path.dirname(await build()), path.join(shared, "packed"));
+  cpSync(path.dirname(await build()), path.join(shared, "packed"), { recursive: true });
   await run(process.execPath, ["test/packages/install.ts"], checkout);
   const env = {
     CONCLAVE_TESTS: "real,virtual,slow,full",

@@ -66,7 +66,7 @@ export class Shop {
     return ([...this.running.values()][0] as Program).call(name, args);
   }
 
-  /** @param commit undefined for the present package */
+  /** @param commit undefined for the current package */
   async launch(commit: string | undefined, number = 0): Promise<Program> {
     const project = await projectOf(commit);
     const { data, restore } = this.source;
@@ -122,7 +122,7 @@ export class Shop {
   }
 
   /**
-   * Checks the data in the running processes of the present package, and again after the newest version is activated.
+   * Checks the data in the running processes of the current package, and again after the newest version is activated.
    * Then lets the delays pass, and finishes all work.
    */
   async activateAndFinish(descriptions: readonly unknown[], { isRestored = false } = {}): Promise<void> {
@@ -145,7 +145,7 @@ export class Shop {
   }
 }
 
-/** Runs the command `conclave` of a commit, or of the present package, to its end. */
+/** Runs the command `conclave` of a commit, or of the current package, to its end. */
 export async function runConclave(commit: string | undefined, ...args: readonly string[]): Promise<Running> {
   const running = new Running(...command(path.join(await projectOf(commit), "node_modules/.bin/conclave"), ...args));
   await running.exited;

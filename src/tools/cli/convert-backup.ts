@@ -25,7 +25,7 @@ import { type Row, type Table, Tables, type TablesLoader } from "../../machine/t
 import { realEnvironment } from "../../os/real-environment.ts";
 import { payloadFilesOf } from "../../storage/backup-file.ts";
 import { clusterSaltOf } from "../../storage/identity.ts";
-import { encodeBackupHeader, readBackup, type VerifiedBackup, verifyBackup } from "../../storage/index.ts";
+import { encodeBackupHeader, readBackup, toDiskError, type VerifiedBackup, verifyBackup } from "../../storage/index.ts";
 import { createLister } from "../../storage/payload-writer.ts";
 import { encodeSnapshot } from "../../storage/snapshot-file.ts";
 import { repeated } from "./processes/command.ts";
@@ -59,8 +59,9 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
     await testRestore(disk, draft, await verifyBackup(disk, draft));
     await rename(draft, to);
     await disk.syncFolder(path.dirname(to));
-  } finally {
+  } catch (error) {
     await rm(draft, { force: true });
+    throw toDiskError(error, `${to} can't be written`);
   }
   console.log(`Wrote ${to}, with ${count === 1 ? "1 counter" : `${count} counters`}. Restore it with this release.`);
 }

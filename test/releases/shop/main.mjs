@@ -42,17 +42,18 @@ void node.stopped.then((error) => error && fail(error));
 const { client } = node;
 setDefaultBackendFactory(createBackend(client));
 const shop = { client, database, hasMachine: options.peers !== undefined };
+const ownName = crypto.randomUUID();
 let stopLoad;
 
 const functions = {
   store: (args) => store(shop, args),
   describe: (name) => describe(shop, name),
   finish: (name) => finish(shop, name),
-  startLoad(name) {
-    stopLoad = startLoad(client, name, fail);
+  startLoad() {
+    stopLoad = startLoad(client, ownName, fail);
   },
   stopLoad: () => stopLoad(),
-  countRounds: (name) => client.counter(`rounds/${name}`).get(),
+  countRounds: () => client.counter(`rounds/${ownName}`).get(),
   status: () => client.cluster.status(),
   backUp: (file) => saveBackup(client, file),
   close: () => node.close(),

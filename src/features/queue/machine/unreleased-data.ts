@@ -3,7 +3,7 @@
  * version 1 too, so only its content shows that the rules of version 1 would lose its jobs.
  *
  * No client of a release can cause any of these signs, not even with invalid arguments. So the old fields of a rate
- * limit are no sign, because `setLimits` sends them unchecked.
+ * limit are not checked, because `setLimits` sends them as they are.
  */
 
 import { isObject } from "../../../base/codec/plain-value.ts";
