@@ -20,7 +20,7 @@ const PORTS = /\b(?:300|710)[1-3]\b/g;
 /** Removes what differs between two runs: numbers, roles and the widths of columns. */
 const normalize = (output: string): string =>
   output
-    .replaceAll(/\d+(?:\.\d+)*(?: [KMG]iB)?/g, "#")
+    .replaceAll(/\d+(?:\.\d+)*(?: [KMG]iB|-dev)?/g, "#")
     .replaceAll(/leader|follower/g, "role")
     .replaceAll(/ +/g, " ");
 

@@ -152,7 +152,7 @@ test.slow(
   LONG,
 );
 
-test.slow(
+test.full(
   "on PostgreSQL, an upgrade keeps all jobs, and can be rolled back until it is activated",
   async () => {
     const { url } = await getPostgres();

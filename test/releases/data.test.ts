@@ -59,11 +59,13 @@ async function deployUnderLoad(deployment: Deployment): Promise<void> {
   await shop.startAll(LAST);
   const descriptions = await shop.fill({ holdsWork: false });
   const untilAllHaveWorked = async (): Promise<void> => {
+    await shop.call("compareStates"); // Nodes of both releases have to write the same bytes.
     for (const program of shop.running.values()) {
       const before = await program.call<number>("countRounds");
       while ((await program.call<number>("countRounds")) < before + 3) await sleep(POLL_MS);
     }
     await shop.untilAll(({ role }) => role === "leader" || role === "follower");
+    for (const { state } of await shop.call<NodeStatus[]>("status")) assert.is(state, "sound");
   };
   for (const program of shop.running.values()) await program.call("startLoad");
   for (const commit of [undefined, LAST, undefined]) {

@@ -10,6 +10,7 @@
 import { cpSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { VERSION } from "../../src/server/version.ts";
 import { start } from "../deployments/guide.ts";
 import { createExampleFolder, runExamples, runPrograms, writeModule } from "../package/examples.ts";
 import { build, PROJECT, removeAll, run, sharedFolder } from "../package/packed.ts";
@@ -37,8 +38,10 @@ function withoutUpgradeSteps(failures: readonly string[], changelog: string, rel
   return failures.filter((failure) => !names.some((name) => failure.split("\n", 1)[0]?.includes(name)));
 }
 
+const versionOf = (checkout: string): string => JSON.parse(readFileSync(`${checkout}/package.json`, "utf8")).version;
+
 function checkFailures(failures: readonly string[], checkout: string): void {
-  const { version } = JSON.parse(readFileSync(path.join(checkout, "package.json"), "utf8"));
+  const version = versionOf(checkout);
   const left = withoutUpgradeSteps(failures, readFileSync(path.join(PROJECT, "CHANGELOG.md"), "utf8"), version);
   const advice = "Keep them working, or add an upgrade step to the changelog, as the top of this test file describes.";
   assert.not(left.length, `Programs of release ${version} fail. ${advice}\n\n${left.join("\n\n")}`);
@@ -91,6 +94,10 @@ async function runGuideTest(checkout: string, name: string): Promise<void> {
   const shared = mkdtempSync(path.join(sharedFolder(), "release-"));
   cpSync(path.dirname(await build()), path.join(shared, "packed"), { recursive: true });
   await run(process.execPath, ["test/packages/install.ts"], checkout);
+  // The tutorials show the output of `status`, whose rows end with the version of the package.
+  for (const file of globSync(path.join(checkout, "src/guides/tutorials/*.md"))) {
+    writeFileSync(file, readFileSync(file, "utf8").replaceAll(`  ${versionOf(checkout)}\n`, `  ${VERSION}\n`));
+  }
   const env = {
     CONCLAVE_TESTS: "real,virtual,slow,full",
     CONCLAVE_TEST_FOLDER: shared,

@@ -54,6 +54,7 @@ const functions = {
   },
   stopLoad: () => stopLoad(),
   countRounds: () => client.counter(`rounds/${ownName}`).get(),
+  compareStates: () => client.cluster.compareStates(),
   status: () => client.cluster.status(),
   backUp: (file) => saveBackup(client, file),
   close: () => node.close(),
