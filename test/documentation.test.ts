@@ -85,7 +85,7 @@ test("the simulator detects as many mutants as the front page claims", () => {
 /** Two runs never print the same times, ports, sizes and leaders. */
 const pattern = (line: string): string =>
   stripVTControlCharacters(line)
-    .replace(/\d+(?:[.:,]\d+)*/g, "#")
+    .replace(/\d+(?:[.:,]\d+)*(?:-dev)?/g, "#")
     .replace(/n#(?:, n#)+/g, "n#")
     .replace(/\b(?:leader|follower)\b/g, "role")
     .replace(/\s+/g, " ")

@@ -126,7 +126,7 @@ test("the guides promise the versions of PostgreSQL that the full tier runs", ()
 
 test("the guide to the command line lists every command", () => {
   const cells = matchesIn(textOf("src/guides/reference/command-line.md"), /^\| (`.+?`) \|/gm);
-  assert.equal(matchesIn(cells.join(), /`(\w+)`/g).sort(), COMMAND_NAMES.toSorted());
+  assert.equal(matchesIn(cells.join(), /`([\w-]+)`/g).sort(), COMMAND_NAMES.toSorted());
 });
 
 test.run();

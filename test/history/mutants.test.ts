@@ -28,22 +28,18 @@ const testWith = (...edits: readonly Edit[]): Promise<string> => runWith("histor
 const edit = (file: string, find: string, replace: string): Edit => ({ file, find, replace });
 const insertAfter = (file: string, find: string, added: string): Edit => edit(file, find, find + added);
 
-const fourAttemptsFrom = (version: number): Edit =>
-  insertAfter(
-    "features/queue/machine/attempts.ts",
-    "const isLast = ",
-    `(context.version >= ${version} && job.attempts === 4) || `,
-  );
+const ATTEMPTS = "features/queue/machine/attempts.ts";
 const NEW_COMMAND = insertAfter("features/queue/machine/machine.ts", "...producerCommands,", "shuffle() {},");
 
 test.slow("if the machine allows 4 attempts, the failure names the entry, its command, and the remedy", async () => {
-  assert.match(await testWith(fourAttemptsFrom(1)), /entry \d+ \(queues\.nack\) has another result.*npm run history/);
+  const fourAttempts = insertAfter(ATTEMPTS, "const isLast = ", "job.attempts === 4 || ");
+  assert.match(await testWith(fourAttempts), /entry \d+ \(queues\.nack\) has another result.*npm run history/);
 });
 
 test.slow("a new version with a new rule, command and field lacks only its own history", async () => {
   const output = await testWith(
     edit("transport/link/hello.ts", `highest: ${highest} }`, `highest: ${highest + 1} }`),
-    fourAttemptsFrom(highest + 1),
+    insertAfter(ATTEMPTS, "const position = ", `context.version > ${highest} || `),
     NEW_COMMAND,
     insertAfter(
       "features/lock/machine.ts",

@@ -276,6 +276,7 @@ test("a holder that was replaced without noticing it serves no read", async (hos
   const { start } = createCluster(host);
   const [old, replica] = await start();
   const [next] = await start();
+  await add(old);
   replica.getLoss = () => "silence";
   await add(next);
   assert.is(await codeOf(old.client.counter("calls").get({ timeoutMs: 5_000 })), "TIMEOUT");

@@ -161,8 +161,12 @@ test.slow(
       const sizes = await sql(`
         SELECT coalesce(left(name, 3), 'removed') AS kind, count(DISTINCT id)::int AS files, sum(length(bytes))::int AS bytes
         FROM $.blocks LEFT JOIN $.files ON id = file GROUP BY kind ORDER BY kind`);
-      const [, snapshots, log] = sizes;
-      return sizes.length === 3 && snapshots?.["files"] === 1 && Number(log?.["bytes"]) < 2 * config.limits.maxLogBytes;
+      const [removed, snapshots, log] = ["removed", "sna", "wal"].map((kind) =>
+        sizes.find((row) => row["kind"] === kind),
+      );
+      return (
+        removed === undefined && snapshots?.["files"] === 1 && Number(log?.["bytes"]) < 2 * config.limits.maxLogBytes
+      );
     });
     await first.close();
     for (let i = 92; i < 100; i++) assert.is((await second.client.get(`k${i % 8}`, LONG_TIMEOUT))?.value, textOf(i));

@@ -5,6 +5,7 @@ import { bootstrap, type Client } from "../../../src/index.ts";
 import { resolveDataDir } from "../../../src/join/data-dir.ts";
 import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { bootstrapNode } from "../../../src/server/membership/bootstrap.ts";
+import { VERSION } from "../../../src/server/version.ts";
 import { describeEvent } from "../../../src/tools/cli/output/events.ts";
 import { CLIENT_COMMANDS, runCommand } from "../../../src/tools/cli/repl/commands.ts";
 import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
@@ -143,7 +144,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
   explain(world, words) {
     const text =
       words.length === 0 ? required(world.transcript.lastError?.message, "error") : describeLast(world, words);
-    world.transcript.write(text.replaceAll(". ", ".\n"));
+    world.transcript.write(text.replaceAll(VERSION, "VERSION").replaceAll(". ", ".\n"));
   },
 };
 

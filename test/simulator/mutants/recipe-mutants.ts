@@ -131,7 +131,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
         file: "machine/typed/typed-machine.ts",
         find: "    const result = tables.change(",
         replace:
-          "    effects.addChange = (change) => changes.add({ ...change, revision: changes.lastRevision + 1 }, this.#feedOwner);\n    const result = tables.change(",
+          "    effects.addChange = (change) => this.#state.changes.add({ ...change, revision: this.#state.changes.lastRevision + 1 }, this.#feedOwner);\n    const result = tables.change(",
       },
       {
         file: "machine/typed/command-effects.ts",
