@@ -42,7 +42,7 @@ const server = createServer(async (request, response) => {
 const port = Number(process.env["PORT"] ?? 3000);
 server.listen(port, "127.0.0.1", () => console.log(`listening on http://127.0.0.1:${port}`));
 
-process.once("SIGTERM", async () => {
+process.on("SIGTERM", async () => {
   server.close();
   await client.close(); // Other processes continue with the carts.
 });

@@ -19,7 +19,7 @@ const task = cron.schedule(
   { name: "example", distributed: true, runCoordinator: cronCoordinator(client) },
 );
 
-process.once("SIGTERM", async () => {
+process.on("SIGTERM", async () => {
   await task.destroy();
   await client.close();
 });

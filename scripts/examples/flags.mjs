@@ -36,7 +36,7 @@ const [name, value] = process.argv.slice(2);
 if (name === undefined) {
   const flags = new Flags();
   const stop = new AbortController();
-  process.once("SIGTERM", () => stop.abort());
+  process.on("SIGTERM", () => stop.abort());
   console.log("flags:");
   try {
     await flags.follow(stop.signal, (changed) => console.log(`${changed} is ${flags.isOn(changed) ? "on" : "off"}`));

@@ -24,7 +24,7 @@ const server = createServer(async (request, response) => {
 });
 server.listen(Number(process.env["PORT"] ?? 8080), "127.0.0.1", () => console.log("listening"));
 
-process.once("SIGTERM", () => {
+process.on("SIGTERM", () => {
   server.closeAllConnections();
   server.close(() => void client.close());
 });

@@ -33,7 +33,7 @@ server.listen(Number(PORT), HOST, () => {
   console.log(`Open http://127.0.0.1:${PORT} as one user, and http://localhost:${PORT} as another user.`);
 });
 
-process.once("SIGTERM", () => {
+process.on("SIGTERM", () => {
   // The server closes first, because its requests in progress need the node.
   server.close(() => node.close().then(() => process.exit()));
   setTimeout(() => server.closeAllConnections(), 5_000); // Browsers open connections in advance, and leave them unused.

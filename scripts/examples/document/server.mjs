@@ -34,4 +34,4 @@ server.on("request", (request, response) => {
   response.writeHead(200, { "content-type": type }).end(content);
 });
 server.listen(port, "127.0.0.1", () => console.log(`Open http://127.0.0.1:${port} in two windows.`));
-process.once("SIGTERM", () => server.close(() => node.close()).closeAllConnections());
+process.on("SIGTERM", () => server.close(() => node.close()).closeAllConnections());

@@ -26,5 +26,5 @@ async function stop() {
   await Promise.all(started.map(async (role) => (await role)?.stop())); // First, because requests need the client.
   await client.close(); // Finishes the running jobs.
 }
-process.once("SIGTERM", stop).once("SIGINT", stop);
+process.on("SIGTERM", stop).on("SIGINT", stop);
 await Promise.all(started);

@@ -26,5 +26,5 @@ async function stop() {
   await app.close(); // First, because requests need the node.
   await node.close(); // Waits for the methods that run, and hands the actors over to other processes.
 }
-process.once("SIGTERM", stop).once("SIGINT", stop);
+process.on("SIGTERM", stop).on("SIGINT", stop);
 console.log(await app.listen({ host: HOST, port: Number(PORT) }));
