@@ -17,6 +17,7 @@ import { securityOf } from "./environment.ts";
 import { configOf, FIXED_HOSTS_OPTIONS, type FixedHostsOptions } from "./options.ts";
 import { isReplica, REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";
 import { resolveBackup } from "./start.ts";
+import { listenerOf, withLogEvents } from "./warnings.ts";
 
 /** The options of `bootstrap` for replicas, which must already be running. */
 export interface BootstrapReplicasOptions extends Pick<ReplicaOptions, "discover" | "secret" | "tls" | "insecure"> {
@@ -84,7 +85,7 @@ export async function bootstrap(options: BootstrapOptions | BootstrapReplicasOpt
     machine: machineOf(options),
     restore: resolveBackup(options.restore),
     clockOffsetMs: options.clockOffsetMs,
-    onEvent: ignoreErrors(options.onEvent ?? (() => {})),
+    onEvent: ignoreErrors(listenerOf(withLogEvents(options), () => {})),
   });
   await withAsyncStack(bootstrapping);
 }

@@ -20,6 +20,7 @@ import { securityOf } from "./environment.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import { watchNodePort } from "./node-port.ts";
 import type { FixedHostsOptions } from "./options.ts";
+import { listenerOf } from "./warnings.ts";
 
 export interface NodeGateway extends Pick<SharedNetwork, "handleRequest"> {
   close(): Promise<void>;
@@ -73,7 +74,7 @@ const NEEDS_SECRET =
 /** @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
 export async function startGateway(options: GatewayOptions): Promise<NodeGateway> {
   const { server, config, environment, security, client, port, findRoute, authenticate } = ownFields(options);
-  const onEvent = ignoreErrors(ownField(options, "onEvent") ?? (() => {}));
+  const onEvent = ignoreErrors(listenerOf(ownFields(options), () => {}));
   const { maxConnections, maxMessageBytes, maxSendBufferBytes } = deriveLimits(config.limits);
   const browsers = new BrowserGateway(client, { security, authenticate, maxConnections, onEvent });
   const network = acceptOn(server as Server, gatewayPathOf(options), browsers.receiver);

@@ -33,7 +33,7 @@ import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
 import { REPLICA_FOLDER } from "./start.ts";
 import { leaveAtStop } from "./stop.ts";
 import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
-import { throwIfUnhandled } from "./warnings.ts";
+import { throwIfUnhandled, withLogEvents } from "./warnings.ts";
 
 /** The options of `join`. Each deployment has its own form. */
 export type JoinOptions = OneHostOptions | ReplicaOptions | StorageOptions | FixedHostsOptions;
@@ -79,7 +79,7 @@ export type JoinOptions = OneHostOptions | ReplicaOptions | StorageOptions | Fix
  */
 export function join(options: JoinOptions = {}): Promise<ClusterNode> {
   if (isNextBuild()) return Promise.resolve(joinNothing());
-  const bound = bindCallbacks(options);
+  const bound = withLogEvents(bindCallbacks(options));
   const joining = withoutContext(() => {
     if (hasStorage(bound)) return joinStorage(bound);
     return isOneHost(bound) ? joinOneHost(bound) : joinWithHooks(bound, {});

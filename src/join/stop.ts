@@ -5,7 +5,7 @@ import { realEnvironment } from "../os/real-environment.ts";
 import { ignoreErrors } from "../transport/actor-system/index.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import type { FixedHostsOptions, JoinHooks } from "./options.ts";
-import { warnOfFailures } from "./warnings.ts";
+import { listenerOf } from "./warnings.ts";
 
 interface StopListeners {
   /** Whether a signal is about to end the process. */
@@ -19,7 +19,7 @@ interface StopListeners {
 export function leaveAtStop(
   starting: Promise<EmbeddedNode>,
   close: () => Promise<void>,
-  { environment = realEnvironment, onEvent = warnOfFailures }: FixedHostsOptions,
+  { environment = realEnvironment, onEvent }: FixedHostsOptions,
   hooks: JoinHooks,
 ): StopListeners | null {
   const listen = hooks.onProcessStop ?? (environment.network === realEnvironment.network ? onProcessStop : null);
@@ -45,7 +45,7 @@ export function leaveAtStop(
       return ending;
     },
     onExit: () => {
-      if (node?.leaveAtExit() === false) ignoreErrors(onEvent)({ type: "vote-kept" });
+      if (node?.leaveAtExit() === false) ignoreErrors(listenerOf({ onEvent }))({ type: "vote-kept" });
     },
   });
   return { isEnding: () => ending !== null, remove };

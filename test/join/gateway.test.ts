@@ -14,7 +14,7 @@ import { WebSocket } from "#ws";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { postgres } from "../../src/backends/postgres/index.ts";
 import { type BrowserClient, connect as connectBrowser } from "../../src/browser.ts";
-import { type ClusterNode, connect, defineActor, join, type NodeEvent } from "../../src/index.ts";
+import { type ClusterNode, connect, defineActor, join, type LogEvent } from "../../src/index.ts";
 import { CERTIFICATE } from "../support/certificate.ts";
 import { codeOf, Events, eventually, statusOf, upgradeFrom } from "../support/network.ts";
 import { sharedPostgres } from "../support/postgres.ts";
@@ -209,8 +209,8 @@ test.slow("`insecure` beside a gateway lets the links between nodes neither acce
 });
 
 test("behind a trusted proxy, the log of the gateway names the address of the visitor", async () => {
-  const events = new Events<NodeEvent>();
-  const onEvent = (event: NodeEvent): void => events.add(event);
+  const events = new Events<LogEvent>();
+  const onEvent = (event: LogEvent): void => events.add(event);
   const { node, url } = await startServer({
     oneHost: true,
     dataDir: createFolder(),
@@ -222,6 +222,7 @@ test("behind a trusted proxy, the log of the gateway names the address of the vi
   assert.is(await codeOf((await openBrowser(url, node.client.accessToken(GRANT))).get("private")), "FORBIDDEN");
   const denied = await events.when("the denial", ({ type }) => type === "access-denied");
   assert.is(denied.type === "access-denied" && denied.remoteAddress, "192.0.2.7");
+  assert.match(`${denied.level}: ${denied.message}`, /^warn: access denied to .* at 192\.0\.2\.7/);
   assert.is(await codeOf((await openBrowser(url, "forged")).get("private")), "WRONG_SECRET");
   const rejected = await events.when("the rejection", ({ type }) => type === "link-rejected");
   assert.match(rejected.type === "link-rejected" ? rejected.peer : "", / at 192\.0\.2\.7$/);

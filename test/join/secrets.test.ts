@@ -3,6 +3,7 @@
 import * as assert from "uvu/assert";
 import { BrowserGateway } from "../../src/gateway/gateway.ts";
 import { createSecret, type NodeEvent } from "../../src/index.ts";
+import { toLogEvent } from "../../src/join/warnings.ts";
 import { deriveSecret, parseSecret } from "../../src/security/secret.ts";
 import { connectTo } from "../support/browsers.ts";
 import { codeOf } from "../support/network.ts";
@@ -151,8 +152,16 @@ test("the log names the secrets that were denied something, and those that have 
     const from = { remoteAddress: "127.0.0.1" };
     const reason = 'This requires the right "write", and the secret has "read".';
     assert.equal(found, [
-      { type: "access-denied", actor: "node", peer: "client:reports", caller: "reports", ...from, reason, count: 1 },
-      { type: "admin-request", request: "revoke-secret", peer: "client:ann", caller: "ann", ...from },
+      toLogEvent({
+        type: "access-denied",
+        actor: "node",
+        peer: "client:reports",
+        caller: "reports",
+        ...from,
+        reason,
+        count: 1,
+      }),
+      toLogEvent({ type: "admin-request", request: "revoke-secret", peer: "client:ann", caller: "ann", ...from }),
     ]);
   }));
 

@@ -9,7 +9,7 @@ import { tmpdir } from "node:os";
 import * as path from "node:path";
 import { Worker } from "node:worker_threads";
 import * as assert from "uvu/assert";
-import { ConclaveError, createSecret, type FixedHostsOptions, join, type NodeEvent } from "../../src/index.ts";
+import { ConclaveError, createSecret, type FixedHostsOptions, join, type LogEvent } from "../../src/index.ts";
 import { realEnvironment } from "../../src/os/real-environment.ts";
 import { threads } from "../../src/os/thread/start.ts";
 import { codeOf, Events, runtime } from "../support/network.ts";
@@ -80,7 +80,7 @@ test("a node responds to another process while its program is blocked, and the s
 
 test("a node in a thread calls the functions of its program, and its client needs no reachable URL", async () => {
   const { url, ...options } = await createOptions();
-  const events = new Events<NodeEvent>();
+  const events = new Events<LogEvent>();
   await using node = await join({
     ...options,
     peers: { a: url.replace("ws://127.0.0.1", "wss://unknown.invalid") },
@@ -89,7 +89,8 @@ test("a node in a thread calls the functions of its program, and its client need
     onEvent: (event) => events.add(event),
   });
   await node.client.put("a", "1", LONG);
-  await events.when("its election", ({ type }) => type === "leader-elected");
+  const { level, message } = await events.when("its election", ({ type }) => type === "leader-elected");
+  assert.equal([level, message], ["info", "leader of term 1, elected by a"]);
 });
 
 test("errors of a start in a thread keep their class, code and cause, and leave the data directory free", async () => {

@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { warningOutput } from "../../src/base/warning.ts";
-import { warnOfFailures } from "../../src/join/warnings.ts";
+import { toLogEvent, warnOfFailures } from "../../src/join/warnings.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("join: warnings");
@@ -26,6 +26,12 @@ test("a full disk causes a warning", () => {
   warningOutput.emit = (text) => void warnings.push(text);
   warnOfFailures({ type: "disk-full" });
   assert.match(warnings.join(), /^The disk of the node is full/);
+});
+
+test("the message of an event has the text and the detail of its warning, on one line", () => {
+  const { level, message } = toLogEvent({ type: "snapshot-failed", reason: "no\nspace" });
+  assert.is(level, "error");
+  assert.match(message, /^The node can't save a snapshot\..* \(no.+space\)$/);
 });
 
 test.run();

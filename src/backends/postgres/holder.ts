@@ -12,6 +12,7 @@ import type { Client } from "../../features/client.ts";
 import { startOnThisThread } from "../../join/embedded-node.ts";
 import type { Deployment, EmbeddedNode, EmbeddedNodeOptions } from "../../join/node-interface.ts";
 import { createClient } from "../../join/takeover/client.ts";
+import { listenerOf } from "../../join/warnings.ts";
 import type { Loopback } from "../../os/network/loopback.ts";
 import type { NodeEvent } from "../../server/index.ts";
 import { Barrier } from "./barrier.ts";
@@ -91,7 +92,7 @@ export async function startHolder(
   const onEvent = (event: NodeEvent): void => {
     if (event.type === "recovered") epoch.write({ type: "begin", lastIndex: event.lastIndex }).catch(() => {});
     if (direct !== null || (event.type !== "listening" && event.type !== "plain-text-accepted"))
-      options.onEvent?.(event);
+      listenerOf(options)(event);
   };
   let node: EmbeddedNode | undefined;
   let forMover: Client | undefined;

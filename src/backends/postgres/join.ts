@@ -30,7 +30,7 @@ import {
 import { Participant } from "../../join/takeover/participant.ts";
 import type { StartNode } from "../../join/takeover/takeover.ts";
 import { requireThread } from "../../join/thread/start.ts";
-import { warnOfFailures } from "../../join/warnings.ts";
+import { listenerOf } from "../../join/warnings.ts";
 import { resolver as realResolver } from "../../os/network/resolver.ts";
 import { findHostId } from "../../os/process/host-clock.ts";
 import { realEnvironment } from "../../os/real-environment.ts";
@@ -198,7 +198,8 @@ const nodeStarter =
   async (report, held) => {
     const { schema } = tables;
     const { epoch } = held;
-    const { storage: _storage, url: _url, port: _port, onEvent: log = warnOfFailures, ...rest } = given;
+    const { storage: _storage, url: _url, port: _port, ...rest } = given;
+    const log = listenerOf(given);
     const remedy = `Stop all replicas, rename the schema ${schema}, and pass a backup as the option \`restore\` of join.`;
     const onEvent = (event: NodeEvent): void => {
       if (event.type === "listening") log({ ...event, url: direct?.url ?? `ws://${direct?.host}:${direct?.port}` });

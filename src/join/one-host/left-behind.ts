@@ -11,7 +11,7 @@ import { generationOf } from "../../transport/protocol/cluster-id.ts";
 import { DEFAULT_DATA_DIR, findSharedFolder, resolveDataDir } from "../data-dir.ts";
 import type { FixedHostsOptions } from "../options.ts";
 import { NODE_ID } from "../takeover/node.ts";
-import { warnOfFailures } from "../warnings.ts";
+import { listenerOf } from "../warnings.ts";
 import { FOLDER } from "./folder.ts";
 
 /** Capistrano, Deployer and similar tools put each release into such a folder, named by a time, a number or a commit. */
@@ -78,7 +78,7 @@ export async function watchForEmptyStart(
   options: FixedHostsOptions,
   subfolder: string,
 ): Promise<EmptyStartWatch | null> {
-  const { dataDir, environment, onEvent = warnOfFailures } = options;
+  const { dataDir, environment } = options;
   const found = environment === undefined ? await findOneHostData(dataDir) : undefined;
   if (found === undefined) return null;
   const clear = `move ${resolveDataDir(dataDir, subfolder)} and the folders of the other nodes aside`;
@@ -86,7 +86,7 @@ export async function watchForEmptyStart(
   return {
     onEvent(event) {
       hasStartedEmpty ||= event.type === "recovered" && event.lastIndex === 0;
-      return onEvent(event);
+      return listenerOf(options)(event);
     },
     async warnIfEmpty(client) {
       const clusterId = await Client.getClusterId(client);

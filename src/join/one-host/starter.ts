@@ -8,7 +8,7 @@ import { environmentOf } from "../environment.ts";
 import { withoutGateway } from "../gateway.ts";
 import { describeSharedNode, NODE_ID, sharedConfigOf, withRemedy } from "../takeover/node.ts";
 import type { StartNode } from "../takeover/takeover.ts";
-import { warnOfFailures } from "../warnings.ts";
+import { listenerOf } from "../warnings.ts";
 import type { HeldFolder, HostFolder } from "./folder.ts";
 import { ONE_HOST } from "./node.ts";
 import type { OneHostOptions } from "./options.ts";
@@ -27,14 +27,14 @@ export const nodeStarter =
     const onFatal = (error: ConclaveError): void => report(withRemedy(error, remedy));
     // The node has a secret of its own. Only gateways check the clients of the program.
     const { oneHost: _, ...own } = withoutGateway(given);
-    const { onEvent: log = warnOfFailures, ...rest } = own;
+    const log = listenerOf(own);
     let onListening: (url: string) => void;
     const listening = new Promise<string>((resolve) => (onListening = resolve));
     const onEvent = (event: NodeEvent): void => {
       if (event.type === "listening") onListening(event.url);
       log(event);
     };
-    const options = { ...rest, id: NODE_ID, dataDir: folder.path, secret, sockets, onOffer, onEvent };
+    const options = { ...own, id: NODE_ID, dataDir: folder.path, secret, sockets, onOffer, onEvent };
     const config = sharedConfigOf(given);
     const environment = environmentOf(options);
     const hooks = {

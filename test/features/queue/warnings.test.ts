@@ -1,8 +1,7 @@
 /** The events with which the leader reports failures that no worker sees. */
 
 import * as assert from "uvu/assert";
-import type { NodeEvent, Queue } from "../../../src/index.ts";
-import { describeWarning } from "../../../src/machine/warnings.ts";
+import type { LogEvent, Queue } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -10,11 +9,11 @@ import { sleep } from "../../support/virtual-time.ts";
 const test = virtualSuite("queue: warnings");
 const MINUTE_MS = 60_000;
 
-type Warning = Extract<NodeEvent, { readonly queue: string }>;
+type Warning = Extract<LogEvent, { readonly queue: string }>;
 
 async function startCluster(nodes: number) {
   const warnings: Warning[] = [];
-  const onEvent = (_id: string, event: NodeEvent): void => void ("queue" in event && warnings.push(event));
+  const onEvent = (_id: string, event: LogEvent): void => void ("queue" in event && warnings.push(event));
   return { cluster: await testCluster({ nodes, config: { quotaBytes: 4 * 2 ** 20 }, onEvent }), warnings };
 }
 
@@ -40,13 +39,16 @@ test("the cluster reports a stalled job and a failed parent once, and not again 
   await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
   await failParent(queue, "later");
   await sleep(100);
-  assert.equal(warnings.map(describeWarning), [
-    'Job "killed" of the queue "payments" has failed for good: its worker has died, or was silent for `visibilityTimeoutMs`',
-    ...["parent", "later"].map(
-      (id) =>
-        `Job "${id}" of the queue "payments" has failed for good: the child job "child of ${id}" in the queue "payments" has failed: it was removed`,
-    ),
-  ]);
+  assert.equal(
+    warnings.map(({ message }) => message),
+    [
+      'Job "killed" of the queue "payments" has failed for good: its worker has died, or was silent for `visibilityTimeoutMs`',
+      ...["parent", "later"].map(
+        (id) =>
+          `Job "${id}" of the queue "payments" has failed for good: the child job "child of ${id}" in the queue "payments" has failed: it was removed`,
+      ),
+    ],
+  );
 });
 
 test("many failures cause few events, whose counts include every job, also if the node stops", async () => {
@@ -84,7 +86,7 @@ test.virtual.slow(
         .catch((cause) => (error = cause));
     assert.match(String(error), /"news".*count too.*`client.queue\(name\).drain\(\{ states/);
     assert.match(
-      warnings.map(describeWarning).join(),
+      warnings.map(({ message }) => message).join(),
       /^\d+ failed jobs? of the queue "invoices" (was|were) deleted early.*`removeOnFail: false`\.$/,
     );
     await sleep(MINUTE_MS + 1_000);

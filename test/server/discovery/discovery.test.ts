@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { join, type ReplicaOptions, saveBackup } from "../../../src/index.ts";
+import { toLogEvent } from "../../../src/join/warnings.ts";
 import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";
@@ -95,7 +96,7 @@ test("replicas of two clusters under one name report each other once, and in a m
     replicas.lookup = async () => [...replicas.listed];
     await sleep(12_000);
     const url = "ws://10.0.0.2:7101";
-    assert.equal(replicas.eventsOf(1, "second-cluster"), [{ type: "second-cluster", id, url }]);
+    assert.equal(replicas.eventsOf(1, "second-cluster"), [toLogEvent({ type: "second-cluster", id, url })]);
     assert.match(await replicas.page(1, "/metrics"), /server_foreign_replicas\S* 1/);
   }));
 

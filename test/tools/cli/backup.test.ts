@@ -245,9 +245,10 @@ test("bootstrap passes the progress of a long restore to onEvent", () =>
       dataDir: folder,
       restore: path.join(folder, "first.backup"),
       environment: { ...realEnvironment, clock },
-      onEvent: (event) => event.type === "restore-progress" && steps.add(event.step),
+      onEvent: (event) =>
+        event.type === "restore-progress" && steps.add(`${event.level} ${event.message.split(" ")[0]}`),
     });
-    assert.equal([...steps], ["checked", "copied"]);
+    assert.equal([...steps], ["info checked", "info copied"]);
   }));
 
 test("a backup with intact checksums whose content can't be loaded is reported", async () => {

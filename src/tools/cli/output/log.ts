@@ -1,7 +1,8 @@
 /** The log of a process: lines for people, or JSON for programs. */
 
 import * as v from "valibot";
-import { describeEvent, LOG_LEVELS, type LogLevel, type LogMessage, type ProcessEvent } from "./events.ts";
+import type { LogLevel } from "../../../server/event-texts.ts";
+import { describeEvent, LOG_LEVELS, type LogMessage, type ProcessEvent } from "./events.ts";
 import { colourOf, colours } from "./text.ts";
 
 export const LOG_FORMATS = ["pretty", "json"] as const;

@@ -37,7 +37,7 @@ The option \`--log-level\` selects the lowest level that is shown: \`debug\`, \`
 {"time":"2026-01-02T03:04:05.678Z","level":"info","process":"n1","type":"following","term":3,"leader":"n2"}
 \`\`\`
 
-Programs get the same events from the option \`onEvent\` of \`join\`.
+Programs get the same events from the option \`onEvent\` of \`join\`, with \`level\`, \`message\`, \`type\` and the fields.
 
 | event | level | fields | message, with sample values |
 | --- | --- | --- | --- |
@@ -60,6 +60,13 @@ for (const event of SAMPLE_EVENTS) {
     assert.not.match(text, /\n|undefined|NaN|\[object/);
   });
 }
+
+test("no event has a field that its level or its message would replace", () => {
+  assert.equal(
+    SAMPLE_EVENTS.filter((event) => "level" in event || "message" in event),
+    [],
+  );
+});
 
 test("text from other processes cannot forge a log line or control the terminal", () => {
   const forged = "bye\n12:00:00.000 n1 leader of term 9\r\u001b[2J\u0007";

@@ -19,7 +19,7 @@ test("a line for people has the time, the process, and the level if it needs att
   };
   assert.match(lineOf({ type: "stopping" }) ?? "", /^\d\d:\d4:05\.678 n1 {8}stopping$/);
   assert.match(lineOf({ type: "removed" }) ?? "", / n1 {8}WARN removed from the cluster/);
-  assert.match(lineOf({ type: "disk-full" }) ?? "", / n1 {8}ERROR disk full/);
+  assert.match(lineOf({ type: "disk-full" }) ?? "", / n1 {8}ERROR The disk of the node is full/);
 });
 
 for (const event of SAMPLE_EVENTS) {
