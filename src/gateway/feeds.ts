@@ -2,9 +2,9 @@
  * The subscriptions and watches of a gateway. All browsers that follow one topic, actor or prefix share a *feed*, so
  * the leader's work does not grow with their number, and each message is encoded once.
  *
- * The feed of a watch has its prefix up to the last "/". Otherwise a browser could get a large value sent to this
- * process once for each character of its key. A key without a "/" has its own feed, because the shared feed would get
- * every change of the store.
+ * The feed of a watch is the folder of its prefix, or the fourth folder from the top if the prefix has more. So this
+ * process fetches a change at most four times, whichever watches the users choose. A key without a "/" has its own
+ * feed, because the shared feed would get every change of the store.
  *
  * A feed counts toward the user who has started it, until its last browser leaves. If it counted only while that user
  * follows it, two accounts could start feeds for each other without end.
@@ -63,6 +63,8 @@ interface Feed {
 }
 
 const MINUTE_MS = 60_000;
+/** The start of a key up to its last "/", or up to its fourth. */
+const FEED_FOLDER = /^([^/]*\/){0,4}/;
 
 /** A list after this key has the revision of the store, and no values. */
 const LAST_KEY = "\u{10ffff}";
@@ -86,7 +88,7 @@ export class Feeds {
   /** Returns a function that stops following the feed. @throws ConclaveError `BUSY` */
   follow(wanted: FeedKind, given: string, follower: FeedFollower): () => void {
     const kind = wanted === "key" && given.includes("/") ? "prefix" : wanted;
-    const name = kind === "prefix" ? given.slice(0, given.lastIndexOf("/") + 1) : given;
+    const name = kind === "prefix" ? (FEED_FOLDER.exec(given)?.[0] ?? "") : given;
     const key = `${kind} ${name}`;
     const limit = isWatch(kind) ? this.#watches : this.#subscriptions;
     const feed = this.#feeds.get(key) ?? this.#start(kind, name, follower.subject, limit);

@@ -385,6 +385,27 @@ test(
   }),
 );
 
+test(
+  "a gateway fetches a change at most four times, even if a user watches every folder of its key",
+  withGateway(async ({ server, open }) => {
+    const watch = server.store.watchPrefix.bind(server.store);
+    const prefixes: string[] = [];
+    Object.assign(server.store, {
+      watchPrefix: (prefix: string, options: object) => prefixes.push(prefix) && watch(prefix, options),
+    });
+    const eve = await open(EVE);
+    const folders = numbers(20).map((i) => "a/".repeat(20 - i));
+    for (const folder of folders) {
+      for (const isExact of [true, false]) await eve.ask({ type: "watch", prefix: `${folder}a`, isExact });
+    }
+    await server.put(`${"a/".repeat(19)}a`, "1");
+    const getCounts = (): number[] => numbers(40).map((i) => eve.itemsOf(i + 1).length);
+    await eventually("the changes", () => getCounts().filter(Boolean).length >= 20);
+    assert.equal(prefixes, folders.slice(-4));
+    assert.equal(getCounts(), [0, 0, 1, 1, ...numbers(18).flatMap(() => [0, 1])]);
+  }),
+);
+
 test("the buffers of a page keep only the memory that they count", () => {
   const slab = new Uint8Array(16 * 1024);
   const outbox = new ChunkWriter(TO_BROWSER_CODEC);

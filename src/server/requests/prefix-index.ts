@@ -57,9 +57,11 @@ export class PrefixIndex<Item> {
   /** Returns the items with whose prefixes the key starts. */
   find(key: string): Item[] {
     const found: Item[] = [];
+    let matched = 0;
     for (let node: TreeNode<Item> | undefined = this.#root; node !== undefined; node = childFor(node, key)) {
       if (node.items.size === 0) continue;
-      if (!key.startsWith(node.prefix)) break;
+      matched = commonLength(node.prefix, key, matched);
+      if (matched < node.prefix.length) break;
       for (const item of node.items) found.push(item);
     }
     return found;
