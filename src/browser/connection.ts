@@ -200,7 +200,7 @@ export class Connection {
     attempt.renewal = "fetching";
     const token = await this.#fetchToken();
     if (attempt !== this.#attempt) return;
-    if (token instanceof ConclaveError || token.text === this.token?.text) return this.#keepToken(attempt);
+    if (token instanceof ConclaveError || !this.#isWorthSending(token)) return this.#keepToken(attempt);
     attempt.renewal = token;
     this.add({ type: "token", token: token.text });
     this.flush();
@@ -329,6 +329,14 @@ export class Connection {
       this.flush();
     }
     this.#checkTime();
+  }
+
+  /** An unchanged token is sent again when its renewal is due, because `authenticate` might extend it. */
+  #isWorthSending({ text }: Token): boolean {
+    if (text !== this.token?.text) return true;
+    const { times } = this.token;
+    const timeMs = this.#options.environment.clock.timeMs();
+    return times !== null && timeMs >= times.renewAt && timeMs < times.expiresAt - MIN_RENEW_MS;
   }
 
   /** Continues with the current token. If its renewal is due, tries again when half of its remaining time has passed. */

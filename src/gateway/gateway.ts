@@ -89,7 +89,7 @@ export class BrowserGateway implements Shared {
     const { clock } = context.environment;
     const signal = linkAbort(this.#closing, context.closed);
     this.context = { ...context, closed: signal };
-    this.verifier = new TokenVerifier(getSecurity, authenticate);
+    this.verifier = new TokenVerifier(clock, getSecurity, authenticate);
     this.limits = {
       connections: new TokenLimit(TOKEN_LIMITS.connections(maxConnections)),
       requests: new TokenLimit(TOKEN_LIMITS.requests(maxConnections)),

@@ -42,13 +42,16 @@ export interface Grant {
   /** The id by which you revoke the token. `client.accessToken` chooses a random id by default. */
   readonly id?: string;
   /**
-   * The name of the user. Methods of actors receive it as `caller`, and all tokens with the same subject are limited
-   * together. Default: the `id`.
+   * The name of the user. Methods of actors receive it as `caller`. All tokens with the same subject are limited
+   * together, and revoking the subject ends them all. Default: the `id`.
    */
   readonly subject?: string;
   /** The keys, topics and actors that the token allows. Default: none. */
   readonly allow?: Allow;
-  /** The time of day, in milliseconds since 1970, at which the token expires. Default: never. */
+  /**
+   * The time of day, in milliseconds since 1970, at which the token expires. By default, a grant of `authenticate`
+   * lasts ten minutes, and the function is called again before that time is over.
+   */
   readonly expiresAt?: number;
 }
 

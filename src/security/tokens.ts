@@ -1,5 +1,6 @@
 /** Checks the access tokens of browsers, and what they allow. */
 
+import type { Clock } from "../base/environment.ts";
 import { ConclaveError, messageOf, shorten } from "../base/errors.ts";
 import { warn } from "../base/warning.ts";
 import { MAX_SECRET_LENGTH } from "./authenticator.ts";
@@ -11,7 +12,7 @@ import type { Security } from "./security.ts";
 /** The owner of a verified token. */
 export interface User {
   readonly subject: string;
-  /** Revoking any of these ids revokes the token. */
+  /** Revoking any of these ids revokes the token. They include the subject. */
   readonly secretIds: readonly string[];
   /** The time of day at which the token expires; infinite if it never does. */
   readonly expiresAt: number;
@@ -22,6 +23,8 @@ export type Authenticate = (token: string) => Promise<Grant | null>;
 
 /** The limit for unfinished calls of `authenticate`. A call keeps its memory even after its connection has closed. */
 const MAX_OPEN_CHECKS = 500;
+/** The lifetime of a grant of `authenticate` that has no `expiresAt`. The browser offers its token again in time. */
+const DEFAULT_GRANT_MS = 10 * 60_000;
 const MAX_QUOTED_LENGTH = 100;
 
 const NOT_ACCEPTED = "The server does not accept the token. Log in again.";
@@ -29,11 +32,13 @@ const NEEDS_USER =
   "Its result names no user, so all such users would share their limits and their calls. Return a `subject` or an `id`.";
 
 export class TokenVerifier {
+  readonly #clock: Clock;
   readonly #getSecurity: () => Security | undefined;
   readonly #authenticate: Authenticate | undefined;
   #openChecks = 0;
 
-  constructor(getSecurity: () => Security | undefined, authenticate: Authenticate | undefined) {
+  constructor(clock: Clock, getSecurity: () => Security | undefined, authenticate: Authenticate | undefined) {
+    this.#clock = clock;
     this.#getSecurity = getSecurity;
     this.#authenticate = authenticate;
   }
@@ -48,10 +53,11 @@ export class TokenVerifier {
     const grants = token.length > MAX_SECRET_LENGTH ? [] : isOwn ? this.#readOwn(token) : await this.#readOther(token);
     const names = grants.at(-1)?.names ?? null;
     const identity = identityOf(grants);
-    const { caller, secretIds, expiresAt } = identity;
+    const { caller, expiresAt } = identity;
     // `accessToken` gives each token an id, but the holder of a secret can compute a token without one.
     const subject = caller ?? grants.at(-1)?.id ?? null;
     if (names === null || subject === null) throw new ConclaveError("WRONG_SECRET", NOT_ACCEPTED);
+    const secretIds = [...new Set([...identity.secretIds, subject])];
     return { subject, secretIds, expiresAt, names: hasRight(identity, "write") ? names : { ...names, callActor: [] } };
   }
 
@@ -68,10 +74,12 @@ export class TokenVerifier {
     try {
       if (++this.#openChecks > MAX_OPEN_CHECKS) throw new Error(`${MAX_OPEN_CHECKS} earlier calls have not returned.`);
       const grant = (await this.#authenticate?.(token)) ?? null;
-      const checked = grant === null ? null : checkGrant(grant);
-      if (checked?.names === null) throw new TypeError(`\`allow\` must list names. ${NOT_FOR_TOKENS}`);
-      if (checked?.subject === null && checked.id === null) throw new TypeError(NEEDS_USER);
-      return checked === null ? [] : [checked];
+      if (grant === null) return [];
+      const checked = checkGrant(grant);
+      if (checked.names === null) throw new TypeError(`\`allow\` must list names. ${NOT_FOR_TOKENS}`);
+      if (checked.subject === null && checked.id === null) throw new TypeError(NEEDS_USER);
+      if (checked.expiresAt !== Number.POSITIVE_INFINITY) return [checked];
+      return [{ ...checked, expiresAt: this.#clock.timeMs() + DEFAULT_GRANT_MS }];
     } catch (cause) {
       warn("authenticate-failed", `\`authenticate\` has failed: ${messageOf(cause)}`);
       throw new ConclaveError("UNREACHABLE", "The server can't check the token now.");

@@ -155,6 +155,54 @@ test(
   }),
 );
 
+test(
+  "revoking a subject ends its open connections and rejects its later tokens, whichever ids and issuers they have",
+  withGateway(
+    async ({ server, open, greet }) => {
+      const issue = (subject: string, id?: string) =>
+        server.accessToken({ subject, ...(id && { id }), expiresInMs: 600_000 });
+      const tokensOf = (subject: string) => [issue(subject), issue(subject, `session/${subject}`), subject];
+      const [eves, anns] = [await Promise.all(tokensOf("eve").map(open)), await Promise.all(tokensOf("ann").map(open))];
+      await server.cluster.revokeSecret("eve");
+      await eventually("the end of the connections", () => eves.every(({ ending }) => ending === "SECRET_EXPIRED"));
+      assert.equal(await Promise.all(tokensOf("eve").map(greet)), new Array(3).fill("SECRET_EXPIRED"));
+      assert.equal(await Promise.all(tokensOf("ann").map(greet)), new Array(3).fill("accepted"));
+      assert.ok(anns.every(({ ending }) => ending === null));
+    },
+    { authenticate: async (subject) => ({ subject }) },
+  ),
+);
+
+test(
+  "a grant of `authenticate` without an end is checked again on the open connection, and ends after a logout",
+  withGateway(async ({ server }) => {
+    let isLoggedIn = true;
+    let checks = 0;
+    const authenticate = async () => (++checks && isLoggedIn ? { subject: "ann" } : null);
+    const browser = await connectTo(new BrowserGateway(server, { authenticate }), { accessToken: "session" });
+    const states: string[] = [];
+    browser.on("state", (state) => states.push(state));
+    await sleep(11 * 60_000);
+    assert.equal([states, checks], [["connecting", "connected"], 2]);
+    isLoggedIn = false;
+    await sleep(9 * 60_000);
+    assert.is(browser.state, "unauthorized");
+  }),
+  { timeoutMs: 30 * 60_000 },
+);
+
+test(
+  "a page that always gets the same token offers it only a few times before the token expires",
+  withGateway(async ({ server }) => {
+    const expiresAt = Date.now() + 120_000;
+    let checks = 0;
+    const authenticate = async () => (++checks && Date.now() < expiresAt ? { subject: "ann", expiresAt } : null);
+    const browser = await connectTo(new BrowserGateway(server, { authenticate }), { accessToken: "session" });
+    await sleep(119_990);
+    assert.ok(browser.state === "connected" && checks < 10, `${browser.state} after ${checks} checks`);
+  }),
+);
+
 const MANY_ROOMS = Array.from({ length: 5_000 }, (_, i) => `room/${i}`);
 const SESSIONS: Readonly<Record<string, unknown>> = {
   ann: { subject: "ann", allow: { actors: MANY_ROOMS } },

@@ -10,7 +10,6 @@ import { type Nodes, peersOf, urlOf, withNodes } from "../support/nodes.ts";
 import { outcomeOf, SECRET, secretFor } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { collectWarningsStartingWith } from "../support/warnings.ts";
 
 const test = virtualSuite("security: revocation");
 
@@ -120,20 +119,6 @@ test("revokeSecret rejects an end that is not a positive duration", () =>
     for (const expiresInMs of [0, -1, Number.NaN, Date.now()]) {
       assert.is(await codeOf(cluster.revokeSecret("ann", { expiresInMs })), "INVALID_ARGUMENT");
     }
-  }));
-
-test("revokeSecret warns if it gets the subject of a token whose id differs", () =>
-  withNodes({}, async (hosts) => {
-    const { client } = await hosts.start("a", { peers: peersOf("a"), secret: SECRET });
-    const warnings = collectWarningsStartingWith("revokeSecret");
-    for (const names of [{ subject: "ann" }, { subject: "bob", id: "user/bob" }, { subject: "eve", id: "eve" }]) {
-      client.accessToken({ ...names, allow: {}, expiresInMs: 1_000 });
-    }
-    for (const id of ["ann", "bob", "user/bob", "eve"]) await client.cluster.revokeSecret(id);
-    assert.equal(
-      warnings.map((text) => text.split('"')[1]),
-      ["ann", "bob"],
-    );
   }));
 
 test.run();
