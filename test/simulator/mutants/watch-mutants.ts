@@ -59,8 +59,8 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "server/requests/prefix-index.ts",
-        find: "if (!key.startsWith(node.prefix)) break;",
-        replace: "if (found.length > 0 || !key.startsWith(node.prefix)) break;",
+        find: "if (matched < node.prefix.length) break;",
+        replace: "if (found.length > 0 || matched < node.prefix.length) break;",
       },
     ],
   },
