@@ -74,6 +74,14 @@ test("no token in a guide, an example or a doc comment allows all actors of a ty
   );
 });
 
+test("no guide or example listens for only the first signal", () => {
+  assert.equal(
+    [...GUIDES, ...find("README.md", "scripts/examples/**/*")].filter((file) => /\.once\(\s*"SIG/.test(textOf(file))),
+    [],
+    "write `process.on`, because a signal arrives twice under `npm start`",
+  );
+});
+
 test("the guide to errors has a remedy for each code, or says that a program does not get it", () => {
   const [handled = "", internal = ""] = textOf("src/guides/reference/errors.md").split("## Errors between processes");
   const codes = [...matchesIn(handled, /^\| `(\w+)` \| .+ \| .+ \|$/gm), ...matchesIn(internal, /`(\w+)`/g)];
