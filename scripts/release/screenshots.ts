@@ -151,7 +151,7 @@ async function takeOverview(): Promise<void> {
   thumbnails.work(() => setTimeout(800 + 1_400 * Math.random()), { concurrency: 4 });
   reports.work(() => {});
   await reports.schedule("sales", null, { everyMs: 60_000 });
-  await client.lock("invoices");
+  const lock = await client.lock("invoices");
   const startMs = Date.now();
   for (let second = 0; second < OVERVIEW_SECONDS; second = (Date.now() - startMs) / 1_000) {
     const length = Math.round(3 + 2 * Math.sin(second / 25));
@@ -165,6 +165,7 @@ async function takeOverview(): Promise<void> {
   await page.getByRole("heading", { level: 1, name: "have failed" }).waitFor();
   await page.getByRole("link", { name: "invoices" }).waitFor();
   await save(page, "overview.png", OVERVIEW_SIZE);
+  await lock.release();
   await node.close();
   rmSync(dataDir, { recursive: true });
 }

@@ -99,12 +99,17 @@ export const released: Reason = (what) => {
   return error;
 };
 
+/** The reason for a handle that is still in use when `close` stops waiting. Unlike `released`, it counts as a loss. */
+const closed: Reason = (what) => new ConclaveError("RELEASED", `${what} is no longer renewed: the client is closed.`);
+
 export class SharedLease {
   readonly id: string;
   readonly ttlMs: number;
   readonly handles: ShortLivedSet<LeaseHandle> = new ShortLivedSet();
   readonly context: LeaseContext;
   #lastHandle = 0;
+  /** The number of handles that are known to have left nothing in the cluster. */
+  #clearedHandles = 0;
   #opened: Promise<void> | null = null;
   /** The time at which the client considers the lease lost. Infinity until the cluster has confirmed the opening. */
   #expiresAtMs = Number.POSITIVE_INFINITY;
@@ -135,6 +140,11 @@ export class SharedLease {
     return Number.isFinite(this.#expiresAtMs);
   }
 
+  /** False if no other client has to wait for the end of this lease. */
+  get mayHaveAttachments(): boolean {
+    return this.#clearedHandles < this.#lastHandle;
+  }
+
   createHandle(what: string): LeaseHandle {
     const handle = new LeaseHandle(this, ++this.#lastHandle, what);
     this.handles.add(handle);
@@ -152,12 +162,14 @@ export class SharedLease {
     const { backend, repeat } = this.context;
     if (this.endReason !== null) return;
     this.handles.delete(handle);
+    if (!hasAttachments) this.#clearedHandles++;
     // A shared lease that is open stays open for the next handle. If no handle comes, `#renew` ends the lease.
     if (!backend.guarantees.canShare || (this.handles.size === 0 && this.#opened === null)) return this.end(released);
     if (this.handles.size === 0) this.context.onIdle(this);
     if (!hasAttachments) return;
     try {
       await repeat(async () => this.#endReason !== null || (await backend.release(this.id, handle.number)));
+      if (this.#endReason === null) this.#clearedHandles++;
     } catch {
       // Ends the whole lease. Otherwise the renewals for other handles would keep these attachments alive.
       void this.end(expired);
@@ -277,6 +289,8 @@ export class LeaseHandle implements Lease {
   fencingToken = 0;
   /** Called when the handle is released or lost. */
   onEnd: (() => void) | null = null;
+  /** True if the program works under this handle. Then only `release` passes its attachments on, and `close` does not. */
+  isInUse = false;
   readonly number: number;
   readonly #lease: SharedLease;
   readonly #what: string;
@@ -287,8 +301,9 @@ export class LeaseHandle implements Lease {
   #isForgotten = false;
   /** True from `giveToProgram` until the next read of `signal` or `isHeld`. */
   #isUnchecked = false;
-  #work: Promise<unknown> | null = null;
   #released: Promise<void> | null = null;
+  /** Set while `close` waits for the program's `release`. */
+  #onRelease: ((released: Promise<void>) => void) | null = null;
 
   constructor(lease: SharedLease, number: number, what: string) {
     this.#lease = lease;
@@ -309,19 +324,12 @@ export class LeaseHandle implements Lease {
 
   get isHeld(): boolean {
     this.#isUnchecked = false;
-    return this.#checkHeld();
+    return !this.hasEnded;
   }
 
   /** From now on, a loss causes a warning, unless the program reads `signal` or `isHeld` first. */
   giveToProgram(): void {
     this.#isUnchecked = true;
-  }
-
-  /** Like `isHeld`, but does not count as a check by the program. */
-  #checkHeld(): boolean {
-    const reason = this.#abortReason ?? this.#lease.endReason;
-    if (reason !== null) this.abort(reason);
-    return reason === null;
   }
 
   /** The secret id of the lease in the backend. */
@@ -333,8 +341,16 @@ export class LeaseHandle implements Lease {
     return this.#isForgotten;
   }
 
-  get isWorking(): boolean {
-    return this.#work !== null;
+  /** Like `!isHeld`, but does not count as a check by the program. */
+  get hasEnded(): boolean {
+    const reason = this.#abortReason ?? this.#lease.endReason;
+    if (reason !== null) this.abort(reason);
+    return reason !== null;
+  }
+
+  /** @throws ConclaveError `LOST` if the handle has ended in another way than by `release` */
+  throwIfLost(): void {
+    if (this.hasEnded && this.#abortReason !== released) throw this.#endError();
   }
 
   belongsTo(context: LeaseContext): boolean {
@@ -349,9 +365,9 @@ export class LeaseHandle implements Lease {
    */
   async use<T>(send: (id: string, isEmpty: () => void) => Promise<T>): Promise<T> {
     const lease = this.#lease;
-    const opened = this.#checkHeld() ? lease.open() : null;
+    const opened = this.hasEnded ? null : lease.open();
     if (!lease.context.backend.guarantees.isOrdered) await opened;
-    if (!this.#checkHeld()) throw this.#endError();
+    if (this.hasEnded) throw this.#endError();
     this.#attachingCalls++;
     let isEmpty = false;
     try {
@@ -379,20 +395,20 @@ export class LeaseHandle implements Lease {
     }
   }
 
-  /**
-   * Runs a function under this handle. If the handle is released during the run, its signal is aborted at once, but the
-   * cluster keeps its attachments until the function has ended.
-   */
-  run<T>(work: () => Promise<T> | T): Promise<T> {
-    const running = (async () => work())();
-    this.#work = running.catch(() => {}).then(() => (this.#work = null));
-    return running;
-  }
-
   readonly release = (): Promise<void> => {
     this.#released ??= this.#release();
+    this.#onRelease?.(this.#released);
     return this.#released;
   };
+
+  /** Like `release`. But of a handle in use, it only aborts the signal, and waits until the program releases it. */
+  close(): Promise<void> {
+    if (!this.isInUse) return this.release();
+    return new Promise((resolve) => {
+      this.#onRelease = resolve;
+      this.abort(closed);
+    });
+  }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.release();
@@ -409,7 +425,7 @@ export class LeaseHandle implements Lease {
     // Set first, because some runtimes read `signal.aborted` during the abort, which calls this again.
     this.#abortReason = reason;
     this.onEnd?.();
-    if (this.#isUnchecked && reason !== released) {
+    if (this.#isUnchecked && reason !== released && reason !== closed) {
       const { warn: report = warn } = this.#lease.context.environment;
       report("lease-lost", `${messageOf(reason(this.#what))} ${UNNOTICED_LOSS}`);
     }
@@ -418,8 +434,7 @@ export class LeaseHandle implements Lease {
 
   async #release(): Promise<void> {
     const lease = this.#lease;
-    if (this.#checkHeld()) this.abort(released);
-    if (this.#work !== null) await this.#work;
+    if (!this.hasEnded) this.abort(released);
     const removed = lease.remove(this, this.#attachingCalls > 0 && !this.#isForgotten);
     await waitAtMost(lease.context.environment.clock, Math.min(lease.ttlMs, MAX_RELEASE_MS), removed);
   }

@@ -22,6 +22,7 @@ import { closedError } from "./errors.ts";
 import { type LeaseBackend, type LeaseContext, LeaseHandle, released, SharedLease } from "./lease.ts";
 import type { CallOptions, Lease, LeaseOptions } from "./options.ts";
 import type { Requests } from "./requests.ts";
+import { MIN_RELEASE_MS } from "./started-work.ts";
 
 /**
  * The default time to live. Other processes wait this long after a crash, so it should be short. But it must survive
@@ -29,8 +30,6 @@ import type { Requests } from "./requests.ts";
  * such renewals.
  */
 export const DEFAULT_TTL_MS = 10_000;
-/** A closing client waits at most this long for the cluster to end its leases. Leases that are left expire later. */
-export const MAX_CLOSE_MS = 500;
 const REOPEN_MS = 1_000;
 /**
  * After a restore or a forced new cluster, the cluster opens no lease for up to a minute, until old leases have
@@ -69,8 +68,8 @@ export class Leases {
    * each call would pile up idle leases.
    */
   #idle: SharedLease | null = null;
-  /** One promise for each lease whose end the cluster has not confirmed yet. */
-  readonly #ending = new Set<Promise<void>>();
+  /** The leases whose end the cluster has not confirmed yet, with the promise of that confirmation. */
+  readonly #ending = new Map<SharedLease, Promise<void>>();
   #isClosing = false;
   readonly #closed = new AbortController();
 
@@ -87,8 +86,8 @@ export class Leases {
       onEnd: (lease, confirmed) => {
         this.#open.delete(lease);
         this.#shared.delete(lease.ttlMs);
-        this.#ending.add(confirmed);
-        void confirmed.then(() => this.#ending.delete(confirmed));
+        this.#ending.set(lease, confirmed);
+        void confirmed.then(() => this.#ending.delete(lease));
       },
     };
   }
@@ -190,7 +189,7 @@ export class Leases {
    * leases expire by then anyway.
    */
   waitForEnds(ttlMs: number = this.#defaultTtlMs): Promise<void> {
-    return waitAtMost(this.#context.environment.clock, ttlMs, Promise.all(this.#ending));
+    return waitAtMost(this.#context.environment.clock, ttlMs, Promise.all(this.#ending.values()));
   }
 
   /** Returns the handle for the option `lease` of a call. @throws ConclaveError `INVALID_ARGUMENT` */
@@ -209,22 +208,29 @@ export class Leases {
     for (const lease of [...this.#open]) if (lease.isConfirmed) void lease.end(lost);
   }
 
-  /** Ends all leases, each with one command. Returns null if there is nothing to wait for. */
-  close(): Promise<void> | null {
+  /**
+   * Ends all leases, each with one command. Returns null if there is nothing to wait for.
+   *
+   * @param limitMs the longest wait for the cluster, see `StartedWork.releaseMs`. Leases that are left expire later
+   */
+  close(limitMs = MIN_RELEASE_MS): Promise<void> | null {
     this.#isClosing = true;
     const releases: Promise<void>[] = [];
     for (const lease of this.#open) {
       const handles = [...lease.handles];
-      if (!handles.some(({ isWorking }) => isWorking)) void lease.end(released);
-      else for (const handle of handles) releases.push(handle.release());
+      if (!handles.some(({ isInUse }) => isInUse)) void lease.end(released);
+      else for (const handle of handles) releases.push(handle.close());
     }
     const stop = (): void => {
       this.#closed.abort(closedError());
       for (const lease of this.#open) void lease.end(released);
     };
     if (releases.length + this.#ending.size > 0) {
-      const confirmed = Promise.all(releases).then(() => Promise.all(this.#ending));
-      return waitAtMost(this.#context.environment.clock, MAX_CLOSE_MS, confirmed).then(stop);
+      const confirmed = Promise.all(releases).then(() => Promise.all(this.#ending.values()));
+      // An empty lease must not delay the last process of a cluster that shuts down.
+      const isNeeded = [...this.#open, ...this.#ending.keys()].some((lease) => lease.mayHaveAttachments);
+      const waitMs = isNeeded ? limitMs : Math.min(limitMs, MIN_RELEASE_MS);
+      return waitAtMost(this.#context.environment.clock, waitMs, confirmed).then(stop);
     }
     stop();
     return null;

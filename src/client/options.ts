@@ -63,9 +63,9 @@ export interface ClientOptions {
    */
   readonly ttlMs?: number | undefined;
   /**
-   * The longest time for which `close()` waits for running jobs, singletons, cron jobs, `runOnce`, `withLock` and
-   * methods of actors. It then aborts them with a warning, and another process can repeat them. Choose at least 2 s less
-   * than your platform allows between SIGTERM and SIGKILL. Can be `Infinity`. Default: 8,000 ms, for `docker stop`.
+   * The longest time for which `close()` waits for running jobs, singletons, cron jobs, `runOnce`, holders of locks
+   * and methods of actors. It then aborts them with a warning, and another process can repeat them. Choose at least 2 s
+   * less than your platform allows between SIGTERM and SIGKILL. Can be `Infinity`. Default: 8,000 ms, for `docker stop`.
    */
   readonly maxCloseMs?: number | undefined;
   /** Longer keys are rejected with `TOO_LARGE`. Must not exceed the limit of the nodes. Default 1 KiB. */

@@ -1,6 +1,6 @@
 /** Tracks the functions of the program that a client has started, such as jobs, so that `close` can let them finish. */
 
-import { waitAtMost } from "../base/async/wait.ts";
+import { rejectOnAbort, waitAtMost } from "../base/async/wait.ts";
 import { ShortLivedSet } from "../base/collections/short-lived.ts";
 import type { ClientEnvironment } from "../base/environment.ts";
 import { ConclaveError, invalidArgument } from "../base/errors.ts";
@@ -11,6 +11,8 @@ import { closedError } from "./errors.ts";
 const DEFAULT_MAX_CLOSE_MS = 8_000;
 /** Actors leave last, because the other functions might call them. They get at least this much of the limit, or half. */
 const MIN_HANDOVER_MS = 1_000;
+/** The cluster gets this long to confirm the releases of a closing client, even if the work has used up the limit. */
+export const MIN_RELEASE_MS = 500;
 /** The most functions that a warning names. */
 const MAX_NAMED = 5;
 
@@ -38,6 +40,7 @@ export class StartedWork {
   /** False once the work that `close` found has ended. Loops of `withLock` could otherwise go on forever. */
   #canStart = true;
   #hasGivenUp = false;
+  #closingSinceMs = 0;
 
   constructor(environment: ClientEnvironment, maxCloseMs = DEFAULT_MAX_CLOSE_MS) {
     this.#environment = environment;
@@ -52,6 +55,25 @@ export class StartedWork {
     return this.#closing.signal;
   }
 
+  /** False once new work has to call `refuse`. During `close`, it stays true while work runs that might be the caller. */
+  get canStart(): boolean {
+    return this.#canStart;
+  }
+
+  get hasGivenUp(): boolean {
+    return this.#hasGivenUp;
+  }
+
+  /**
+   * How long a closing client can still wait for the cluster to confirm its releases. The time is finite even without
+   * a limit, because the cluster might have stopped for good.
+   */
+  get releaseMs(): number {
+    if (this.#hasGivenUp) return 0;
+    if (this.#maxCloseMs === Number.POSITIVE_INFINITY) return DEFAULT_MAX_CLOSE_MS;
+    return Math.max(MIN_RELEASE_MS, this.#leftOf(this.#maxCloseMs));
+  }
+
   /** Makes `close` wait until the returned function is called. */
   add(what: string): () => void {
     const { promise: ended, resolve } = Promise.withResolvers<void>();
@@ -64,22 +86,28 @@ export class StartedWork {
   }
 
   /**
-   * Runs a function, and makes `close` wait for it. That also works during `close`, as long as a job or another function
-   * that might be the caller still runs.
+   * Runs a function, and makes `close` wait for it.
    *
    * @throws any error of the function; ConclaveError `CLOSED`
    */
   async run<T>(what: string, run: () => Promise<T>): Promise<T> {
-    if (!this.#canStart) {
-      await this.#finished.promise; // The error might end the process, so the running work goes first.
-      throw closedError();
-    }
+    if (!this.#canStart) return this.refuse();
     const end = this.add(what);
     try {
       return await run();
     } finally {
       end();
     }
+  }
+
+  /**
+   * Rejects only when `close` no longer waits, because the error might end the process, and with it the running work.
+   *
+   * @throws ConclaveError `CLOSED`, `ABORTED`
+   */
+  async refuse(signal?: AbortSignal): Promise<never> {
+    await rejectOnAbort(this.#finished.promise, signal);
+    throw closedError();
   }
 
   /** Makes `close` wait for nothing, as in a process that is killed. */
@@ -95,6 +123,7 @@ export class StartedWork {
    * @param flush waits for the published messages, or returns null if there are none. It can be called twice
    */
   close(handOver: Step = () => null, flush: Step = () => null): Promise<void> | null {
+    this.#closingSinceMs = this.#environment.clock.nowMs();
     this.#closing.abort(new ConclaveError("RELEASED", "The client is closing."));
     if (this.#running.size > 0 && !this.#hasGivenUp) return this.#finish(handOver, flush);
     const handedOver = handOver();
@@ -105,12 +134,10 @@ export class StartedWork {
   }
 
   async #finish(handOver: Step, flush: Step): Promise<void> {
-    const sinceMs = this.#environment.clock.nowMs();
     const wait = (limitMs: number, ended: Promise<unknown>): Promise<unknown> => {
       const endedOrGivenUp = Promise.race([ended, this.#finished.promise]);
       if (this.#maxCloseMs === Number.POSITIVE_INFINITY) return endedOrGivenUp;
-      const leftMs = sinceMs + limitMs - this.#environment.clock.nowMs();
-      return waitAtMost(this.#environment.clock, Math.max(0, leftMs), endedOrGivenUp);
+      return waitAtMost(this.#environment.clock, this.#leftOf(limitMs), endedOrGivenUp);
     };
     // Also waits for the functions that start during that wait, such as `onCompleted` of a job.
     const olderWork = this.#whenEnded().then(() => this.#whenEnded());
@@ -125,6 +152,11 @@ export class StartedWork {
     this.#finished.resolve();
   }
 
+  /** Returns what is left of a time that counts from the start of `close`. */
+  #leftOf(limitMs: number): number {
+    return Math.max(0, this.#closingSinceMs + limitMs - this.#environment.clock.nowMs());
+  }
+
   /** Resolves when the work that runs now has ended. */
   #whenEnded(): Promise<unknown> {
     return Promise.all(Array.from(this.#running, ({ ended }) => ended));
@@ -135,7 +167,8 @@ export class StartedWork {
     const problem = `close() waited ${this.#maxCloseMs} ms, and now aborts work that another process might repeat.`;
     const remedy =
       "If the cluster was reachable, raise the option `maxCloseMs` of join or connect, or let the work stop sooner. " +
-      "A function that closes its own client must not await `close()`.";
+      "A function that closes its own client must not await `close()`. " +
+      "For a lock that a process holds all its life, use `elect`, which `close` releases.";
     (this.#environment.warn ?? warn)("close-aborts-work", `${problem} ${remedy}`, `Unfinished: ${names.join(", ")}.`);
   }
 }

@@ -85,6 +85,8 @@ export abstract class BaseClient extends KeyValueMethods {
    * client renews the lock automatically. If the holder dies or is disconnected, the next client gets the lock after at
    * most `ttlMs`. A lock is not reentrant: after 10 s behind one holder in the same client, a call causes a warning.
    *
+   * `close` waits until the lock is released. For a lock that a process holds all its life, use `elect`.
+   *
    * @example
    * ```ts
    * await using lock = await client.lock("invoices", { ttlMs: 5_000 });
@@ -99,7 +101,7 @@ export abstract class BaseClient extends KeyValueMethods {
 
   /**
    * Waits for a lock, runs a function, and releases the lock when the function returns or throws. Returns the function's
-   * result. `close` waits for the function, which it can't do for the holder of `lock`.
+   * result. `close` waits for the function.
    *
    * The function must stop when `lock.signal` is aborted. Pass that signal to Conclave's own calls too, because a call
    * can wait for the cluster for longer than the lock lasts.
@@ -112,7 +114,8 @@ export abstract class BaseClient extends KeyValueMethods {
    * });
    * ```
    *
-   * @throws any error of the function; the errors of `lock`
+   * @throws any error of the function; ConclaveError `LOST` if the lock was lost before the function returned; the
+   * errors of `lock`
    */
   withLock<T>(name: string, run: (lock: Lock) => Promise<T> | T, options: LockOptions = {}): Promise<T> {
     return rejectInvalid("withLock", options, LOCK_OPTIONS) ?? this.#locks.withLock(name, run, options);
@@ -150,7 +153,8 @@ export abstract class BaseClient extends KeyValueMethods {
 
   /**
    * Takes part in an election among your processes, and resolves when this client is elected. At most one client leads
-   * an election at a time. This has nothing to do with the leader of the cluster's nodes.
+   * an election at a time. This has nothing to do with the leader of the cluster's nodes. `close` releases the
+   * leadership without waiting for the program.
    *
    * @example
    * ```ts
@@ -190,9 +194,9 @@ export abstract class BaseClient extends KeyValueMethods {
    * process is elected again. After the abort, a result is ignored, and an error that the abort has not caused becomes
    * a process warning.
    *
-   * If the function returns or throws before the abort, the call ends with that result or error. Another process is
-   * then elected, and runs the function too. To end on purpose, return a plain value, such as true. Any other result
-   * causes a warning, because such a function has often only started its work, for example with `setInterval`.
+   * The process stays elected after the function has returned, because it might only have started its work, for example
+   * with `setInterval`. The exceptions are an error and a plain value other than undefined, such as true. The call then
+   * ends with that error or value, and another process is elected, and runs the function too.
    *
    * `close` aborts the signal, and waits for the function. The call then returns undefined, and another process takes
    * over. If the function outlasts `maxCloseMs`, the other process waits for `ttlMs`, as after a crash.

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { standardClock } from "../../src/base/async/clock.ts";
 import { ScheduledJob, type ScheduledJobOptions } from "../../src/features/schedule/client.ts";
-import { type Client, defineActor, type Job } from "../../src/index.ts";
+import { type Client, defineActor, type Job, type Lock } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
@@ -68,6 +68,123 @@ for (const [what, start] of Object.entries(STARTS)) {
       assert.equal([events, warnings], [["started", "ended"], []]);
     }));
 }
+
+/** The ways to hold a lock without a function. */
+const HOLDS: Record<string, (client: Client) => Promise<Lock | null>> = {
+  lock: (client) => client.lock("door"),
+  tryLock: (client) => client.tryLock("door"),
+  semaphore: (client) => client.semaphore("door", { permits: 1 }),
+};
+
+for (const [what, hold] of Object.entries(HOLDS)) {
+  test(`close waits for the holder of ${what}, and then passes the lock on at once`, () =>
+    withClients({ nodes: 1 }, async ([first, second]) => {
+      const warnings = collectWarningsStartingWith("");
+      const lock = await hold(first);
+      assert.ok(lock);
+      const closing = timeClose(first);
+      await sleep(WORK_MS);
+      await first.put("done", "yes");
+      assert.ok(lock.isHeld);
+      void lock.release();
+      assert.is(await closing, 3);
+      const sinceMs = standardClock.nowMs();
+      assert.ok(await hold(second));
+      assert.equal([standardClock.nowMs() - sinceMs < 1_000, warnings], [true, []]);
+    }));
+}
+
+test("close does not wait for a lock that is lost, for a leadership, or for a lease", () =>
+  withClients({ nodes: 1 }, async ([first, second], cluster) => {
+    const lock = await first.lock("door");
+    cluster.partition(["n1"], ["client"]);
+    await whenAborted(lock.signal);
+    cluster.heal();
+    await first.elect("chief");
+    await first.put("web", "a:80", { lease: await first.lease() });
+    assert.is(await timeClose(first), 0);
+    await second.elect("chief", { timeoutMs: 1_000 });
+    assert.is(await second.get("web"), null);
+  }));
+
+/** The ways to end a job from `take`, by the state that follows. */
+const ENDS: Record<string, (job: Job<unknown>) => Promise<void>> = {
+  completed: (job) => job.ack(),
+  failed: (job) => job.nack({ unrecoverable: true }),
+  delayed: (job) => job.moveToDelayed({ delayMs: 60_000 }),
+};
+
+for (const [state, end] of Object.entries(ENDS)) {
+  test(`close waits until a job from take is ${state}, and gives its loop no further job`, () =>
+    withClients({ nodes: 1 }, async ([first, second]) => {
+      collectWarningsStartingWith("Queue");
+      const mails = first.queue("mails");
+      const ids = await mails.pushBulk([{ data: 1 }, { data: 2 }]);
+      const job = await mails.take();
+      const closing = timeClose(first);
+      let isWorking = true;
+      const refused = codeOf(mails.take()).then((code) => [code, isWorking]);
+      assert.is(await codeOf(mails.take({ signal: AbortSignal.abort() })), "ABORTED");
+      await sleep(WORK_MS);
+      isWorking = false;
+      await end(job);
+      assert.equal([await closing, await refused], [3, ["CLOSED", false]]);
+      const jobs = await Promise.all(ids.map((id) => second.queue("mails").getJob(id)));
+      assert.equal(
+        jobs.map((info) => info?.state),
+        [state, "waiting"],
+      );
+    }));
+}
+
+test("a call of take that waits gets no job during close", () =>
+  withClients({ nodes: 1 }, async ([first, second]) => {
+    await startAndWait((run) => first.withLock("door", run), WORK_MS);
+    const taken = codeOf(first.queue("mails").take({ signal: new AbortController().signal }));
+    await sleep(100);
+    const closing = timeClose(first);
+    await second.queue("mails").push(null);
+    assert.equal([await closing, await taken], [3, "CLOSED"]);
+    assert.is((await second.queue("mails").take()).attempt, 1);
+  }));
+
+/** Work whose release is in flight, or still has to be sent, when the client no longer waits for any work. */
+const RELEASES: Record<string, (client: Client, cutOff: () => void) => Promise<unknown>> = {
+  "a lock": async (client, cutOff) => {
+    const lock = await client.lock("door");
+    cutOff();
+    void lock.release();
+  },
+  "a leadership": (client, cutOff) => client.elect("chief").then(cutOff),
+  "a job": async (client, cutOff) => {
+    await client.queue("mails").push(null);
+    const job = await client.queue("mails").take();
+    cutOff();
+    void job.nack({ delayMs: 0 });
+  },
+};
+
+for (const [what, prepare] of Object.entries(RELEASES)) {
+  test(`the release of ${what} gets what is left of maxCloseMs`, () =>
+    withClients({ nodes: 1 }, async ([first, second], cluster) => {
+      await prepare(first, () => cluster.partition(["n1"], ["client"]));
+      const closing = first.close();
+      await sleep(3_000);
+      cluster.heal();
+      await closing;
+      assert.ok(await second.tryLock("door"));
+      await second.elect("chief", { timeoutMs: 1_000 });
+      assert.is((await second.queue("mails").getJobCounts()).active, 0);
+    }));
+}
+
+test("a client that has nothing to release does not wait for a cluster that is gone", () =>
+  withClients({ nodes: 1 }, async ([client], cluster) => {
+    client.queue("mails").work(() => {});
+    await client.withLock("door", () => sleep(100));
+    cluster.kill("n1");
+    assert.ok((await timeClose(client)) <= 1);
+  }));
 
 test("close stops the workers before it waits for anything else", () =>
   withClients({ nodes: 1 }, async ([first, second]) => {
@@ -191,6 +308,25 @@ test("at maxCloseMs, close warns and aborts the functions, and their locks last 
   await cluster.client.lock("door", { timeoutMs: 11_000 });
 });
 
+test("at maxCloseMs, a held lock lasts as long as after a crash, and the warning names elect", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const warnings = collectWarningsStartingWith("close() waited 2000 ms");
+  const client = await cluster.connect({ maxCloseMs: 2_000 });
+  await client.queue("mails").push(null);
+  const held = [await client.lock("door"), await client.queue("mails").take()];
+  const stopping = await client.lock("gate");
+  void whenAborted(stopping.signal).then(stopping.release);
+  const late = codeOf(client.withLock("window", ({ signal }) => whenAborted(signal)));
+  await sleep(100);
+  assert.ok([2, 3].includes(await timeClose(client)));
+  assert.equal([held.map(({ signal }) => signal.aborted), await late], [[true, true], "LOST"]);
+  assert.match(warnings.join(), "use `elect`");
+  assert.is((await cluster.client.queue("mails").getJobCounts()).waiting, 1);
+  assert.ok(await cluster.client.tryLock("gate"));
+  assert.is(await cluster.client.tryLock("door"), null);
+  await cluster.client.lock("door", { timeoutMs: 11_000 });
+});
+
 test("an actor gets the last second of the limit, even if a job uses all of it", async () => {
   const slow = defineActor({ name: "slow", state: () => ({}), methods: { work: () => sleep(400) } });
   await using cluster = await testCluster({ nodes: 1 });
@@ -255,7 +391,12 @@ test("maxCloseMs can be Infinity, but not negative", async () => {
   assert.is(await codeOf(cluster.connect({ maxCloseMs: -1 })), "INVALID_ARGUMENT");
   const client = await cluster.connect({ maxCloseMs: Number.POSITIVE_INFINITY });
   await startAndWait((run) => client.withLock("door", run), 60_000);
+  await client.elect("chief");
   assert.is(await timeClose(client), 60);
+  const last = await cluster.connect({ maxCloseMs: Number.POSITIVE_INFINITY });
+  await last.elect("chief");
+  cluster.kill("n1");
+  assert.is(await timeClose(last), 8, "the releases do not wait forever");
 });
 
 test.run();

@@ -221,16 +221,16 @@ test("actors whose joins are saved slowly move with their slots, and get no slot
   assert.equal(slotCounts, [SLOTS]);
 });
 
-test("a process with users closes soon, even if the cluster can't save their joins", async () => {
+test("close does not wait for the joins of users that the cluster can't save", async () => {
   const { room } = createRoom(false);
   await using site = await startSite([room]);
   await site.cluster.restart("n1", { actors: [] });
   const server = await site.cluster.connect({ actors: [room] });
   await (await enter(site, "ann", 1)).room.users();
+  const warnings = collectWarningsStartingWith("close()");
   site.cluster.kill("n1");
-  const startMs = site.cluster.now();
   await server.close();
-  assert.ok(site.cluster.now() - startMs < 5_000, "its lease lasts for 10 s");
+  assert.equal(warnings, []);
 });
 
 test("a hook that throws is repeated, and the list does not wait for it", async () => {

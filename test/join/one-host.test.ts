@@ -118,9 +118,9 @@ test("a takeover keeps the locks of the other processes, and frees those of a pr
   const first = await joinSeparately(dataDir);
   await using second = await joinSeparately(dataDir);
   await using third = await joinSeparately(dataDir);
-  await first.client.lock("of the first", { ttlMs: 3_600_000 });
+  await first.client.elect("of the first", { ttlMs: 3_600_000 });
   const lock = await second.client.lock("of the second", { ttlMs: 3_600_000 });
-  const waiting = third.client.lock("of the first");
+  const waiting = third.client.elect("of the first");
   await first.close();
   await waiting;
   assert.equal([lock.isHeld, await third.client.tryLock("of the second")], [true, null]);

@@ -119,9 +119,9 @@ export class EtcdClient extends BaseClient {
   }
 
   /**
-   * Stops the singletons, and waits up to `maxCloseMs` for their functions, for cron jobs, `runOnce` and `withLock`. Then
-   * releases all locks and leases, and closes the connections. Open calls fail with `CLOSED`, or with `UNKNOWN_OUTCOME`
-   * if they were sent.
+   * Stops the singletons, and waits up to `maxCloseMs` for their functions, for cron jobs, `runOnce` and the holders of
+   * locks. Then releases all leaderships and leases, and closes the connections. Open calls fail with `CLOSED`, or with
+   * `UNKNOWN_OUTCOME` if they were sent.
    *
    * @example
    * ```ts
@@ -155,7 +155,7 @@ export class EtcdClient extends BaseClient {
   async #close(): Promise<void> {
     const finished = this.work.close();
     if (finished !== null) await finished;
-    await this.leases.close();
+    await this.leases.close(this.work.releaseMs);
     this.#api.close();
   }
 }

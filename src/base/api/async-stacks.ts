@@ -50,16 +50,31 @@ export async function withAsyncStack<T>(call: Promise<T>): Promise<T> {
   }
 }
 
-/**
- * Like `withAsyncStack`, for a call that must not cause an unhandled rejection if the program does not await it.
- * @param isHarmless limits that to some errors
- */
-export function withAsyncStackIfAwaited<T>(call: Promise<T>, isHarmless?: (error: unknown) => boolean): Promise<T> {
+/** Like `withAsyncStack`, for a call that must not cause an unhandled rejection if the program does not await it. */
+export function withAsyncStackIfAwaited<T>(call: Promise<T>): Promise<T> {
   const named = withAsyncStack(call);
   // Adds the handler only after the stack was captured, because V8 does not follow a promise that has two handlers.
-  call.catch((error) => {
-    if (isHarmless?.(error) !== false) named.catch(() => {});
-  });
+  call.catch(() => void named.catch(() => {}));
+  return named;
+}
+
+/**
+ * The prototype of a promise that counts its handlers. The language has no hook for that, but both `await` and `then`
+ * read `constructor`. A subclass with its own `then` would hide the awaiting caller from the stack.
+ */
+const COUNTS_HANDLERS: ThisType<{ handlerCount: number }> = {
+  __proto__: Promise.prototype,
+  handlerCount: 0,
+  get constructor() {
+    this.handlerCount++;
+    return Promise;
+  },
+};
+
+/** Like `withAsyncStackIfAwaited`, but passes an error that the program does not get to `report`. */
+export function reportUnlessAwaited<T>(call: Promise<T>, report: (error: unknown) => void): Promise<T> {
+  const named: Promise<T> & { handlerCount: number } = Object.setPrototypeOf(withAsyncStack(call), COUNTS_HANDLERS);
+  call.catch(() => void named.catch((error) => named.handlerCount === 1 && report(error)));
   return named;
 }
 

@@ -5,13 +5,12 @@
 import { keepIdentity, withAsyncStack } from "../../base/api/async-stacks.ts";
 import { type OptionTypes, rejectInvalid } from "../../base/api/options.ts";
 import { isAborted, linkAbort, onAbort } from "../../base/async/abort.ts";
-import { rejectOnAbort, sleep, withTimeout } from "../../base/async/wait.ts";
+import { rejectOnAbort, sleep, untilAborted, withTimeout } from "../../base/async/wait.ts";
 import { encodeProgramValue } from "../../base/codec/program-values.ts";
 import { encodeValue } from "../../base/codec/value-codec.ts";
 import type { ClientEnvironment, Clock } from "../../base/environment.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../base/errors.ts";
 import { type TracingChannel, tracing } from "../../base/tracing.ts";
-import { warn } from "../../base/warning.ts";
 import { SHORT_TIMEOUT_MS } from "../../client/call.ts";
 import { closedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
@@ -151,40 +150,60 @@ export class Locks {
   }
 
   async lock(name: string, options: LockOptions): Promise<Lock> {
-    return new AcquiredLock(await this.#waitForLock(name, options), name);
+    return this.#handOver(await this.#waitForLock(name, options), name, "lock");
   }
 
   async withLock<T>(name: string, run: (lock: Lock) => Promise<T> | T, options: LockOptions): Promise<T> {
     if (typeof run !== "function") throw invalidArgument("The second argument of withLock must be a function.");
     const held = await this.#waitForLock(name, options);
-    // Only the end of the function, or its own call of `release`, passes the lock on. The limit of `close` does not.
-    const released = Promise.withResolvers<void>();
-    void held.lease.run(() => released.promise);
-    const lock = new AcquiredLock(held, name, () => {
-      released.resolve();
-      return held.lease.release();
-    });
+    const { lease } = held;
+    if (!this.#work.canStart) return this.#refuse(lease);
+    const lock = new AcquiredLock(held, name);
+    const endWork = this.#work.add(`withLock "${name}"`);
+    lease.isInUse = true;
     try {
-      return await this.#work.run(`withLock "${name}"`, async () => run(lock));
+      const result = await this.#ownHolders.runHolder(name, lease, () => run(lock));
+      lease.throwIfLost(); // Another holder might have run beside the function.
+      return result;
     } catch (error) {
       throw keepIdentity(error);
     } finally {
-      await lock.release();
+      endWork();
+      await lease.release();
     }
+  }
+
+  /** Gives a lock to the program. `close` waits until it is released or lost. */
+  #handOver(held: HeldLock, name: string, kind: "lock" | "semaphore"): Lock | Promise<never> {
+    const { lease } = held;
+    if (!this.#work.canStart) return this.#refuse(lease);
+    if (!lease.hasEnded) {
+      const endWork = this.#work.add(`the ${kind} "${name}"`);
+      if (kind === "lock") this.#ownHolders.hold(name, lease);
+      lease.isInUse = true;
+      lease.onEnd = () => {
+        endWork();
+        this.#ownHolders.forget(name, lease);
+      };
+    }
+    return new AcquiredLock(held, name);
+  }
+
+  /** Passes on a lock that was granted too late in `close`. */
+  #refuse(lease: LeaseHandle): Promise<never> {
+    void lease.release();
+    return this.#work.refuse();
   }
 
   async #waitForLock(name: string, options: LockOptions): Promise<HeldLock> {
     const key = keyOf("lock", name);
     const acquire = (signal?: AbortSignal) => this.#acquire(key, 1, { ttlMs: options.ttlMs, signal });
-    let held: HeldLock;
-    this.#ownHolders.countWaiting(name, 1);
+    const endWait = this.#ownHolders.beginWait(name);
     try {
-      held = await withTimeout(this.#clock, options, `the lock "${name}"`, acquire);
+      return await withTimeout(this.#clock, options, `the lock "${name}"`, acquire);
     } finally {
-      this.#ownHolders.countWaiting(name, -1);
+      endWait();
     }
-    this.#ownHolders.hold(name, held.lease);
-    return held;
   }
 
   async tryLock(name: string, options: LockOptions): Promise<Lock | null> {
@@ -193,15 +212,14 @@ export class Locks {
     const held = await withTimeout(this.#clock, options, `the lock "${name}"`, async (signal) =>
       this.#request(keyOf("lock", name), 1, { ttlMs, signal, isRepeated }, null, false),
     );
-    if (held === null) return null;
-    this.#ownHolders.hold(name, held.lease);
-    return new AcquiredLock(held, name);
+    return held && this.#handOver(held, name, "lock");
   }
 
   async semaphore(name: string, { permits, ttlMs, ...options }: SemaphoreOptions): Promise<Lock> {
     const key = keyOf("semaphore", name);
     const acquire = (signal?: AbortSignal) => this.#acquire(key, permits, { ttlMs, signal });
-    return new AcquiredLock(await withTimeout(this.#clock, options, `the semaphore "${name}"`, acquire), name);
+    const held = await withTimeout(this.#clock, options, `the semaphore "${name}"`, acquire);
+    return this.#handOver(held, name, "semaphore");
   }
 
   async elect(name: string, options: ElectOptions): Promise<Leadership> {
@@ -265,13 +283,8 @@ export class Locks {
       const context = createLeaderContext(lease, token, stopped);
       const endWork = this.#work.add(`the singleton "${name}"`);
       try {
-        const result = await lease.run(() => run(context));
-        if (!context.signal.aborted && !isFinalResult(result)) {
-          const problem = `${what} has returned before its signal has fired, so another process can run it too.`;
-          const remedy =
-            "Await its work until the signal fires. To end it on purpose, return a plain value, such as true.";
-          (this.#environment.warn ?? warn)("singleton-returned", `${problem} ${remedy}`);
-        }
+        const result = await run(context);
+        if (!isFinalResult(result)) await untilEnded(lease, stopped);
         // After the leadership was lost, another process might run the function, so this result does not count.
         if (lease.isHeld && !this.#work.closing.aborted) return result;
       } catch (error) {
@@ -327,10 +340,10 @@ class AcquiredLock implements Lock {
   readonly release: () => Promise<void>;
   readonly #lease: LeaseHandle;
 
-  constructor({ token, lease }: HeldLock, name: string, release = lease.release) {
+  constructor({ token, lease }: HeldLock, name: string) {
     this.name = name;
     this.fencingToken = token;
-    this.release = release;
+    this.release = lease.release;
     this.#lease = lease;
     lease.giveToProgram();
   }
@@ -349,13 +362,14 @@ class AcquiredLock implements Lock {
 }
 
 /**
- * Returns the argument for a function that runs under a lease. The signal is created on first use, so that the lease
- * knows whether the function can notice its loss.
+ * Returns the argument for a function that runs under a lease, which the caller has to release afterwards. The signal is
+ * created on first use, so that the lease knows whether the function can notice its loss.
  *
  * @param stopped aborts the function's signal too
  */
 export function createLeaderContext(lease: LeaseHandle, fencingToken: number, stopped?: AbortSignal): LeaderContext {
   let signal: AbortSignal | undefined;
+  lease.isInUse = true;
   lease.giveToProgram();
   return {
     fencingToken,
@@ -366,7 +380,14 @@ export function createLeaderContext(lease: LeaseHandle, fencingToken: number, st
   };
 }
 
-/** Returns false for undefined, and for a result such as a timer or a server, which shows that the work still runs. */
+/** Does not read the signal of the lease, so that a loss still causes a warning if the function has not read it. */
+function untilEnded(lease: LeaseHandle, stopped: AbortSignal): Promise<void> {
+  const ended = new AbortController();
+  lease.onEnd = () => ended.abort();
+  return lease.hasEnded ? Promise.resolve() : untilAborted(ended.signal, stopped);
+}
+
+/** Returns false for undefined, and for a result such as a timer or a server, because the work might still run then. */
 function isFinalResult(result: unknown): boolean {
   try {
     encodeValue(result);

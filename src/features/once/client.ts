@@ -81,7 +81,7 @@ export async function runOnce(
       callerSignal?.throwIfAborted();
       const context = createLeaderContext(lease, token, callerSignal);
       try {
-        await lease.run(() => run(context));
+        await run(context);
       } catch (error) {
         if (context.signal.aborted) warnOfLateError(environment, `The job "${name}"`, error, context.signal);
         throw keepIdentity(error);

@@ -9,7 +9,6 @@ import { withTimeout } from "../../base/async/wait.ts";
 import type { DateObject } from "../../base/codec/plain-value.ts";
 import { ConclaveError, invalidArgument } from "../../base/errors.ts";
 import { closableIterator } from "../../client/closable-iterator.ts";
-import { closedError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { SignalOptions } from "../../client/options.ts";
 import {
@@ -74,7 +73,7 @@ import { DEFAULT_ATTEMPTS, type JobData, type JobLimits, type OfJob, type QueueL
 import { toContinuation } from "./repetition.ts";
 import type { Caller } from "./worker/consumer.ts";
 import type { Job } from "./worker/job.ts";
-import { takeNext } from "./worker/take.ts";
+import { takeUntilClosing } from "./worker/take.ts";
 import type { TakenJob } from "./worker/taken-job.ts";
 import { WORK_OPTIONS, type WorkOptions } from "./worker/work-options.ts";
 import { FunctionWorker, type QueueWorker } from "./worker/worker.ts";
@@ -115,9 +114,7 @@ export class WorkQueue<T> implements Queue<T> {
 
   async take(options: TakeOptions = {}): Promise<TakenJob<T>> {
     checkOptions("queue.take", options, TAKE_OPTIONS);
-    const job = await takeNext<T>(this.#client, this.#getCaller(options), options.signal);
-    if (this.#client.openJobs.isClosing) throw closedError(); // The client has just given the job back as unstarted.
-    return job.start();
+    return takeUntilClosing<T>(this.#client, this.#getCaller(options), options.signal);
   }
 
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {

@@ -80,7 +80,8 @@ export interface Queue<T> {
    * Waits for the next job, and takes it. The next job comes from the group whose turn it is, and is that group's
    * oldest job with the lowest `priority` number. If several clients wait, they get jobs in turn.
    *
-   * End the job with `ack` or `nack`. Unlike `work`, this method does not extend the job for you.
+   * End the job with `ack` or `nack`. Unlike `work`, this method does not extend the job for you. `close` of the client
+   * waits for the job, and lets no further call get one.
    *
    * @throws ConclaveError `ABORTED`, `CLOSED`
    */

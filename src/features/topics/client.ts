@@ -147,6 +147,11 @@ export class Topics {
     }
   }
 
+  /** See `Publisher.reportDropped`. */
+  reportDropped(topic: string, error: unknown): void {
+    this.#publisher.reportDropped(topic, error);
+  }
+
   /** See `Publisher.flush`. */
   flush(): Promise<void> | null {
     return this.#publisher.flush();

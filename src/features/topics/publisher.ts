@@ -1,12 +1,16 @@
 /** Publishes the messages of a client. Programs rarely await `publish`, so the failure of another process fails none. */
 
 import { isAborted } from "../../base/async/abort.ts";
+import { isRetryable } from "../../base/async/retry.ts";
 import type { ClientEnvironment } from "../../base/environment.ts";
-import { hasCode } from "../../base/errors.ts";
+import { hasCode, messageOf } from "../../base/errors.ts";
+import { warn } from "../../base/warning.ts";
 import type { OpenOptions } from "../../client/call.ts";
 import { closedError } from "../../client/errors.ts";
 import type { Request } from "../../client/request-queue.ts";
 import type { TopicRequests } from "./requests.ts";
+
+const NO_DEADLINE = { timeoutMs: Number.POSITIVE_INFINITY };
 
 export class Publisher {
   readonly #environment: ClientEnvironment;
@@ -39,6 +43,12 @@ export class Publisher {
     }
   }
 
+  /** Handles the error of a call that nobody awaits. Tells the subscribers if it can, and warns otherwise. */
+  reportDropped(topic: string, error: unknown): void {
+    if (isRetryable(error) && this.#flushed === null) void this.#publishGap(topic);
+    else this.#warn(topic, error);
+  }
+
   /** Rejects further messages, and waits for the earlier messages. Returns null if there is nothing to wait for. */
   flush(): Promise<void> | null {
     this.#flushed ??= Promise.withResolvers<void>();
@@ -53,11 +63,16 @@ export class Publisher {
     this.#openCount++;
     while (this.#gaps.get(topic)) {
       this.#gaps.set(topic, false);
-      // Fails only if the client is closed, or its secret is rejected.
-      await this.#requests.ask({ type: "publish", topic }, { timeoutMs: Number.POSITIVE_INFINITY }).catch(() => {});
+      // Fails only if the client is closed or has too many calls, or if its secret is rejected.
+      await this.#requests.ask({ type: "publish", topic }, NO_DEADLINE).catch((error) => this.#warn(topic, error));
     }
     this.#gaps.delete(topic);
     this.#handleEnd();
+  }
+
+  #warn(topic: unknown, error: unknown): void {
+    const text = `A published message might not reach its subscribers. ${messageOf(error)}`;
+    (this.#environment.warn ?? warn)("message-dropped", text, typeof topic === "string" ? `Topic: ${topic}` : "");
   }
 
   #handleEnd(): void {

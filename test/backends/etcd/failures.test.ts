@@ -80,7 +80,7 @@ else {
         }
       };
       const useElections = async (client: EtcdClient): Promise<void> => {
-        const run = ({ signal }: LeaderContext): Promise<void> => hold("run", signal);
+        const run = ({ signal }: LeaderContext): Promise<boolean> => hold("run", signal).then(() => true);
         while (!ended.signal.aborted) await client.runSingleton("job", run, { ttlMs: 2_000 });
       };
       const all = clients.flatMap((client) => [useLocks(client), useElections(client)]);

@@ -138,7 +138,10 @@ add(
     const work = (client: EtcdClient): Promise<unknown>[] => {
       const run = ({ scheduledAt: timeMs }: { readonly scheduledAt: number }): void => record("cron", timeMs);
       const job = new ScheduledJob({ client, name: "cron", next: (afterMs) => afterMs + 1, run, mayOverlap: false });
-      const lead = ({ signal }: LeaderContext): void => hold("runSingleton", signal);
+      const lead = ({ signal }: LeaderContext): boolean => {
+        hold("runSingleton", signal);
+        return true;
+      };
       const watch = client.watchElection("leader");
       return [
         repeat(() => client.runSingleton("leader", lead)),

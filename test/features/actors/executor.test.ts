@@ -125,7 +125,7 @@ test("of the calls that an executor does not receive, only one is repeated soon,
   caller.close();
 });
 
-test("an orderly stop hands the actors over at once, and does not wait for a cluster that is gone", async () => {
+test("an orderly stop hands the actors over at once, and waits at most maxCloseMs for a cluster that is gone", async () => {
   await using cluster = await startCluster();
   assert.ok(
     (await measure(() =>
@@ -137,7 +137,7 @@ test("an orderly stop hands the actors over at once, and does not wait for a clu
   );
   const { client } = cluster.node("n2");
   cluster.partition(...cluster.ids.map((id) => [id]));
-  assert.ok((await measure(() => client.close())) < 2_000);
+  assert.ok((await measure(() => client.close())) <= 8_500);
 });
 
 test.run();

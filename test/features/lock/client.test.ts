@@ -8,7 +8,7 @@ import { Locks } from "../../../src/features/lock/client.ts";
 import { locks } from "../../../src/features/lock/machine.ts";
 import { type Client, ConclaveError, type Lock } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/os/real-environment.ts";
-import { codeOf } from "../../support/network.ts";
+import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../../support/warnings.ts";
@@ -129,7 +129,8 @@ test("a client that is closed before the response to its request has arrived doe
       const held = await other.lock("door");
       const client = await cluster.connect();
       await (await client.lock("first")).release(); // The first call takes more turns.
-      const ended = Promise.allSettled([client.lock("door"), client.lock("gate"), client.tryLock("window")]);
+      const calls = [client.lock("door"), client.lock("gate"), client.tryLock("window")];
+      const ended = Promise.allSettled(calls.map(async (call) => (await call)?.release()));
       for (let turn = 0; turn < turns; turn++) await sleep(0);
       await client.close();
       await Promise.all([ended, held.release()]);
@@ -244,19 +245,69 @@ test("when a client is closed, its function of runSingleton ends before another 
     assert.is(await codeOf(a.runSingleton("job", run("a"))), "CLOSED");
   }));
 
-test("runSingleton warns if its function returns nothing before the signal has fired", () =>
+test("a singleton that returns nothing, or something that still runs, stays elected until its process closes", () =>
+  withClients({ nodes: 1 }, async ([a, b]) => {
+    const warnings = collectWarningsStartingWith("");
+    const results = { nothing: undefined, server: new EventTarget(), cleanup: { stop() {} } };
+    const runs: string[] = [];
+    const start = (client: Client, who: string) =>
+      Object.entries(results).map(([name, result]) =>
+        client.runSingleton(name, () => {
+          runs.push(who);
+          return result;
+        }),
+      );
+    const ends = start(a, "a");
+    await eventually("the first runs", () => runs.length === 3);
+    void start(b, "b");
+    await sleep(60_000);
+    assert.is(runs.join(""), "aaa");
+    await a.close();
+    await eventually("the next runs", () => runs.length === 6);
+    assert.equal([await Promise.all(ends), runs.join(""), warnings], [Array(3).fill(undefined), "aaabbb", []]);
+  }));
+
+test("a singleton ends with a plain value, with an error, or with the signal of its caller", () =>
   withClients({ nodes: 1 }, async ([a]) => {
-    const warnings = collectWarningsStartingWith("The singleton");
-    await a.runSingleton("early", async () => {});
-    await a.runSingleton("with a result", () => ({ sent: [1, 2] }));
-    await a.runSingleton("with a server", async () => new EventTarget());
-    await a.runSingleton("with a cleanup", () => ({ stop: () => {} }));
+    const error = new Error("declined");
+    assert.equal(await a.runSingleton("mailer", () => ({ sent: [1, 2] })), { sent: [1, 2] });
+    assert.is(await a.runSingleton("mailer", () => null), null);
+    assert.is(await a.runSingleton("mailer", () => Promise.reject(error)).catch((thrown) => thrown), error);
     const stop = new AbortController();
-    await a.runSingleton("stopped", () => stop.abort(), { signal: stop.signal });
-    assert.equal(
-      warnings.map((text) => text.split('"')[1]),
-      ["early", "with a server", "with a cleanup"],
-    );
+    const start = () => void sleep(1_000).then(() => stop.abort());
+    assert.is(await a.runSingleton("mailer", start, { signal: stop.signal }), undefined);
+    await a.elect("mailer", { timeoutMs: 100 });
+  }));
+
+test("a singleton that has returned gets the abort of a lost leadership, and runs again after the next election", () =>
+  withClients({ nodes: 1 }, async ([a], cluster) => {
+    const signals: AbortSignal[] = [];
+    void a.runSingleton("poller", ({ signal }) => void signals.push(signal));
+    await eventually("the first run", () => signals.length === 1);
+    cluster.partition(["client"], cluster.ids);
+    await Promise.all(signals.map(whenAborted));
+    cluster.heal();
+    await eventually("the second run", () => signals.length === 2);
+    assert.is(signals[1]?.aborted, false);
+  }));
+
+test("withLock rejects with LOST if the lock was lost before the function returned or released it", () =>
+  withClients({ nodes: 1 }, async ([a], cluster) => {
+    const lose = async (lock: Lock): Promise<void> => {
+      cluster.partition(["client"], cluster.ids);
+      await whenAborted(lock.signal);
+      cluster.heal();
+    };
+    const error = new Error("declined");
+    assert.is(await codeOf(a.withLock("a", lose)), "LOST");
+    assert.is(await codeOf(a.withLock("b", (lock) => lose(lock).then(lock.release))), "LOST");
+    assert.is(await a.withLock("c", (lock) => lose(lock).then(() => Promise.reject(error))).catch((e) => e), error);
+    const releaseFirst = async (lock: Lock): Promise<string> => {
+      await lock.release();
+      cluster.partition(["client"], cluster.ids);
+      return sleep(20_000).then(() => "done");
+    };
+    assert.is(await a.withLock("d", releaseFirst), "done");
   }));
 
 /** Returns the properties of the error with which a call rejects. */

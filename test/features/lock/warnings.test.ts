@@ -1,7 +1,7 @@
 /** The warnings about locks that block their own client, and about losses that a program can't notice. */
 
 import * as assert from "uvu/assert";
-import type { Client, LeaderContext, Lease } from "../../../src/index.ts";
+import type { Client, LeaderContext, Lease, Lock } from "../../../src/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -38,6 +38,20 @@ test("a nested withLock, and a wait behind tryLock, cause a warning", () =>
     await a.tryLock("tried");
     assert.is(await codeOf(a.lock("tried", options)), "TIMEOUT");
     assert.equal(getNames(warnings), ["nested", "tried"]);
+  }));
+
+test("a long wait behind withLock causes no warning, unless the function of that holder has made the call", () =>
+  withClients({ nodes: 1 }, async ([a, b]) => {
+    const warnings = collectWarningsStartingWith("");
+    const hold = (name: string) => a.withLock(name, () => sleep(30_000));
+    await Promise.all([hold("door"), hold("door"), a.withLock("outer", () => hold("door"))]);
+    await a.withLock("door", () => codeOf(b.lock("door", { timeoutMs: 30_000 })));
+    // A function can start its own successor, which then waits behind another holder.
+    const { next, other } = await a.withLock("door", () => ({ other: hold("door"), next: hold("door") }));
+    await Promise.all([next, other]);
+    assert.equal(warnings, []);
+    await a.withLock("door", () => a.withLock("gate", () => codeOf(a.lock("door", { timeoutMs: 11_000 }))));
+    assert.equal(getNames(warnings), ["door"]);
   }));
 
 test("a long queue of short holders, a long holder alone, and a full semaphore cause no warning", () =>
@@ -119,9 +133,11 @@ test("a release and a close cause no warning", () =>
     await (await a.lock("released")).release();
     await (await a.lease()).release();
     const ended = Promise.withResolvers<void>();
-    await holdAll(a, ended.promise, () => {});
+    const all: (Lease | LeaderContext)[] = [];
+    await holdAll(a, ended.promise, (held) => all.push(held));
     const closed = a.close();
     ended.resolve();
+    for (const held of all as Lock[]) if (["door", "pool"].includes(held.name)) await held.release();
     await closed;
     await sleep(20_000);
     assert.equal(warnings, []);

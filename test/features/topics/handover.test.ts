@@ -240,7 +240,7 @@ test("a subscriber returns before its own client sends a backlog that is larger 
 
 test("close sends the earlier messages or warns, and no message causes an unhandled rejection", () =>
   withNodes({}, async (nodes) => {
-    const warnings = collectWarningsStartingWith("close() waited");
+    const warnings = collectWarningsStartingWith("");
     const received = await record((await nodes.start("a", { peers: peersOf("a") })).client);
     for (const host of ["connected", "cut-off"]) {
       const client = await nodes.connect({ nodes: [urlOf("a")], environment: nodes.environmentOf(host) });
@@ -251,7 +251,8 @@ test("close sends the earlier messages or warns, and no message causes an unhand
       void client.publish("news", "after");
       await closed;
     }
-    assert.equal([received.all, warnings.length], [["before"], 1]);
+    assert.equal(received.all, ["before"]);
+    assert.equal(new Set(warnings.map((text) => text.slice(0, 14))), new Set(["A published me", "close() waited"]));
   }));
 
 test.run();

@@ -1,6 +1,6 @@
 /** Takes the next job that can start, for `queue.take` and for workers. */
 
-import { isAborted } from "../../../base/async/abort.ts";
+import { isAborted, linkAbort } from "../../../base/async/abort.ts";
 import { retryUntilAvailable } from "../../../base/async/retry.ts";
 import { messageOf } from "../../../base/errors.ts";
 import { OWN_REQUEST } from "../../../client/call.ts";
@@ -37,6 +37,30 @@ export async function takeNext<T>(
     const isWanted = (): boolean => !isAborted(signal) && job.interruption === null;
     if (await prepareStart(client, caller.options.queue, job, isWanted)) return job.startTrace();
   }
+}
+
+/**
+ * Takes a job for the program. Like a worker, it gets no new job once the client has begun to close.
+ *
+ * @throws ConclaveError `ABORTED`, `CLOSED`
+ */
+export async function takeUntilClosing<T>(
+  client: QueueClientOptions,
+  caller: Caller,
+  signal: AbortSignal | undefined,
+): Promise<TakenJob<T>> {
+  const { work } = client;
+  const ended = signal && new AbortController();
+  try {
+    const job = await takeNext<T>(client, caller, ended ? linkAbort(ended, signal, work.closing) : work.closing);
+    if (!work.closing.aborted) return job.handOver();
+    void job.release();
+  } catch (error) {
+    if (!work.closing.aborted) throw error;
+  } finally {
+    ended?.abort();
+  }
+  return work.refuse(signal);
 }
 
 /** Takes a job again that this client has given back. Returns null if the job has moved on. */

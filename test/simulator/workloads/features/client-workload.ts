@@ -5,6 +5,7 @@
 
 import { hasCode } from "../../../../src/base/errors.ts";
 import type { Client, Lock } from "../../../../src/client.ts";
+import { locks } from "../../../../src/features/lock/machine.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 import { CLIENT_GRANT, connectWith, hasSecrets } from "./tokens.ts";
@@ -57,12 +58,12 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     await client.delete(id);
   };
 
-  /** Checks that `close` ends the calls that wait, and releases what the client holds. */
+  /** Checks that `close` ends the calls that wait, and releases a leadership. */
   const checkClose = async (worker: Worker, own: Client, id: string): Promise<void> => {
     const options = { ttlMs: TTL_MS, signal: abortAfter(worker, TIMEOUT_MS) };
-    const held = await own.lock(id, options);
+    const held = await own.elect(id, options);
     const isWatch = worker.prng.chance(0.5);
-    const wait = isWatch ? own.watchPrefix(id).next() : own.lock(id, { ttlMs: TTL_MS });
+    const wait = isWatch ? own.watchPrefix(id).next() : own.elect(id, { ttlMs: TTL_MS });
     const waiting = wait.catch((error: unknown) => error);
     await own.publish(id, null);
     const startMs = nowMs();
@@ -74,13 +75,13 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     const isExpected = hasCode(ended, "CLOSED") || (isWatch && hasCode(ended, "COMPACTED"));
     if (wasHeld && !isExpected) report("calls-answered", `closing ends a call with ${ended}`);
     if (!held.signal.aborted) report("mutual-exclusion", "a closed client believes that it holds its lock");
-    const next = isReleased ? await worker.client.tryLock(id, { ttlMs: TTL_MS }) : undefined;
-    if (next === null) report("resources-released", `the lock ${id} is held after its client was closed`);
-    await next?.release();
+    if (!isReleased) return;
+    const { holders } = await worker.client.machine(locks).inspect({ name: `${id}:election` });
+    if (holders.length > 0) report("resources-released", `the election ${id} is held after its client was closed`);
   };
 
-  /** Checks that `close` lets a function finish before it releases the function's lock. */
-  const checkFinish = (worker: Worker, own: Client, id: string): Promise<void> => {
+  /** Checks that `close` lets the holder of a lock finish, with and without `withLock`. */
+  const checkFinish = async (worker: Worker, own: Client, id: string): Promise<void> => {
     const run = async ({ signal }: Lock): Promise<void> => {
       void own.close();
       await worker.sleep(worker.prng.between(0, TIMEOUT_MS));
@@ -89,7 +90,10 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
       }
     };
     const startMs = nowMs();
-    return own.withLock(id, run, { ttlMs: TTL_MS, signal: abortAfter(worker, TIMEOUT_MS) });
+    const options = { ttlMs: TTL_MS, signal: abortAfter(worker, TIMEOUT_MS) };
+    if (worker.prng.chance(0.5)) return own.withLock(id, run, options);
+    await using held = await own.lock(id, options);
+    await run(held);
   };
 
   return {
@@ -101,7 +105,7 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
         await own.delete(id);
         if (hasSecret) await checkForbidden(worker, id);
         if (hasSecret && worker.prng.chance(0.5)) await checkRevocation(worker, own, id);
-        else await (worker.prng.chance(0.3) ? checkFinish : checkClose)(worker, own, id);
+        else await (worker.prng.chance(0.4) ? checkFinish : checkClose)(worker, own, id);
       } finally {
         await own.close();
       }

@@ -1,8 +1,9 @@
 /** Clients that use locks, semaphores and elections, and observers of an election. */
 
+import { hasCode } from "../../../../src/base/errors.ts";
 import { RENEWALS_PER_TTL } from "../../../../src/client/lease.ts";
 import type { ElectedLeader, Lock } from "../../../../src/client.ts";
-import type { LeaderContext } from "../../../../src/features/lock/client.ts";
+import type { LeaderContext, LockOptions } from "../../../../src/features/lock/client.ts";
 import { lockKey } from "../../../../src/features/lock/client.ts";
 import { locks } from "../../../../src/features/lock/machine.ts";
 import type { Worker } from "../../workload.ts";
@@ -53,6 +54,12 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     await release;
   };
 
+  const lead = async (worker: Worker, { fencingToken: token, signal }: LeaderContext): Promise<void> => {
+    const grant = { name: `${SINGLETON}:election`, token, signal };
+    grants.granted(worker, grant);
+    await use(worker, grant);
+  };
+
   /**
    * Checks that two requests get a lock in their order. The check is skipped if they took so long that the client might
    * have repeated the first request.
@@ -70,6 +77,24 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
       "lock-order",
       `${clientName} gets ${name} with token ${first}, and by a later request with ${second}`,
     );
+  };
+
+  /** Checks that `withLock` does not resolve if its function has lost the lock. */
+  const checkWithLock = async (worker: Worker, name: string, options: LockOptions): Promise<void> => {
+    const run = async (held: Lock): Promise<unknown> => {
+      await hold(worker, `${name}:lock`, held);
+      return held.signal.reason;
+    };
+    if (hasCode(await worker.client.withLock(name, run, options), "RELEASED")) return;
+    context.report("mutual-exclusion", `withLock of ${worker.name} succeeds without the lock ${name}`);
+  };
+
+  /** Checks that a singleton which has only started its work stays elected until it is stopped. */
+  const checkStartedSingleton = async (worker: Worker, ttlMs: number): Promise<void> => {
+    const signal = abortAfter(worker, worker.prng.between(0, MAX_WAIT_MS));
+    const start = (leader: LeaderContext): void => runInBackground(context, worker, lead(worker, leader));
+    await worker.client.runSingleton(SINGLETON, start, { ttlMs, signal });
+    if (!signal.aborted) context.report("mutual-exclusion", `the singleton of ${worker.name} ends while it works`);
   };
 
   /** Takes a lock for a fixed time, as the redlock adapter does, and checks that the lock lasts for that time. */
@@ -109,7 +134,7 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     const options = signal === undefined ? { ttlMs } : { ttlMs, signal };
     const choice = prng.next();
     if (choice < 0.05) await checkOrder(worker, name);
-    else if (choice < 0.15) await client.withLock(name, (held) => hold(worker, `${name}:lock`, held), options);
+    else if (choice < 0.15) await checkWithLock(worker, name, options);
     else if (choice < 0.2) {
       await hold(worker, `${name}:lock`, await client.lock(name, { ttlMs, timeoutMs: prng.between(0, MAX_WAIT_MS) }));
     } else if (choice < 0.35) await hold(worker, `${name}:lock`, await client.lock(name, options));
@@ -122,14 +147,8 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
       const elected = await client.elect(ELECTION, { ...options, value: prng.below(1_000) });
       const proclaimed = prng.chance(0.5) ? elected.proclaim(prng.below(1_000)) : Promise.resolve();
       await Promise.all([hold(worker, `${ELECTION}:election`, elected), proclaimed]);
-    } else {
-      const run = async ({ fencingToken: token, signal }: LeaderContext): Promise<void> => {
-        const grant = { name: `${SINGLETON}:election`, token, signal };
-        grants.granted(worker, grant);
-        await use(worker, grant);
-      };
-      await client.runSingleton(SINGLETON, run, options);
-    }
+    } else if (choice < 0.9) await checkStartedSingleton(worker, ttlMs);
+    else await client.runSingleton(SINGLETON, (leader) => lead(worker, leader).then(() => true), options);
   };
 
   return {
