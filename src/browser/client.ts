@@ -22,8 +22,8 @@ import { type BrowserSubscribeOptions, subscribe, type VolatileOptions } from ".
 import { watch } from "./watch.ts";
 
 /**
- * The result of a browser's `actor`, as in `BrowserActor<typeof room>`: the public methods of the actor, and two
- * functions.
+ * The result of a browser's `actor`, as in `BrowserActor<typeof room>`: the methods that have a schema in `args` and
+ * are not private, and two functions.
  */
 export type BrowserActor<A extends AnyActor = AnyActor> = PublicMethods<A> & {
   /** Calls a function for each message that the actor broadcasts. With `load`, it first loads the current data. */
@@ -44,7 +44,7 @@ export type BrowserActor<A extends AnyActor = AnyActor> = PublicMethods<A> & {
 
 type PublicMethods<A extends AnyActor, Private = NonNullable<A["private"]>[number]> = CalledMethods<
   A["methods"],
-  string extends Private ? never : Private
+  (string extends Private ? never : Private) | Exclude<keyof A["methods"], keyof NonNullable<A["args"]>>
 >;
 
 /** The options with which a subscription loads data, for each method that can do that. */
@@ -192,7 +192,8 @@ export class BrowserClient {
 
   /**
    * Returns an object whose methods call the actor with this type and id. Each call takes effect once, and in the order
-   * of this browser's calls to the actor, even if the browser connects to another server in between.
+   * of this browser's calls to the actor, even if the browser connects to another server in between. A browser
+   * can call only the methods that have a schema in the `args` of the definition.
    *
    * In TypeScript, write `client.actor<typeof room>("room", id)`, and import `room` with `import type`, so that the
    * browser does not load the server's code. Without the type argument, any method is allowed.

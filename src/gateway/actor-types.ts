@@ -7,14 +7,11 @@ import { retryUntilAvailable } from "../base/async/retry.ts";
 import type { BrowserAccess } from "../features/actors/machine/state.ts";
 import type { GatewayContext } from "../features/client.ts";
 
-/** This many types need no process that runs them, because browsers can be back before the executors have started. */
-const MAX_UNCHECKED_TYPES = 64;
 /** A deployment that takes a permission away has an effect after about this time. */
 const MAX_AGE_MS = 10_000;
 
 export class ActorTypes {
   readonly #context: GatewayContext;
-  readonly #admitted = new Set<string>();
   #running = new Map<string, BrowserAccess>();
   #readAtMs = Number.NEGATIVE_INFINITY;
   #reading = Promise.resolve();
@@ -23,12 +20,6 @@ export class ActorTypes {
 
   constructor(context: GatewayContext) {
     this.#context = context;
-  }
-
-  /** Returns true if a token for all actors can use this type. Those are the first few, and those that processes run. */
-  admit(type: string): boolean {
-    if (this.#admitted.size < MAX_UNCHECKED_TYPES) this.#admitted.add(type);
-    return this.#admitted.has(type);
   }
 
   /** Returns undefined if no process ran the type at the most recent read. Call `read` before denying a request. */
@@ -52,7 +43,6 @@ export class ActorTypes {
       this.#next = null;
       const read = () => machine().pageAccess(undefined, { signal });
       this.#running = new Map(await retryUntilAvailable(environment, read, signal).catch(() => []));
-      for (const type of this.#running.keys()) this.#admitted.add(type);
     });
     return this.#next;
   }

@@ -32,7 +32,6 @@ import {
   type CallRequest,
   encodeFailure,
   Following,
-  isActorName,
   isFromViewer,
   type OpenRequest,
   type Requester,
@@ -383,24 +382,12 @@ export class BrowserSession implements Requester {
 
   /** Whether the known types of actors do not allow a request, although the current types might. */
   #needsActorTypes(user: User, request: BrowserRequest): boolean {
-    const isUnlisted = request.type === "call" && isFromViewer(user, request) && this.#isForViewers(request) !== true;
-    return isUnlisted || this.#findUnknownType(user, request) !== null;
+    return request.type === "call" && isFromViewer(user, request) && this.#isForViewers(request) !== true;
   }
 
   /** Returns undefined if no process runs the type. The call then waits for a process, which checks it in any case. */
   #isForViewers({ name, method }: CallRequest): boolean | undefined {
     return this.shared.actorTypes.find(splitName(name)[0])?.forViewers.includes(method);
-  }
-
-  /**
-   * Returns the type of the request's actor if no process runs it, and the token allows that actor only by the name "".
-   * The client of this process watches each type indefinitely, so such a token must not make up many types.
-   */
-  #findUnknownType(user: User, request: BrowserRequest): string | null {
-    const [action, name] = accessOf(user, request);
-    if ((action !== "callActor" && action !== "subscribeToActor") || !isActorName(name)) return null;
-    const [type] = splitName(name);
-    return user.names[action].includes("") && !this.shared.actorTypes.admit(type) ? type : null;
   }
 
   #canStart(request: Waiting): boolean {
@@ -430,12 +417,10 @@ export class BrowserSession implements Requester {
       this.#forbid(id, reason);
       return;
     }
-    const unknownType = this.#findUnknownType(user, request);
     const { limits, joining } = this.shared;
     const isFollowing = request.type === "subscribe" || request.type === "watch";
     if (request.type === "subscribe" && request.isActor) joining.add(user.subject, JOINING_MS);
     try {
-      if (unknownType !== null) throw new ConclaveError("BUSY", `No server runs actors of the type "${unknownType}".`);
       if (
         isFollowing &&
         !(limits.subscriptions.hasCapacity(user.subject) && limits.reportBytes.hasCapacity(user.subject))

@@ -6,7 +6,6 @@
 import * as v from "valibot";
 import { invalidArgument } from "../base/errors.ts";
 import { ownFields } from "../base/own-fields.ts";
-import { warn } from "../base/warning.ts";
 import {
   type Identity,
   type Names,
@@ -58,6 +57,8 @@ const PERMISSIONS = new Map<string, Permission>([
   ["actors.write", "callActor"],
 ]);
 
+const NAME_REMEDY = 'List each name, or a prefix that ends with "/", such as "news/".';
+
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function checkGrant(given: unknown): CheckedGrant {
   const isObject = typeof given === "object" && given !== null;
@@ -71,7 +72,7 @@ export function checkGrant(given: unknown): CheckedGrant {
   return { right, id, subject, expiresAt, names: allow === "all" ? null : namesOf(allow) };
 }
 
-/** Returns the names for each permission. Warns of the parts of `allow` that no token can use. */
+/** Returns the names for each permission. @throws ConclaveError `INVALID_ARGUMENT` */
 function namesOf(allow: Record<string, v.InferOutput<typeof allowed>>): Names {
   const all: Record<Permission, string[]> = { readKey: [], subscribeToTopic: [], subscribeToActor: [], callActor: [] };
   for (const [feature, given] of Object.entries(allow)) {
@@ -79,8 +80,9 @@ function namesOf(allow: Record<string, v.InferOutput<typeof allowed>>): Names {
     for (const [verb, listed] of Object.entries(byVerb)) {
       const permission = PERMISSIONS.get(`${feature}.${verb}`);
       const path = Array.isArray(given) ? feature : `${feature}.${verb}`;
-      if (permission === undefined) warn("unknown-allow", `\`allow.${path}\` allows nothing. ${NOT_FOR_TOKENS}`);
-      else all[permission] = listed;
+      if (permission === undefined) throw invalidArgument(`\`allow.${path}\` is not supported. ${NOT_FOR_TOKENS}`);
+      if (listed.includes("")) throw invalidArgument(`\`allow.${path}\` has an empty name. ${NAME_REMEDY}`);
+      all[permission] = listed;
     }
   }
   return all;

@@ -21,7 +21,7 @@ export type Rights<Message extends Typed> = Readonly<Record<Message["type"], Rig
 
 /**
  * The names that an access token allows. A name matches exactly. But a name that ends with "/" allows all names that
- * begin with it, and "" allows all names.
+ * begin with it. An empty name is rejected.
  */
 export interface Allow {
   /** The keys that the user can read. Listing and watching need a name that ends with "/". */

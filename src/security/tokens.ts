@@ -104,7 +104,7 @@ const ACTIONS: Readonly<Record<Action, string>> = {
 export function findDenial({ names }: User, action: Action, name: string): string | null {
   const isPrefix = action === "readPrefix";
   const allows = (allowed: string): boolean =>
-    allowed === "" || allowed.endsWith("/") ? name.startsWith(allowed) : !isPrefix && allowed === name;
+    allowed.endsWith("/") ? name.startsWith(allowed) : !isPrefix && allowed === name;
   if (names[isPrefix ? "readKey" : action].some(allows)) return null;
   const quoted = JSON.stringify(shorten(name, MAX_QUOTED_LENGTH));
   return `The token does not allow ${ACTIONS[action]} ${quoted}. Check its \`allow\`.`;

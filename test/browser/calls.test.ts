@@ -2,15 +2,16 @@
 
 import * as assert from "uvu/assert";
 import { GENERATION_MS } from "../../src/features/actors/machine/saved-calls.ts";
-import { defineActor, Rejection } from "../../src/index.ts";
+import { Rejection } from "../../src/index.ts";
 import { startSite, stateOf } from "../gateway/site.ts";
 import { codeOf } from "../os/code-of.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 
 const test = virtualSuite("browser: calls");
 
-const till = defineActor({
+const till = defineOpenActor({
   name: "till",
   state: () => ({ left: 0 }),
   interleave: ["read"],
@@ -150,9 +151,9 @@ test("a page that leaves a stream while it waits at a new gateway can still call
   assert.is(await one.add(), 1);
 });
 
-test("with a token for all actors, a subscription and a call wait until a process runs their type", async () => {
+test("a subscription and a call wait until a process runs their type", async () => {
   await using site = await startSite();
-  const { browser } = await site.open(() => site.tokenOf({ allow: { actors: [""] } }));
+  const { browser } = await site.open(() => site.tokenOf({ allow: { actors: ["till/"] } }));
   const one = browser.actor<typeof till>("till", "1");
   const loaded: number[] = [];
   const outcomes = Promise.all([

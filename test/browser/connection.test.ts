@@ -2,15 +2,15 @@
 
 import * as assert from "uvu/assert";
 import { connect } from "../../src/browser.ts";
-import { defineActor } from "../../src/index.ts";
 import { startSite, stateOf } from "../gateway/site.ts";
 import { codeOf } from "../os/code-of.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 
 const test = virtualSuite("browser: the connection");
 
-const room = defineActor({
+const room = defineOpenActor({
   name: "room",
   state: () => ({}),
   methods: {

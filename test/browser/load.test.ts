@@ -1,16 +1,17 @@
 /** A subscription with `load` keeps a page's copy of an actor's data current, without a lost or doubled change. */
 
 import * as assert from "uvu/assert";
-import { defineActor, Rejection } from "../../src/index.ts";
+import { Rejection } from "../../src/index.ts";
 import { startSite } from "../gateway/site.ts";
 import { codeOf } from "../os/code-of.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";
 
 const test = virtualSuite("browser: load");
 
-const list = defineActor({
+const list = defineOpenActor({
   name: "list",
   state: () => ({ numbers: [] as number[], isLocked: false }),
   interleave: ["peek"],
@@ -114,7 +115,7 @@ test("a load that throws ends a new subscription, and is tried again after its f
   let isDown = true;
   const read = (): number[] => (isDown ? assert.unreachable("the database is down") : [1]) as number[];
   collectWarningsStartingWith("list/1.read has failed");
-  await using site = await startSite([defineActor({ name: "list", state: () => ({}), methods: { read } })]);
+  await using site = await startSite([defineOpenActor({ name: "list", state: () => ({}), methods: { read } })]);
   const { tab, browser } = await site.open();
   assert.is(await codeOf(follow(browser).opened), "ACTOR_FAILED");
   isDown = false;

@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { standardClock } from "../../src/base/async/clock.ts";
-import { defineActor } from "../../src/index.ts";
 import { startSite, stateOf } from "../gateway/site.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { outcomeOf } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -11,7 +11,7 @@ import { collectWarningsStartingWith } from "../support/warnings.ts";
 
 const test = virtualSuite("browser: recovery");
 
-const game = defineActor({
+const game = defineOpenActor({
   name: "game",
   state: () => ({ last: 0, isOrdered: true }),
   methods: {
@@ -84,7 +84,7 @@ for (const [everyMs, roundTripMs, limit] of [
 /** Opens a board on a link with 50 kB/s. Each message has the time of its method. */
 async function openBoard(loadBytes: number, options: { timeoutMs?: number } = {}) {
   const frameOf = (bytes: number) => ({ atMs: standardClock.nowMs(), data: new Uint8Array(bytes) });
-  const board = defineActor({
+  const board = defineOpenActor({
     name: "board",
     interleave: ["download"],
     state: () => ({}),
@@ -221,7 +221,11 @@ test.virtual.slow("an endless stream that fills the link does not starve a subsc
 
 test("a load above maxValueBytes causes a warning at the server, and a higher limit opens the room", async () => {
   const warnings = collectWarningsStartingWith("The result of large/1.read can't be sent.");
-  const large = defineActor({ name: "large", state: () => ({}), methods: { read: () => new Uint8Array(3_000_000) } });
+  const large = defineOpenActor({
+    name: "large",
+    state: () => ({}),
+    methods: { read: () => new Uint8Array(3_000_000) },
+  });
   const outcomes = [];
   for (const options of [{}, { maxValueBytes: 3_100_000 }]) {
     await using site = await startSite([large], options);
@@ -234,7 +238,7 @@ test("a load above maxValueBytes causes a warning at the server, and a higher li
 
 test("a broadcast above maxValueBytes causes a warning and a gap", async () => {
   const warnings = collectWarningsStartingWith('A broadcast of "loud/1"');
-  const loud = defineActor({
+  const loud = defineOpenActor({
     name: "loud",
     state: () => ({}),
     methods: { shout: ({ broadcast }) => broadcast(new Uint8Array(200_000)) },

@@ -5,13 +5,13 @@
 import { reactive, readonly, ref } from "@vue/reactivity";
 import * as assert from "uvu/assert";
 import { hasCode, Rejection } from "../../src/browser.ts";
-import { defineActor } from "../../src/index.ts";
 import { startSite, stateOf } from "../gateway/site.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { virtualSuite } from "../support/suite.ts";
 
 const test = virtualSuite("browser: Vue");
 
-const room = defineActor({
+const room = defineOpenActor({
   name: "room",
   state: () => ({}),
   methods: {

@@ -12,6 +12,7 @@ import { readCall } from "../../src/features/actors/executor/remote-calls.ts";
 import { createSecret, defineActor, hasCode, type Job } from "../../src/index.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { variants } from "../../src/transport/actor-system/index.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("features: lone surrogates");
@@ -19,8 +20,8 @@ const test = suite("features: lone surrogates");
 const CUT = "a😀".slice(0, 2);
 const run = (): undefined => {};
 
-const other = defineActor({ name: "other", state: () => ({}), methods: { run } });
-const room = defineActor({
+const other = defineOpenActor({ name: "other", state: () => ({}), methods: { run } });
+const room = defineOpenActor({
   name: "room",
   state: () => ({ lines: [] as string[] }),
   methods: {
@@ -35,7 +36,7 @@ const room = defineActor({
   },
 });
 
-const ALLOW = { keys: [""], topics: [""], actors: [""] };
+const ALLOW = { keys: ["a"], topics: ["a"], actors: ["room/"] };
 
 const connectBrowser = (cluster: TestCluster) =>
   cluster.connectBrowser({

@@ -3,10 +3,11 @@
 import * as assert from "uvu/assert";
 import { messageOf } from "../../src/base/errors.ts";
 import { MAX_VALUE_BYTES } from "../../src/base/limits.ts";
-import { type Client, defineActor, join } from "../../src/index.ts";
+import { type Client, join } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { startSite } from "../gateway/site.ts";
 import { codeOf } from "../os/code-of.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { collectWarnings } from "../support/warnings.ts";
 
@@ -90,7 +91,7 @@ test.slow(
 );
 
 test.slow("a page loads as much as the limit allows", async () => {
-  const board = defineActor({ name: "board", state: () => ({}), methods: { read: () => "x".repeat(LARGEST) } });
+  const board = defineOpenActor({ name: "board", state: () => ({}), methods: { read: () => "x".repeat(LARGEST) } });
   for (const [maxValueBytes, expected] of [
     [undefined, /Raise the option `maxValueBytes`/],
     [MAX_VALUE_BYTES, /^accepted$/],

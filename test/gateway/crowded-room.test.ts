@@ -3,9 +3,10 @@
 
 import * as assert from "uvu/assert";
 import { BrowserGateway } from "../../src/gateway/gateway.ts";
-import { createSecret, defineActor } from "../../src/index.ts";
+import { createSecret } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { connectTo } from "../support/browsers.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 
@@ -17,7 +18,7 @@ test.virtual.slow(
   "10,000 users join and leave once each, with a few log entries, although the leader and the room move",
   async () => {
     const runs = { joins: 0, leaves: 0 };
-    const room = defineActor({
+    const room = defineOpenActor({
       name: "room",
       state: () => ({}),
       onJoin: () => runs.joins++,

@@ -15,9 +15,9 @@ import {
   REQUEST_WINDOW,
   TO_BROWSER_CODEC,
 } from "../../src/gateway/protocol.ts";
-import { defineActor } from "../../src/index.ts";
 import { TOKEN_LIMITS } from "../../src/security/token-limits.ts";
 import { eventually } from "../support/network.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { outcomeOf, tokenFor } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -31,7 +31,7 @@ const EVE = tokenFor("eve", ALL);
 const ANN = tokenFor("ann", ALL);
 const GET: RawRequest = { type: "get", key: "a" };
 
-const sink = defineActor({
+const sink = defineOpenActor({
   name: "sink",
   state: () => ({}),
   methods: {
@@ -109,7 +109,7 @@ test.virtual.slow(
   withGateway(async ({ server, open }) => {
     const outcomes: (string | null)[] = [];
     for (const user of numbers(65)) {
-      const browser = await open(tokenFor(`${user}`, ALL));
+      const browser = await open(tokenFor(`${user}`, { keys: [`${user}/`] }));
       const ids = numbers(64).map((i) => browser.start({ type: "watch", prefix: `${user}/${i}/`, isExact: false }));
       await eventually("the responses", () => browser.received.length > ids.length);
       outcomes.push(...ids.map((id) => browser.outcomeOf(id)));
@@ -205,18 +205,6 @@ test.virtual.slow(
         for (let i = 0; i < 3; i++) await browser.actor<typeof sink>("sink", "1").take(bytes);
       }),
     );
-  }, WITH_SINK),
-);
-
-test(
-  "a token for all actors can make up only a few types, and can still use the types that a process runs",
-  withGateway(async ({ server, open }) => {
-    const eve = await open(EVE);
-    const subscribe = (name: string) => eve.ask({ type: "subscribe", name, isActor: true });
-    await server.actor(sink, "1").count({});
-    assert.is(await subscribe(`${"x".repeat(1_000)}/1`), "INVALID_ARGUMENT");
-    assert.equal(await exhaust((i) => subscribe(`type${i}/1`)), [64, "BUSY"]);
-    assert.equal([await eve.ask(callOf("other/1", "count")), await subscribe("sink/1")], ["BUSY", "done"]);
   }, WITH_SINK),
 );
 
@@ -521,7 +509,7 @@ test.virtual.slow(
   }),
 );
 
-const table = defineActor({
+const table = defineOpenActor({
   name: "table",
   state: () => ({}),
   interleave: ["follow"],

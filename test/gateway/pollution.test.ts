@@ -19,7 +19,7 @@ function pollute(fields: object): void {
   }
 }
 
-const NAMES = { readKey: [""], subscribeToTopic: [""], subscribeToActor: [""], callActor: [""] };
+const NAMES = { readKey: ["a"], subscribeToTopic: ["a"], subscribeToActor: ["a/"], callActor: ["a/"] };
 
 test(
   "inherited fields make no token valid, and add nothing to a token",

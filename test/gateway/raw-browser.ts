@@ -24,7 +24,12 @@ import { Events, eventually } from "../support/network.ts";
 import { type Nodes, withNodes } from "../support/nodes.ts";
 import { SECRET } from "../support/secrets.ts";
 
-export const ALL: Allow = { keys: [""], topics: [""], actors: [""] };
+/** Allows the names that most tests use. */
+export const ALL = {
+  keys: ["a", "a/", "large", "slow"],
+  topics: ["a", "a/", "news"],
+  actors: ["room/", "shown/", "sink/", "table/"],
+} as const satisfies Allow;
 
 /** A request, without the id that `RawBrowser.start` gives it. */
 export type RawRequest<Message = FromBrowser> = Message extends { readonly id: number } ? Omit<Message, "id"> : never;

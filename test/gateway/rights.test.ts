@@ -1,16 +1,18 @@
 /** Sends every request of the protocol with every kind of token. */
 
 import * as assert from "uvu/assert";
+import * as v from "valibot";
 import { decodeValue } from "../../src/base/codec/value-codec.ts";
+import { hasCode } from "../../src/base/errors.ts";
 import { REVOCATIONS } from "../../src/features/topics/protocol.ts";
 import type { FromBrowser } from "../../src/gateway/protocol.ts";
 import { type Allow, defineActor } from "../../src/index.ts";
 import { NOT_FOR_TOKENS } from "../../src/security/rights.ts";
 import { eventually } from "../support/network.ts";
-import { secretFor, tokenFor } from "../support/secrets.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
+import { outcomeOf, secretFor, tokenFor } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { collectWarningsStartingWith } from "../support/warnings.ts";
 import { ALL, callOf, type RawRequest, withGateway } from "./raw-browser.ts";
 
 const test = virtualSuite("gateway: rights");
@@ -53,7 +55,7 @@ const RULES: Record<FromBrowser["type"], readonly Rule[]> = {
 
 const NAMES = ["a/1", "a/", ""];
 
-const room = defineActor({
+const room = defineOpenActor({
   name: "room",
   state: () => ({}),
   methods: { greet: ({ caller }) => caller, shout: ({ broadcast }) => broadcast("shouted") },
@@ -65,7 +67,7 @@ test(
     const getLastIndex = () => cluster.nodes.get("n1")?.status().lastIndex;
     const before = getLastIndex();
     for (const part of Object.keys(ALLOWS) as Part[]) {
-      for (const [i, listed] of ["", ...NAMES, "a", "a/10"].entries()) {
+      for (const [i, listed] of ["a/", "a/1", "a/", "a", "a/10"].entries()) {
         const right = i === 0 ? "read" : "write";
         const browser = await open(tokenFor(`${part} ${i}`, ALLOWS[part](listed), { right }));
         const rules = Object.values(RULES).flat();
@@ -73,8 +75,7 @@ test(
         await sleep(200); // A call waits for the report of a subscription to its actor.
         for (const { rule, name, id } of sent) {
           const [needed, neededPart, toRequest] = rule;
-          const isCovered =
-            listed === "" || (listed === "a/" && name !== "") || (needed === "its name" && listed === name);
+          const isCovered = (listed === "a/" && name !== "") || (needed === "its name" && listed === name);
           // No process runs these actors, so the call of a viewer waits for one. `viewers.test.ts` has the rest.
           const hasPart = part === neededPart || (part === "actors.read" && neededPart === "actors.write");
           const isPromised = hasPart && isCovered && (right === "write" || part !== "actors.write");
@@ -90,29 +91,67 @@ test(
 );
 
 test(
-  "a token that names queues or writes in `allow` causes a warning, and allows nothing",
-  withGateway(async ({ server, open }) => {
-    const warnings = collectWarningsStartingWith("`allow.");
-    const allow = { queues: [""], keys: { write: [""] } } as never;
-    const eve = await open(server.accessToken({ allow, expiresInMs: 60_000 }));
-    assert.equal(
-      warnings,
-      ["queues", "keys.write"].map((path) => `\`allow.${path}\` allows nothing. ${NOT_FOR_TOKENS}`),
-    );
-    for (const [, , toRequest] of Object.values(RULES).flat()) assert.is(await eve.ask(toRequest("a/1")), "FORBIDDEN");
+  "accessToken rejects an empty name, and the parts of `allow` that no token can use",
+  withGateway(async ({ server }) => {
+    const assertRejected = (allow: object, text: string): void =>
+      assert.throws(
+        () => server.accessToken({ allow, expiresInMs: 60_000 }),
+        (error: Error) => hasCode(error, "INVALID_ARGUMENT") && error.message.includes(text),
+      );
+    for (const [part, allowOf] of Object.entries(ALLOWS)) assertRejected(allowOf(""), `${part}\` has an empty name`);
+    assertRejected({ queues: ["a"] }, `\`allow.queues\` is not supported. ${NOT_FOR_TOKENS}`);
+    assertRejected({ keys: { write: ["a"] } }, "`allow.keys.write` is not supported");
   }),
 );
 
+let serverCalls = 0;
+const account = defineActor({
+  name: "account",
+  state: () => ({ cents: 0 }),
+  args: { pay: v.tuple([v.number()]), unset: undefined as never },
+  interleave: ["peek"],
+  forViewers: ["peek"],
+  methods: {
+    pay: ({ actor }, cents: number): Promise<number> => actor(account, "shop").credit(cents),
+    credit: ({ state }, cents: number) => (state.cents += cents),
+    read: () => ++serverCalls,
+    peek: () => ++serverCalls,
+    unset: () => ++serverCalls,
+    async *follow() {
+      yield ++serverCalls;
+    },
+  },
+});
+
 test(
-  "a token for all names shows only plain keys, even if it is derived from the secret of an administrator",
+  "a page can't call, stream or load a method without a schema, which programs and other actors can call",
+  withGateway(
+    async ({ server, connectBrowser }) => {
+      const connect = async (actors: Required<Allow>["actors"]) =>
+        (await connectBrowser(tokenFor("eve", { actors }))).actor("account", "eve");
+      const [own, viewed] = [await connect(["account/eve"]), await connect({ read: ["account/eve"] })];
+      const error = await own["credit"](100).catch((thrown: unknown) => thrown);
+      assert.is(error.code, "FORBIDDEN");
+      assert.match(error.message, "`args: { credit: v.tuple([]) }`");
+      const load = own.subscribe(() => {}, { load: "read", onLoad: () => {} });
+      const calls = [load, own["peek"](), viewed["peek"](), own["unset"](), Array.fromAsync(own["follow"]())];
+      assert.equal([await Promise.all(calls.map(outcomeOf)), serverCalls], [new Array(5).fill("FORBIDDEN"), 0]);
+      assert.equal([await own["pay"](30), await server.actor(account, "eve").credit(5)], [30, 5]);
+    },
+    { actors: [account] },
+  ),
+);
+
+test(
+  "a token shows only plain keys, even if it is derived from the secret of an administrator",
   withGateway(async ({ server, cluster, connectBrowser }) => {
-    await Promise.all([server.put("a", "1"), server.lock("b")]);
-    await Promise.all([server.runOnce("d", () => {}, { rememberMs: 86_400_000 }), server.queue("e").push(1)]);
+    await Promise.all([server.put("a/a", "1"), server.lock("a/b")]);
+    await Promise.all([server.runOnce("a/d", () => {}, { rememberMs: 86_400_000 }), server.queue("a/e").push(1)]);
     const admin = await cluster.connect({ secret: secretFor({ right: "admin" }) });
     const eve = await connectBrowser(admin.accessToken({ allow: ALL, expiresInMs: 60_000 }));
     assert.equal(
-      (await eve.list("")).entries.map(({ key }) => key),
-      ["a"],
+      (await eve.list("a/")).entries.map(({ key }) => key),
+      ["a/a"],
     );
   }),
 );
@@ -131,11 +170,11 @@ test(
 );
 
 test(
-  "a token for all topics gets no broadcast of an actor, and a token for all actors no internal message",
+  "a token for topics gets no broadcast of an actor, and no token gets an internal message",
   withGateway(
     async ({ server, open }) => {
-      const eve = await open(tokenFor("eve", { topics: [""] }));
-      const ann = await open(tokenFor("ann", { actors: [""] }));
+      const eve = await open(tokenFor("eve", { topics: ["room/", REVOCATIONS] }));
+      const ann = await open(tokenFor("ann", { actors: ["room/", "room", REVOCATIONS] }));
       await server.actor(room, "1").greet();
       assert.is(await ann.ask({ type: "subscribe", name: "room/1", isActor: true }), "done");
       for (const name of ["room/1", REVOCATIONS])
@@ -173,12 +212,12 @@ test(
 test(
   "a token that replaces another on an open connection ends what only the earlier token has allowed",
   withGateway(async ({ server, open }) => {
-    const eve = await open(tokenFor("eve", ALL));
+    const eve = await open(tokenFor("eve", { keys: ["a/"], topics: ["news", "sports"] }));
     await eve.ask({ type: "watch", prefix: "a/", isExact: false });
-    for (const name of ["news", "weather"]) await eve.ask({ type: "subscribe", name, isActor: false });
-    eve.send({ type: "token", token: tokenFor("eve", { topics: ["weather"] }) });
+    for (const name of ["news", "sports"]) await eve.ask({ type: "subscribe", name, isActor: false });
+    eve.send({ type: "token", token: tokenFor("eve", { topics: ["sports"] }) });
     assert.is(await eve.ask({ type: "get", key: "a/1" }), "FORBIDDEN");
-    await Promise.all([server.put("a/1", "1"), server.publish("news", 1), server.publish("weather", 2)]);
+    await Promise.all([server.put("a/1", "1"), server.publish("news", 1), server.publish("sports", 2)]);
     await sleep(100);
     assert.equal(
       [1, 2, 3].map((id) => eve.itemsOf(id)),
@@ -187,7 +226,7 @@ test(
   }),
 );
 
-const ticker = defineActor({
+const ticker = defineOpenActor({
   name: "ticker",
   state: () => ({}),
   methods: {

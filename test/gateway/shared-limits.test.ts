@@ -15,11 +15,11 @@ import { Feeds } from "../../src/gateway/feeds.ts";
 import { BrowserGateway } from "../../src/gateway/gateway.ts";
 import { HEARTBEAT_MS, MAX_CHUNK_BYTES, MAX_REQUEST_BYTES, REQUEST_WINDOW } from "../../src/gateway/protocol.ts";
 import { VolatileMessages } from "../../src/gateway/volatile.ts";
-import { defineActor } from "../../src/index.ts";
 import { realEnvironment } from "../../src/os/real-environment.ts";
 import type { TOKEN_LIMITS } from "../../src/security/token-limits.ts";
 import { type ObservedExecutor, withObservedExecutor } from "../features/actors/observed-executor.ts";
 import { eventually } from "../support/network.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { outcomeOf, tokenFor } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -40,7 +40,7 @@ const LARGE = new Uint8Array(1_000_000);
 /** Takes 32 kB in a message, and counts as 4 MiB of memory. */
 const OBJECTS = numbers(16_000).map(() => ({}));
 
-const room = defineActor({
+const room = defineOpenActor({
   name: "room",
   state: () => ({ count: 0 }),
   maxRunMs: 600_000,
@@ -106,8 +106,7 @@ const CALL: ActorCall = {
 };
 const READ = { type: "done", result: new Uint8Array(), isSaved: false } as const;
 
-type OtherLimit =
-  "actorsOfSubscriptions" | "actorTypes" | "buffers" | "gatewayRate" | "executorRate" | "penalties" | "innerRate";
+type OtherLimit = "actorsOfSubscriptions" | "buffers" | "gatewayRate" | "executorRate" | "penalties" | "innerRate";
 
 /** Calls a method that saves this many bytes, until the account has reached a limit. */
 const saveUntilFull = ({ call, run, warnings }: Scene, method: string, bytes: number): Attack => ({
@@ -155,12 +154,12 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
     serve: () => ask(subscribe("news")),
   }),
   subscriptionFeeds: ({ flood, ask }) => ({
-    take: (account) => flood(account, 1_000, (i) => subscribe(`${account}/${i}`)),
-    serve: () => ask(subscribe(HONEST)),
+    take: (account) => flood(account, 1_000, (i) => subscribe(`a/${account}/${i}`)),
+    serve: () => ask(subscribe(`a/${HONEST}`)),
   }),
   watchFeeds: ({ flood, ask }) => ({
-    take: (account) => flood(account, 1_000, (i) => ({ type: "watch", prefix: `${account}/${i}/`, isExact: false })),
-    serve: () => ask({ type: "watch", prefix: `${HONEST}/`, isExact: false }),
+    take: (account) => flood(account, 1_000, (i) => ({ type: "watch", prefix: `a/${account}/${i}/`, isExact: false })),
+    serve: () => ask({ type: "watch", prefix: `a/${HONEST}/`, isExact: false }),
   }),
   reportBytes: ({ flood, ask }) => ({
     take: (account) => flood(account, 2_000, () => subscribe(`room/${"€".repeat(160)}`, true)),
@@ -182,10 +181,6 @@ const ATTACKS: Record<keyof typeof TOKEN_LIMITS | OtherLimit, (scene: Scene) => 
       serve: () => outcomeOf(visit(HONEST, 0)),
     };
   },
-  actorTypes: ({ flood, ask }) => ({
-    take: (account) => flood(account, 20, (i) => subscribe(`${account}-${i}/1`, true)),
-    serve: () => ask(subscribe("room/1", true)),
-  }),
   buffers: ({ gateway, ask }) => ({
     async take(account) {
       for (const _ of numbers(10)) {
@@ -347,15 +342,15 @@ test("accounts that keep each other's feeds alive get no further feeds, and ever
   withScene(async ({ flood, ask }) => {
     const outcomes: (string | null)[] = [];
     for (const round of numbers(3)) {
-      const create = (i: number): RawRequest => subscribe(`${round}/${i}`);
+      const create = (i: number): RawRequest => subscribe(`a/${round}/${i}`);
       const starter = await flood("starter", 1_000, create);
       outcomes.push(starter.outcomeOf(1));
       if (starter.outcomeOf(1) === "done") await flood(`keeper${round}`, 1_000, create);
       starter.close();
     }
     assert.equal(outcomes, ["done", "BUSY", "BUSY"]);
-    assert.is((await flood("starter", 1, () => subscribe("0/0"))).outcomeOf(1), "done");
-    assert.is(await ask(subscribe(HONEST)), "done");
+    assert.is((await flood("starter", 1, () => subscribe("a/0/0"))).outcomeOf(1), "done");
+    assert.is(await ask(subscribe(`a/${HONEST}`)), "done");
   }));
 
 test.run();

@@ -5,12 +5,13 @@
 
 import * as assert from "uvu/assert";
 import { BrowserGateway } from "../../src/gateway/gateway.ts";
-import { connect, createSecret, defineActor } from "../../src/index.ts";
+import { connect, createSecret } from "../../src/index.ts";
 import { realEnvironment } from "../../src/os/real-environment.ts";
 import { MemoryDatabase } from "../backends/postgres/simulation/database.ts";
 import { Replica } from "../backends/postgres/simulation/replica.ts";
 import { connectTo } from "../support/browsers.ts";
 import { codeOf } from "../support/network.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep, type VirtualHost } from "../support/virtual-time.ts";
 import { RawBrowser } from "./raw-browser.ts";
@@ -19,7 +20,7 @@ import { stateOf } from "./site.ts";
 const test = virtualSuite("gateway: a slow takeover");
 process.removeAllListeners("warning");
 
-const room = defineActor({
+const room = defineOpenActor({
   name: "room",
   state: () => ({ count: 0 }),
   methods: { read: ({ state }) => state.count, add: ({ state }) => ++state.count },

@@ -2,11 +2,12 @@
 
 import * as assert from "uvu/assert";
 import { BrowserGateway } from "../../src/gateway/gateway.ts";
-import { createSecret, defineActor, type Grant } from "../../src/index.ts";
+import { createSecret, type Grant } from "../../src/index.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
 import { deriveBytes, deriveSecret, parseSecret } from "../../src/security/secret.ts";
 import { connectTo } from "../support/browsers.ts";
 import { eventually } from "../support/network.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { outcomeOf, SECRET, secretFor, tokenFor } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -16,7 +17,7 @@ import { ALL, RawBrowser, withGateway } from "./raw-browser.ts";
 const test = virtualSuite("gateway: tokens");
 
 const PREFIX = "conclave-access-";
-const room = defineActor({ name: "room", state: () => ({}), methods: { greet: ({ caller }) => caller } });
+const room = defineOpenActor({ name: "room", state: () => ({}), methods: { greet: ({ caller }) => caller } });
 
 function withFields(token: string, fields: object): string {
   const json = JSON.parse(Buffer.from(token.slice(PREFIX.length), "base64url").toString());
@@ -59,7 +60,7 @@ test(
     const tokens = [shop, other, SECRET].map((secret) => deriveSecret(parseSecret(secret), { allow: ALL }));
     const outcomes = await Promise.all(tokens.map((token) => new RawBrowser(gateway).greet(token)));
     assert.equal(outcomes, ["accepted", "WRONG_SECRET", "WRONG_SECRET"]);
-    const shown = defineActor({ ...room, name: "shown", forViewers: ["greet"] });
+    const shown = defineOpenActor({ ...room, name: "shown", forViewers: ["greet"] });
     await cluster.connect({ secret: SECRET, actors: [room, shown] });
     const browser = await connectBrowser(tokens[0] ?? "");
     assert.is(await outcomeOf(browser.actor("room", "1")["greet"]()), "FORBIDDEN");
@@ -119,7 +120,7 @@ test(
     const [eve, ann] = [await open(tokenFor("eve", ALL)), await open(tokenFor("ann", ALL))];
     for (const browser of [eve, ann]) {
       await browser.ask({ type: "subscribe", name: "news", isActor: false });
-      await browser.ask({ type: "watch", prefix: "", isExact: false });
+      await browser.ask({ type: "watch", prefix: "a", isExact: true });
     }
     await server.cluster.revokeSecret("eve", { expiresInMs: 1_000 });
     await Promise.all([server.publish("news", "late"), server.put("a", "late")]);
@@ -139,13 +140,13 @@ test(
     const user = await connectBrowser(shop.accessToken({ allow: ALL, expiresInMs: 600_000 }));
     const options = { ttlMs: 86_400_000 };
     const held = await Promise.all([shop.lock("a", options), other.lock("b", options)]);
-    await shop.put("leased", "1", { lease: await shop.lease(options) });
-    assert.ok(await user.get("leased"));
+    await shop.put("a/leased", "1", { lease: await shop.lease(options) });
+    assert.ok(await user.get("a/leased"));
     await server.cluster.revokeSecret("shop");
     const free = await Promise.all(["a", "b"].map(async (name) => (await server.tryLock(name)) !== null));
     const sessions = cluster.nodes.get("n1")?.status().sessions;
-    assert.equal([free, await server.get("leased"), sessions], [[true, false], null, 2]);
-    assert.is(await outcomeOf(user.get("leased")), "SECRET_EXPIRED");
+    assert.equal([free, await server.get("a/leased"), sessions], [[true, false], null, 2]);
+    assert.is(await outcomeOf(user.get("a/leased")), "SECRET_EXPIRED");
     await eventually("the signal", () => held[0].signal.aborted);
     assert.not(held[1].signal.aborted);
     // A revoked token must not affect the secret from which it was derived.
@@ -210,6 +211,7 @@ const SESSIONS: Readonly<Record<string, unknown>> = {
   revoked: { id: "revoked" },
   program: { right: "write", allow: "all" },
   administrator: { right: "admin" },
+  unnamed: { subject: "ann", allow: { keys: [""] } },
   misspelled: { alow: {} },
 };
 
@@ -229,7 +231,7 @@ test(
       assert.is(await greet("invented"), "WRONG_SECRET");
       await server.cluster.revokeSecret("revoked");
       for (const token of ["expired", "revoked"]) assert.is(await greet(token), "SECRET_EXPIRED");
-      for (const token of ["failing", "program", "administrator", "misspelled"]) {
+      for (const token of ["failing", "program", "administrator", "unnamed", "misspelled"]) {
         const browser = new RawBrowser(gateway);
         assert.equal(
           [await browser.greet(token), browser.reason],

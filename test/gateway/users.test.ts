@@ -5,10 +5,11 @@ import { actors } from "../../src/features/actors/machine/machine.ts";
 import { decodeSlots, SLOTS } from "../../src/features/actors/machine/state.ts";
 import { Client } from "../../src/features/client.ts";
 import { BrowserGateway } from "../../src/gateway/gateway.ts";
-import { type ActorContext, createSecret, defineActor, hasCode } from "../../src/index.ts";
+import { type ActorContext, createSecret, hasCode } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { withObservedExecutor } from "../features/actors/observed-executor.ts";
 import { connectTo } from "../support/browsers.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { SECRET, secretFor } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -28,7 +29,7 @@ function createRoom(isSaving: boolean, before = (_event: string): unknown => nul
     if (isSaving) context.state.events.push(sign + user);
     context.broadcast(context.users);
   };
-  const room = defineActor({
+  const room = defineOpenActor({
     name: "room",
     state: () => ({ events: [] as string[] }),
     onJoin: hook("+"),
@@ -56,7 +57,7 @@ async function enter(site: Site, subject: string, server = 0) {
 }
 
 test("an actor without hooks lists each user once, until the last tab has been gone for a while", async () => {
-  const room = defineActor({ name: "room", state: () => ({}), methods: { users: ({ users }) => users } });
+  const room = defineOpenActor({ name: "room", state: () => ({}), methods: { users: ({ users }) => users } });
   await using site = await startSite([room]);
   const [first, second, bob] = [await enter(site, "ann"), await enter(site, "ann", 1), await enter(site, "bob")];
   await site.client.actor(room, "1").subscribe(() => {});

@@ -1,7 +1,8 @@
 /** Viewers call only the methods in `forViewers`, and change nothing. A broadcast with `to` reaches only its users. */
 
 import * as assert from "uvu/assert";
-import { type ActorContext, type AnyActor, defineActor } from "../../src/index.ts";
+import type { ActorContext, AnyActor } from "../../src/index.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { outcomeOf } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -14,7 +15,7 @@ const test = virtualSuite("gateway: viewers and private broadcasts");
 const VIEWER = { allow: { actors: { read: ["match/"] } } };
 const TRICKS = ["state", "row", "schedule", "cancel", "destroy", "send", "broadcast", "call", "nested"] as const;
 
-const match: AnyActor = defineActor({
+const match: AnyActor = defineOpenActor({
   name: "match",
   state: () => ({ score: 0 }),
   forViewers: ["read", "readOther", "readSlowly", "try", "tryInStream"],

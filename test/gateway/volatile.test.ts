@@ -3,7 +3,8 @@
 import * as assert from "uvu/assert";
 import { encodeValue } from "../../src/base/codec/value-codec.ts";
 import type { Sender } from "../../src/browser.ts";
-import { type AccessTokenOptions, defineActor } from "../../src/index.ts";
+import type { AccessTokenOptions } from "../../src/index.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { outcomeOf } from "../support/secrets.ts";
 import { afterTest, virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -12,13 +13,13 @@ import { startSite, stateOf } from "./site.ts";
 
 const test = virtualSuite("gateway: volatile messages");
 
-const quiet = defineActor({
+const quiet = defineOpenActor({
   name: "quiet",
   state: () => ({}),
   forViewers: ["read"],
   methods: { read: () => 0, say: ({ broadcast }, text: string) => broadcast(text) },
 });
-const room = defineActor({ ...quiet, name: "room", volatile: true });
+const room = defineOpenActor({ ...quiet, name: "room", volatile: true });
 
 type Site = Awaited<ReturnType<typeof startSite>>;
 

@@ -14,9 +14,10 @@ import { WebSocket } from "#ws";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { postgres } from "../../src/backends/postgres/index.ts";
 import { type BrowserClient, connect as connectBrowser } from "../../src/browser.ts";
-import { type ClusterNode, connect, defineActor, join, type LogEvent } from "../../src/index.ts";
+import { type ClusterNode, connect, join, type LogEvent } from "../../src/index.ts";
 import { CERTIFICATE } from "../support/certificate.ts";
 import { codeOf, Events, eventually, statusOf, upgradeFrom } from "../support/network.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { sharedPostgres } from "../support/postgres.ts";
 import { SECRET } from "../support/secrets.ts";
 import { afterTest, suite } from "../support/suite.ts";
@@ -28,7 +29,7 @@ const root = mkdtempSync(path.join(os.tmpdir(), "conclave-gateway-"));
 test.after(() => rmSync(root, { recursive: true, force: true }));
 const createFolder = (): string => mkdtempSync(path.join(root, "d"));
 
-const counter = defineActor({
+const counter = defineOpenActor({
   name: "counter",
   state: () => ({ count: 0 }),
   methods: { add: ({ state }) => ++state.count },

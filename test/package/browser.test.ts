@@ -11,9 +11,10 @@ import type { Duplex } from "node:stream";
 import { gzipSync } from "node:zlib";
 import type { Browser } from "playwright-core";
 import * as assert from "uvu/assert";
-import { createGateway, createSecret, defineActor } from "../../src/index.ts";
+import { createGateway, createSecret } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { suite } from "../support/suite.ts";
 import { build, removeAll, SKIP_REASON } from "./packed.ts";
 
@@ -83,7 +84,7 @@ show("subscribed");
 const POLICY = "default-src 'none'; script-src 'self'; connect-src 'self'; img-src data:";
 const PAGE = '<!doctype html><link rel="icon" href="data:,"><body><script type="module" src="page.js"></script>';
 
-const counter = defineActor({
+const counter = defineOpenActor({
   name: "counter",
   state: () => ({ sum: 0 }),
   methods: {

@@ -14,10 +14,11 @@ import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../scripts/bench/etcd-cluster.ts";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { connect as connectBrowser } from "../../src/browser.ts";
-import { createSecret, defineActor, join } from "../../src/index.ts";
+import { createSecret, join } from "../../src/index.ts";
 import type { TlsFiles } from "../../src/security/encryption.ts";
 import { POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { PostgresServer } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";
 import { OLD_ETCD, SLOW_START } from "../support/warnings.ts";
@@ -334,7 +335,7 @@ async function useGateway(): Promise<void> {
   const cwd = mkdtempSync(path.join(await build(), "..", "program-"));
   const [port, nodePort] = await freePorts(2);
   const [secret, nodeUrl] = [createSecret(), `ws://127.0.0.1:${nodePort}`];
-  const echo = defineActor({
+  const echo = defineOpenActor({
     name: "echo",
     state: () => ({}),
     methods: { say: ({ caller }, text: string) => `${caller}: ${text}` },

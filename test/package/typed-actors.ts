@@ -20,6 +20,7 @@ function trimLater({ schedule, broadcast }: ActorContext<State, Scores, Message,
   // @ts-expect-error a wrong broadcast in a helper
   broadcast({ lnie: "" });
 }
+declare const schema: NonNullable<NonNullable<AnyActor["args"]>[string]>;
 declare function misspelt(context: ActorContext<State, Scores, Message, "trm">): void;
 
 export const room = defineActor({
@@ -29,6 +30,7 @@ export const room = defineActor({
   broadcasts: defineBroadcasts<Message>(),
   private: ["trim"],
   interleave: ["read"],
+  args: { read: schema, latest: schema, say: schema, trim: schema, follow: schema },
   onJoin({ users, broadcast, schedule, state }, user) {
     same<[typeof state, typeof user], [State, string]>(true);
     broadcast({ users });
@@ -73,6 +75,7 @@ export const room = defineActor({
 export const plain = defineActor({
   name: "plain",
   state: () => ({ count: 0 }),
+  args: { trim: schema },
   methods: {
     add({ state, broadcast, send }) {
       broadcast(state);
@@ -83,12 +86,15 @@ export const plain = defineActor({
   },
 });
 export const next = defineActor({ ...room, version: 2, upgrade: (old: State) => old });
+export const closed = defineActor({ name: "closed", state: () => ({}), methods: { read: ({ id }) => id } });
 export const wide: Actor<State, typeof room.methods> = room;
 export const all: AnyActor[] = [
   room,
   defineActor({ name: "empty", state: () => ({}), methods: {}, onJoin: ({ users, broadcast }) => broadcast(users) }),
   // @ts-expect-error a misspelt private method
   defineActor({ name: "a", state: () => ({}), methods: { say: ({ id }) => id }, private: ["sya"] }),
+  // @ts-expect-error a misspelt method with a schema
+  defineActor({ name: "a", state: () => ({}), methods: { say: ({ id }) => id }, args: { sya: schema } }),
   // @ts-expect-error a misspelt method that interleaves
   defineActor({ name: "a", state: () => ({}), methods: { say: ({ id }) => id }, interleave: ["sya"] }),
 ];
@@ -145,6 +151,11 @@ declare const definition: typeof room;
 client.actor(definition, "lobby");
 // @ts-expect-error a private method
 lobby.trim();
+// @ts-expect-error a method without a schema
+lobby.count();
+await client.actor<typeof import("./room.mjs").next>("room", "lobby").read();
+// @ts-expect-error a definition without schemas
+client.actor<typeof import("./room.mjs").closed>("closed", "a").read();
 
 const ignore = () => {};
 await lobby.subscribe(ignore, { load: "read", onLoad: (data) => same<typeof data, (typeof results)[1]>(true) });

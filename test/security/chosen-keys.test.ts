@@ -12,8 +12,8 @@ import { MAX_UNSEEDED_KEYS, SeededMap } from "../../src/base/collections/seeded-
 import { readCall } from "../../src/features/actors/executor/remote-calls.ts";
 import { slotOf } from "../../src/features/actors/machine/state.ts";
 import type { CallMessage } from "../../src/features/actors/messages.ts";
-import { defineActor } from "../../src/index.ts";
 import { ALL, callOf, type Scene, withGateway } from "../gateway/raw-browser.ts";
+import { defineOpenActor } from "../support/open-actors.ts";
 import { tokenFor } from "../support/secrets.ts";
 import { virtualSuite } from "../support/suite.ts";
 
@@ -22,7 +22,7 @@ const test = virtualSuite("security: keys that users choose");
 const MARK = "chosen";
 const NAMES = Array.from({ length: MAX_UNSEEDED_KEYS + 300 }, (_, i) => `${MARK}-${i}`);
 
-const room = defineActor({
+const room = defineOpenActor({
   name: "room",
   state: () => ({ count: 0 }),
   methods: {
@@ -121,7 +121,7 @@ for (const type of ["subscribe", "watch"] as const) {
     `no Map or Set gets many names from users who ${type}`,
     withUsers(async ({ open }) => {
       const [eve, mallory] = [await open(tokenFor("eve", ALL)), await open(tokenFor("mallory", ALL))];
-      for (const [i, name] of NAMES.entries()) {
+      for (const [i, name] of NAMES.map((one) => `a/${one}`).entries()) {
         assert.is(
           await (i % 2 === 0 ? eve : mallory).ask({ type, name, prefix: `${name}/`, isActor: false, isExact: false }),
           "done",

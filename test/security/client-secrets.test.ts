@@ -176,7 +176,7 @@ test.virtual("a node rejects a token in place of a secret, also a token of an ad
   withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect }) => {
     await start("n1");
     const admin = await connect({ secret: secretFor({ right: "admin" }) });
-    const allow = { keys: [""], topics: [""], actors: [""] };
+    const allow = { keys: ["a"], topics: ["a"], actors: ["room/"] };
     for (const token of [tokenFor("eve", allow), tokenFor("eve", {}), admin.accessToken({ allow, expiresInMs: 1e6 })]) {
       const client = await connect({ environment: { ...realEnvironment, security: uncheckedSecurityOf(token) } });
       const { code, message } = await client.get("a").then(

@@ -95,7 +95,7 @@ test("a secret whose holder has added another subject is rejected", async () => 
 test("a token is rejected as a secret, also if its holder has added a grant", async () => {
   const own = parseSecret(deriveSecret(parseSecret(SECRET), { id: "eve", allow: { keys: ["a"] } }));
   await rejects("WRONG_SECRET", shakeHands(new SecretAuthenticator({ secrets: [own] }), withSecrets([SECRET])));
-  for (const grant of [{ right: "write", allow: "all" }, { allow: { keys: [""] } }, { subject: "ann" }] as const) {
+  for (const grant of [{ right: "write", allow: "all" }, { allow: { keys: ["a"] } }, { subject: "ann" }] as const) {
     const added = JSON.stringify(grant);
     const secret = { ...own, grants: [...own.grants, added], bytes: deriveBytes(own.bytes, [added]) };
     await rejects("WRONG_SECRET", shakeHands(new SecretAuthenticator({ secrets: [secret] }), withSecrets([SECRET])));

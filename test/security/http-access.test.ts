@@ -25,7 +25,7 @@ const statusFor = (required: Right, authorization?: string): number => statusWit
 test("a page requires a secret of the cluster, as bearer token, with the right of the page", () => {
   const reader = secretFor({ right: "read" });
   assert.is(statusFor("read", `Bearer ${reader}`), 200);
-  assert.is(statusFor("read", `Bearer ${tokenFor("ann", { keys: [""] })}`), 401);
+  assert.is(statusFor("read", `Bearer ${tokenFor("ann", { keys: ["a"] })}`), 401);
   assert.is(statusFor("admin", `Bearer ${secretFor({ right: "admin" })}`), 200);
   assert.is(statusFor("write", `Bearer ${reader}`), 403);
   assert.is(statusFor("read"), 401);

@@ -149,7 +149,7 @@ test("the secret of a client takes effect in an environment without security", a
 });
 
 test("a token starts no node and no client of a program, and the error names the client for pages", async () => {
-  const token = tokenFor("ann", { keys: [""] });
+  const token = tokenFor("ann", { keys: ["a"] });
   const remedy = /"conclave\/browser"/;
   await rejects(start({ secret: [SECRET, token] }), "SECRET_INVALID", remedy);
   await rejects(connect({ nodes: [URL_OF_NODE], secret: token }), "SECRET_INVALID", remedy);

@@ -33,7 +33,7 @@ test("a token has no higher right and no later expiry than its secret, and is ne
   const { right, expiresAt, secretIds } = identify({ ...WEB, right: "read", expiresAt: 5 }, { id: "t", expiresAt: 9 });
   assert.equal([right, expiresAt, secretIds], ["read", 5, ["web", "t"]]);
   assert.is(identify({ ...WEB, right: "admin" }, {}).right, "write");
-  assert.throws(() => checkGrant({ right: "admin", allow: { keys: [""] } }), /can't administer/);
+  assert.throws(() => checkGrant({ right: "admin", allow: { keys: ["a"] } }), /can't administer/);
 });
 
 test("the holder of a token can't append a grant, and the holder of a secret can't change its subject", () => {

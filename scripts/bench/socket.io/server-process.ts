@@ -8,6 +8,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import { Session } from "node:inspector/promises";
 import { setTimeout as sleep } from "node:timers/promises";
+import * as v from "valibot";
 import type { ClusterNode, FixedHostsOptions, OneHostOptions } from "../../../src/index.ts";
 import type { System } from "./results.ts";
 import { serve } from "./serve.ts";
@@ -43,6 +44,7 @@ async function startConclave(): Promise<Rooms> {
     name: "room",
     state: () => ({}),
     volatile: true,
+    args: { hello: v.tuple([]), say: v.tuple([v.string()]) },
     methods: { hello: () => "hello", say: ({ broadcast }, text: string) => void broadcast(text) },
   });
   const node = await join({ ...joinOptions, server, actors: [room] });

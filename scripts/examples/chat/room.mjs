@@ -2,7 +2,7 @@
  * A room. Its id is "lobby", or the name of its creator and a title, such as "ann:plans".
  *
  * Pages call these methods directly. The access token decides which rooms a page can call, so the methods need not check
- * that. A page can send anything, so every method has a schema, and every list and every broadcast has a limit.
+ * that. A page can send anything, so every schema, every list and every broadcast has a limit.
  */
 
 import * as v from "valibot";

@@ -19,7 +19,6 @@ export const user = defineActor({
     create: v.tuple([nameSchema]),
     accept: v.tuple([v.pipe(v.string(), v.maxLength(41))]), // Two names and a colon.
   },
-  private: ["addInvitation"], // Otherwise users could invite themselves to any room.
   methods: {
     read,
     activate({ state }) {
@@ -30,6 +29,7 @@ export const user = defineActor({
       if (!context.state.invitations.includes(roomId)) throw new Rejection("NOT_INVITED", null, "You are not invited.");
       return addRoom(context, roomId);
     },
+    // This method has no schema, so no page can call it. Otherwise users could invite themselves to any room.
     addInvitation({ id, state, broadcast }, roomId) {
       // An actor exists for every id. Without this check, the next person to take the name would get the invitation.
       if (!state.isActive) throw new Rejection("NO_SUCH_USER", null, `No user has the name ${id}.`);

@@ -28,7 +28,7 @@ export function validateArgs(callee: Callee, method: string, args: unknown): unk
   throw invalid(callee, method, result.issues.slice(0, MAX_ISSUES_SHOWN).map(issueText).join("; "));
 }
 
-const schemaOf = ({ args }: Callee, method: string): StandardSchema | undefined =>
+export const schemaOf = ({ args }: Callee, method: string): StandardSchema | undefined =>
   args !== undefined && Object.hasOwn(args, method) ? args[method] : undefined;
 
 const invalid = ({ name }: Callee, method: string, why: string): ConclaveError =>

@@ -1,12 +1,12 @@
 /** Code of the program that the cluster runs: actors and a `StateMachine`. */
 
 import * as assert from "uvu/assert";
-import { defineActor } from "../../../src/index.ts";
 import { codeOf, Events, eventually } from "../../support/network.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { Tape } from "../../support/tape.ts";
 import { callDuringFailover, type Feature, notSupported } from "../feature.ts";
 
-export const room = defineActor({
+export const room = defineOpenActor({
   name: "room",
   state: () => ({ lines: [] as string[] }),
   methods: {

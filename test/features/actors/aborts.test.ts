@@ -1,10 +1,11 @@
 /** Methods that are aborted: by their callers, at their deadlines, and by operators. */
 
 import * as assert from "uvu/assert";
-import { type ActorContext, defineActor } from "../../../src/index.ts";
+import type { ActorContext } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../os/code-of.ts";
 import { withNodes } from "../../support/nodes.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -21,7 +22,7 @@ function createStuck(options: { maxRunMs?: number } = {}) {
     runs.push(context);
     return new Promise(() => {});
   };
-  const stuck = defineActor({
+  const stuck = defineOpenActor({
     name: "stuck",
     state: () => ({ count: 0 }),
     methods: {
@@ -83,7 +84,7 @@ test("a signal cancels one call: while it runs, while it waits, and in the actor
 });
 
 test("the timeout of a caller does not stop a method between two actors, so no money appears", async () => {
-  const account = defineActor({
+  const account = defineOpenActor({
     name: "account",
     state: () => ({ cents: 0 }),
     methods: {

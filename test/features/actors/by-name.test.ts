@@ -6,11 +6,12 @@ import { createActorProxy } from "../../../src/features/actors/by-name.ts";
 import { defineActor } from "../../../src/index.ts";
 import { startSite } from "../../gateway/site.ts";
 import { codeOf } from "../../os/code-of.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("actors: by name");
 
-const counter = defineActor({
+const counter = defineOpenActor({
   name: "counter",
   state: () => ({ count: 0 }),
   methods: {

@@ -6,16 +6,18 @@ import * as assert from "uvu/assert";
 import type { BrowserClient } from "../../../src/browser.ts";
 import { CausedMemory } from "../../../src/features/actors/machine/caused-memory.ts";
 import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
-import { type Client, defineActor } from "../../../src/index.ts";
+import type { Client } from "../../../src/index.ts";
 import { TOKEN_LIMITS } from "../../../src/security/token-limits.ts";
 import { HANDLED_BYTES_PER_MS } from "../../../src/security/token-rates.ts";
-import { ALL } from "../../gateway/raw-browser.ts";
 import { eventually } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../../support/warnings.ts";
+
+const ALL = { actors: ["inbox/", "relay/", "room/", "hall/"] };
 
 const test = virtualSuite("actors: calls that a user causes");
 
@@ -32,7 +34,7 @@ const numbers = (count: number): number[] => Array.from({ length: count }, (_, i
 /** The runs of `inbox.add`, and how many of the next runs of `relay.pass` throw after their inner call. */
 const counts = { adds: 0, failures: 0 };
 
-const inbox = defineActor({
+const inbox = defineOpenActor({
   name: "inbox",
   state: () => ({ count: 0, padding: "" }),
   methods: {
@@ -47,7 +49,7 @@ const inbox = defineActor({
   },
 });
 
-const relay = defineActor({
+const relay = defineOpenActor({
   name: "relay",
   state: () => ({}),
   methods: {
@@ -60,7 +62,7 @@ const relay = defineActor({
   },
 });
 
-const room = defineActor({
+const room = defineOpenActor({
   name: "room",
   state: () => ({}),
   interleave: ["streamed"],
@@ -88,7 +90,7 @@ const room = defineActor({
   },
 });
 
-const hall = defineActor({
+const hall = defineOpenActor({
   name: "hall",
   state: () => ({}),
   methods: {},

@@ -16,21 +16,24 @@ import {
   idOf,
   type ResponseMessage,
 } from "../../../src/features/actors/messages.ts";
-import { type Client, defineActor } from "../../../src/index.ts";
+import type { Client } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/os/client-environment.ts";
 import { realEnvironment } from "../../../src/os/real-environment.ts";
-import { ALL, CALL, RawBrowser, type RawCall, withGateway } from "../../gateway/raw-browser.ts";
+import { CALL, RawBrowser, type RawCall, withGateway } from "../../gateway/raw-browser.ts";
 import { eventually } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
+
+const ALL = { actors: ["room", "wallet", "s".repeat(63), "kiosk", "store"].map((type) => `${type}/`) };
 
 const test = virtualSuite("actors: forged calls");
 
 /** The runs of `add` in the lobby. */
 let lobbyRuns = 0;
-const room = defineActor({
+const room = defineOpenActor({
   name: "room",
   state: () => ({ count: 0 }),
   interleave: ["visit", "follow"],
@@ -201,7 +204,7 @@ test("a user who gives the calls of two methods one id does not change the order
     { actors: [room] },
   )());
 
-const wallet = defineActor({
+const wallet = defineOpenActor({
   name: "wallet",
   state: () => ({ paid: 0 }),
   maxRunMs: 10 * GENERATION_MS,
@@ -209,7 +212,7 @@ const wallet = defineActor({
   methods: { pay: ({ state }) => ++state.paid, wait: () => sleep(3 * GENERATION_MS) },
 });
 /** Its name has the greatest length. */
-const shop = defineActor({
+const shop = defineOpenActor({
   name: "s".repeat(63),
   state: () => ({ items: 0 }),
   methods: { buy: async ({ state, actor }) => [await actor(wallet, "1").pay(), ++state.items] },
@@ -240,7 +243,7 @@ test(
 
 /** The vouchers that `kiosk` has given out, as an effect outside of its state. */
 let vouchers = 0;
-const kiosk = defineActor({
+const kiosk = defineOpenActor({
   name: "kiosk",
   state: () => ({ visits: 0 }),
   methods: {
@@ -297,8 +300,8 @@ test(
   }),
 );
 
-const archive = defineActor({ name: "archive", state: () => ({}), methods: { search: () => sleep(40_000) } });
-const store = defineActor({
+const archive = defineOpenActor({ name: "archive", state: () => ({}), methods: { search: () => sleep(40_000) } });
+const store = defineOpenActor({
   name: "store",
   state: () => ({ items: 0 }),
   maxRunMs: 60_000,
@@ -345,8 +348,8 @@ test(
   { timeoutMs: 10 * GENERATION_MS },
 );
 
-test("a type that a user invents reaches no executor", () =>
-  withForger([""], async ({ requests, send }) => {
+test("the call of a type that no process runs reaches no executor", () =>
+  withForger(["invented/"], async ({ requests, send }) => {
     requests.length = 0;
     const eve = await send({ name: "invented/1", timeoutMs: 1_000 });
     await sleep(1_000);

@@ -5,9 +5,9 @@
 
 import * as assert from "uvu/assert";
 import { messageOf } from "../../../src/base/errors.ts";
-import { defineActor } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { withNodes } from "../../support/nodes.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { SECRET, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -17,7 +17,7 @@ const test = virtualSuite("actors: types that no process runs");
 
 /** Each test needs a name of its own, because a warning is not repeated within a minute. */
 const define = (name: string) =>
-  defineActor({
+  defineOpenActor({
     name,
     state: () => ({ count: 0 }),
     methods: {
@@ -80,7 +80,7 @@ test("a slow actor, an executor that waits for an older version, and a call that
   const old = await cluster.connect({ actors: [game] });
   const unknown = cluster.client.actor(define("unknown"), "a", { timeoutMs: 1_000 });
   await Promise.all([actor.wait(), actor.add(), unknown.add().catch(() => {})]);
-  await cluster.connect({ actors: [defineActor({ ...game, version: 2, upgrade: (state) => state as never })] });
+  await cluster.connect({ actors: [defineOpenActor({ ...game, version: 2, upgrade: (state) => state as never })] });
   await sleep(500);
   await old.leases.close();
   await sleep(500);

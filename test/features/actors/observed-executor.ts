@@ -57,7 +57,7 @@ export const withObservedExecutor = (
       warnings: new Set(),
       beforeSave: () => {},
       beforePages: () => {},
-      connectUser: (subject) => connectBrowser(tokenFor(subject, { actors: [""] })),
+      connectUser: (subject) => connectBrowser(tokenFor(subject, { actors: [`${definition.name}/`] })),
       call: (user, method, fields, id = "1") =>
         new Promise((resolve) => {
           const conversation = `conversation-${replies.size}`;

@@ -7,10 +7,11 @@ import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
 import type { CallMessage, Messenger, ResponseMessage } from "../../../src/features/actors/messages.ts";
-import { type Client, defineActor, Rejection } from "../../../src/index.ts";
+import { type Client, Rejection } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/os/client-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { withNodes } from "../../support/nodes.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -18,7 +19,7 @@ import { messengerOf } from "./messenger.ts";
 
 const test = virtualSuite("actors: order");
 
-const list = defineActor({
+const list = defineOpenActor({
   name: "list",
   state: () => ({ items: [] as number[] }),
   methods: {
@@ -120,7 +121,7 @@ test.virtual.slow(
     await using cluster = await testCluster({ nodes: 1, config });
     const ttlMs = 60_000;
     await cluster.connect({ actors: [list], ttlMs });
-    const job = defineActor({
+    const job = defineOpenActor({
       name: "job",
       state: () => ({ count: 0 }),
       methods: {
@@ -143,7 +144,7 @@ test.virtual.slow(
 );
 
 test("a rejection that can't be sent as it is still ends its call, so that later calls follow", async () => {
-  const picky = defineActor({
+  const picky = defineOpenActor({
     name: "picky",
     state: () => ({}),
     methods: { refuse: (_, code: unknown, details: unknown) => Promise.reject(new Rejection(code as string, details)) },

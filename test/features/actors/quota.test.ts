@@ -3,8 +3,8 @@
 import * as assert from "uvu/assert";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";
-import { defineActor } from "../../../src/index.ts";
 import { withNodes } from "../../support/nodes.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { outcomeOf, SECRET } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
@@ -43,7 +43,7 @@ test.virtual.slow("a receiver can run the one-way calls that have filled the sha
 
 test("calls that a token causes leave the remaining capacity of a type to the program", () =>
   withNodes({ nodes: 1, secret: SECRET }, async ({ start, connectBrowser }) => {
-    const note = defineActor({
+    const note = defineOpenActor({
       name: "note",
       state: () => ({ count: 0, padding: new Uint8Array(0) }),
       methods: {

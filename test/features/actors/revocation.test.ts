@@ -2,10 +2,11 @@
 
 import * as assert from "uvu/assert";
 import type { BrowserClient } from "../../../src/browser.ts";
-import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";
+import type { ActorContext, Client } from "../../../src/index.ts";
 import { deriveSecret, parseSecret } from "../../../src/security/secret.ts";
 import { eventually } from "../../support/network.ts";
 import { type Nodes, withNodes } from "../../support/nodes.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { outcomeOf, SECRET, secretFor, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -25,7 +26,7 @@ async function* tick() {
   }
 }
 
-const room = defineActor({
+const room = defineOpenActor({
   name: "room",
   state: () => ({ count: 0 }),
   interleave: ["follow"],
@@ -49,7 +50,8 @@ const room = defineActor({
 const ALLOW = { actors: ["room/1"] };
 /** Revoking the id "eve" ends each of them. */
 const SECRETS = {
-  "a token": tokenFor("eve", ALLOW),
+  "a token": tokenFor("ann", ALLOW, { id: "eve" }),
+  "a subject": tokenFor("eve", ALLOW, { id: "session" }),
   "a token from a derived secret": deriveSecret(parseSecret(secretFor({ right: "write", id: "eve" })), {
     id: "child",
     allow: ALLOW,
@@ -63,12 +65,12 @@ interface Scene extends Pick<Nodes, "connectBrowser"> {
   readonly other: BrowserClient;
 }
 
-/** The actors run in a process that is not a node. `other` has another token of the same user. */
+/** The actors run in a process that is not a node. `other` has another token of the user "ann". */
 const withExecutor = (nodes: number, secret: string, body: (scene: Scene) => Promise<void>): Promise<void> =>
   withNodes({ nodes, secret: SECRET }, async ({ peers, start, connect, connectBrowser }) => {
     await Promise.all(Object.keys(peers).map((id) => start(id)));
     await connect({ secret: SECRET, actors: [room] });
-    const other = await connectBrowser(tokenFor("eve", ALLOW, { id: "other" }));
+    const other = await connectBrowser(tokenFor("ann", ALLOW, { id: "other" }));
     steps = 0;
     const eve = await (secret === SECRETS["a derived secret"] ? connect({ secret }) : connectBrowser(secret));
     await body({ admin: await connect({ secret: SECRET }), eve, other, connectBrowser });

@@ -7,6 +7,7 @@ import { packRows } from "../../../src/features/actors/machine/row-pages.ts";
 import { type ActorContext, defineActor, defineRows, Rejection } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { withNodes } from "../../support/nodes.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { outcomeOf, SECRET, secretFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -21,7 +22,7 @@ const SAVE_MS = 100;
 type Context = ActorContext<{ text: string }>;
 /** The functions that `run` and `peek` call, by their index. A test's actors run in its own process. */
 const bodies: ((context: Context) => unknown)[] = [];
-const store = defineActor({
+const store = defineOpenActor({
   name: "store",
   state: () => ({ text: "" }),
   idleAfterMs: IDLE_MS,

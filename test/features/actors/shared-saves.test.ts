@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { encodeValue } from "../../../src/base/codec/value-codec.ts";
-import { defineActor } from "../../../src/index.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { outcomeOf } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -12,7 +12,7 @@ const test = virtualSuite("actors: shared saves");
 
 const SAVE_MS = 100;
 let runs = 0;
-const room = defineActor({
+const room = defineOpenActor({
   name: "room",
   state: () => ({ lines: [] as string[], count: 0 }),
   methods: {

@@ -2,9 +2,10 @@
 
 import * as assert from "uvu/assert";
 import { WINDOW_ITEMS } from "../../../src/features/actors/stream-messages.ts";
-import { defineActor, Rejection } from "../../../src/index.ts";
+import { Rejection } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { withNodes } from "../../support/nodes.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { outcomeOf, SECRET, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -27,7 +28,7 @@ function createAgent(options: { maxRunMs?: number } = {}) {
       seen.ends.push(signal.reason?.code ?? "done");
     }
   }
-  const agent = defineActor({
+  const agent = defineOpenActor({
     name: "agent",
     state: () => ({ items: 0 }),
     methods: {

@@ -6,8 +6,8 @@ import * as assert from "uvu/assert";
 import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import type { ActorResponse } from "../../../src/features/actors/messages.ts";
 import { WINDOW_ITEMS } from "../../../src/features/actors/stream-messages.ts";
-import { defineActor } from "../../../src/index.ts";
 import { type Maximum, TOKEN_LIMITS } from "../../../src/security/token-limits.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { QUOTA_BYTES, withObservedExecutor } from "./observed-executor.ts";
@@ -18,7 +18,7 @@ const RESULT_BYTES = 128 * 1024;
 /** Takes 32 kB in a message, and over 3 MB in memory. */
 const MAPS = Array.from({ length: 16_000 }, () => new Map());
 let lines = 0;
-const room = defineActor({
+const room = defineOpenActor({
   name: "room",
   state: () => ({ count: 0, maps: [] as unknown[] }),
   interleave: ["wait", "follow", "download", "readLines"],

@@ -9,13 +9,14 @@ import { actors } from "../../../src/features/actors/machine/machine.ts";
 import type { CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
 import { RESPONSES, REVOCATIONS } from "../../../src/features/topics/protocol.ts";
 import { BrowserGateway } from "../../../src/gateway/gateway.ts";
-import { type Client, defineActor, Rejection } from "../../../src/index.ts";
+import { type Client, Rejection } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/os/client-environment.ts";
 import { HARMLESS_VALUES, POLLUTING_VALUES } from "../../base/codec/prototype-keys.ts";
 import { RawBrowser, type RawCall } from "../../gateway/raw-browser.ts";
 import { connectTo } from "../../support/browsers.ts";
 import { eventually } from "../../support/network.ts";
 import { type Nodes, withNodes } from "../../support/nodes.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { outcomeOf, SECRET, secretFor, tokenFor } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -25,7 +26,7 @@ import { messengerOf } from "./messenger.ts";
 const test = virtualSuite("actors: users with tokens");
 
 let serial = 0;
-const room = defineActor({
+const room = defineOpenActor({
   name: "room",
   state: () => ({ lines: [] as string[], closedBy: "" }),
   private: ["close"],
@@ -150,8 +151,8 @@ test("a gateway whose secret has a subject calls no actor for another user that 
 
 test("a user gets neither the calls nor the responses of another one, and no topic reaches an actor's subscribers", () =>
   withRooms(async ({ cluster, server, user }) => {
-    const eve = await RawBrowser.open(await cluster.getGateway(), tokenFor("eve", { actors: [""], topics: [""] }));
     const names = [RESPONSES, REVOCATIONS, "programs", "room", "room/"];
+    const eve = await RawBrowser.open(await cluster.getGateway(), tokenFor("eve", { actors: names, topics: names }));
     for (const [i, name] of names.entries()) {
       eve.send({ type: "subscribe", id: 2 * i + 1, name, isActor: false });
       eve.send({ type: "subscribe", id: 2 * i + 2, name, isActor: true });
@@ -267,7 +268,7 @@ test("a method gets the output of its schema, and does not run if the arguments 
 test("no method or stream starts with a user's arguments that could change a prototype, but a program can pass them", () =>
   withNodes({ nodes: 1, secret: SECRET }, async ({ start, connect, connectBrowser }) => {
     let runs = 0;
-    const form = defineActor({
+    const form = defineOpenActor({
       name: "form",
       state: () => ({}),
       methods: {

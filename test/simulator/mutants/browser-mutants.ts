@@ -37,6 +37,19 @@ export const BROWSER_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "security/tokens.ts", find: 'hasRight(identity, "write")', replace: "true" }],
   },
   {
+    name: "page-calls-method-without-schema",
+    rule: "A page can call only the methods that have a schema.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [
+      {
+        file: "features/actors/executor/call-method.ts",
+        find: "schemaOf(definition, method) === undefined",
+        replace: "false",
+      },
+    ],
+  },
+  {
     name: "any-secret-states-user",
     rule: "A secret with a subject can't call an actor on behalf of another user.",
     ...ADVERSARY,

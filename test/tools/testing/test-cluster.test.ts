@@ -4,9 +4,10 @@
 
 import * as assert from "uvu/assert";
 import { hasCode } from "../../../src/base/errors.ts";
-import { createSecret, defineActor } from "../../../src/index.ts";
+import { createSecret } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
+import { defineOpenActor } from "../../support/open-actors.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { Tape } from "../../support/tape.ts";
 
@@ -124,7 +125,7 @@ test("partition() rejects anything but groups of known names", async () => {
 });
 
 test("with a secret, a user has the rights and the subject of its access token, also after a failover", async () => {
-  const room = defineActor({ name: "room", state: () => ({}), methods: { getCaller: ({ caller }) => caller } });
+  const room = defineOpenActor({ name: "room", state: () => ({}), methods: { getCaller: ({ caller }) => caller } });
   await using cluster = await testCluster({ secret: createSecret(), actors: [room] });
   const accessToken = cluster.client.accessToken({
     subject: "ann",

@@ -108,7 +108,7 @@ test("a client without the right of a node can't delegate", async (host) => {
 test("a relay dials nothing for an unauthenticated client, for a token, or for a target that it does not know", async (host) => {
   const { dial, dialed } = await setUp(host);
   assert.is((await closing(dial(undefined))).code, CloseCode.secretRequired);
-  assert.is((await closing(dial(uncheckedSecurityOf(tokenFor("eve", { keys: [""] }))))).code, CloseCode.wrongSecret);
+  assert.is((await closing(dial(uncheckedSecurityOf(tokenFor("eve", { keys: ["a"] }))))).code, CloseCode.wrongSecret);
   const { reason } = await closing(dial(readerOf("eve"), { target: "ws://database:5432" }));
   assert.equal([reason, dialed.count], ["the relay has no link to a member with this URL", 0]);
 });

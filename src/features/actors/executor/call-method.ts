@@ -8,7 +8,7 @@ import { MAX_RESPONSE_BYTES } from "../../../base/limits.ts";
 import { formatStack } from "../../../base/stack.ts";
 import { type TraceContexts, tracing } from "../../../base/tracing.ts";
 import { warn } from "../../../base/warning.ts";
-import { validateArgs } from "../../../machine/typed/validate-args.ts";
+import { schemaOf, validateArgs } from "../../../machine/typed/validate-args.ts";
 import { HANDLED_BYTES_PER_MS } from "../../../security/token-rates.ts";
 import type { AnyActor } from "../definition.ts";
 import { isSentCall } from "../machine/state.ts";
@@ -100,6 +100,11 @@ function checkCall(definition: AnyActor, call: ActorCall, isScheduled: boolean):
   }
   if (call.isViewer && !forViewers.includes(method)) {
     throw new InvalidCall("FORBIDDEN", `A viewer can't call ${type}.${method}, because it is not in \`forViewers\`.`);
+  }
+  if (call.user !== null && schemaOf(definition, method) === undefined) {
+    const problem = `A page can't call ${type}.${method}, because the method has no schema in \`args\`.`;
+    const remedy = `To open it to the actor's users, list its arguments, as in \`args: { ${method}: v.tuple([]) }\`.`;
+    throw new InvalidCall("FORBIDDEN", `${problem} ${remedy}`);
   }
   const args = decodeArgs(call);
   try {

@@ -30,7 +30,7 @@ const MAX_MESSAGES = 24;
 const DAMAGE_CHANCE = 0.01;
 const CONTROL_CHANCE = 0.2;
 const NUMBERS = [0, -1, 0.5, 2 ** 53, Number.NaN, Number.POSITIVE_INFINITY];
-const METHODS = ["say", "say", "read", "fail", "reset", "constructor"];
+const METHODS = ["say", "say", "read", "fail", "reset", "credit", "constructor"];
 
 /** On purpose, this does not use the code that checks tokens. */
 function isAllowed({ canCall }: BrowserRole, request: BrowserRequest): boolean {

@@ -4,6 +4,7 @@ import { invalidArgument } from "../../../../src/base/errors.ts";
 import { type ActorContext, defineActor } from "../../../../src/features/actors/definition.ts";
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
 import type { Allow } from "../../../../src/security/rights.ts";
+import { ANY_ARGS } from "../../../support/open-actors.ts";
 import type { ReportViolation } from "../../invariants.ts";
 
 /**
@@ -76,7 +77,9 @@ export function createUser(report: ReportViolation) {
         throw invalidArgument(`The ${SECRET} database is down.`);
       },
       reset: ({ caller }) => report("access-limited", `a private method runs for ${caller}`),
+      credit: ({ caller }) => report("access-limited", `a method without a schema runs for ${caller}`),
     },
+    args: { say: ANY_ARGS, read: ANY_ARGS, fail: ANY_ARGS, reset: ANY_ARGS },
     private: ["reset"],
     volatile: true,
   });

@@ -39,7 +39,7 @@ const TOKEN_PREFIX = "conclave-access-";
 const TOKEN_GRANT = { id: INTRUDER, subject: ADVERSARY, allow: allowFor(ADVERSARY) };
 const READ_GRANT = { ...TOKEN_GRANT, right: "read", allow: "all" } as const;
 const ADMIN_GRANT = { right: "admin", allow: "all" };
-const ALL_NAMES = { ...TOKEN_GRANT, allow: { keys: [""], topics: [""], actors: [""] } };
+const ALL_NAMES = { ...TOKEN_GRANT, allow: { keys: ["user/"], topics: ["user/"], actors: ["user/"] } };
 
 const READING: readonly NodeMessage["type"][] = [
   "subscribe",

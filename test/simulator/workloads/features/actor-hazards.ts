@@ -8,8 +8,8 @@ import { hasCode } from "../../../../src/base/errors.ts";
 import { BrowserClient } from "../../../../src/browser/client.ts";
 import type { LeaseHandle } from "../../../../src/client/lease.ts";
 import type { Actors } from "../../../../src/features/actors/client.ts";
-import { defineActor } from "../../../../src/features/actors/definition.ts";
 import type { TakenCalls } from "../../../../src/features/actors/machine/due-actors.ts";
+import { defineOpenActor } from "../../../support/open-actors.ts";
 import { createToken } from "../../cluster/secrets.ts";
 import type { Worker } from "../../workload.ts";
 import { type FeatureContext, hasAllowedClock, isExpected } from "./feature.ts";
@@ -67,7 +67,7 @@ export class Hazards {
 
   define(worker: Worker, executor: HazardExecutor = { lease: null, isClosing: false }) {
     const { sleep } = worker;
-    const definition = defineActor({
+    const definition = defineOpenActor({
       name: TYPE,
       state: () => ({ hasPoison: false, isStuck: false, visits: 0 }),
       interleave: ["count", "visit"],

@@ -3,6 +3,7 @@
 import { decodeValue } from "../../../../src/base/codec/value-codec.ts";
 import { type ActorContext, defineActor } from "../../../../src/features/actors/definition.ts";
 import { Rejection } from "../../../../src/machine/typed/definition.ts";
+import { defineOpenActor } from "../../../support/open-actors.ts";
 
 export interface JournalState {
   /** The number of calls before `calls`. Saved calls are dropped, so that the state stays small. */
@@ -85,7 +86,7 @@ export function createJournal({ version, hasDowngrade, onRun, getSavedLength, sh
   const refuseSometimes = (): void => {
     if (shouldRefuse()) throw new Rejection("REFUSED");
   };
-  return defineActor({
+  return defineOpenActor({
     name: TYPE,
     version,
     state: createState,

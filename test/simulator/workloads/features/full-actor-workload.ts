@@ -6,9 +6,9 @@
 import { decodeState } from "../../../../src/base/codec/value-codec.ts";
 import { hasCode } from "../../../../src/base/errors.ts";
 import { DEFAULT_LIMITS } from "../../../../src/base/limits.ts";
-import { defineActor } from "../../../../src/features/actors/definition.ts";
 import { readSavedState } from "../../../../src/features/actors/executor/saved-state.ts";
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
+import { defineOpenActor } from "../../../support/open-actors.ts";
 import type { Worker } from "../../workload.ts";
 import { type CreateFeatureWorkload, isExpected } from "./feature.ts";
 import { createSingleExecutor } from "./single-executor.ts";
@@ -22,7 +22,7 @@ const SUBJECTS = ["ann", "bob", "eve"];
 const CALLS_PER_USER = 4;
 const OPTIONS = { timeoutMs: 3_000 };
 
-const room = defineActor({
+const room = defineOpenActor({
   name: "room",
   state: () => ({ calls: [] as number[], padding: "" }),
   methods: {

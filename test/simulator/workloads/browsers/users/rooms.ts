@@ -1,6 +1,7 @@
 /** The actors of the rooms. The type `hall` has hooks, and the type `lobby` has none. */
 
 import { type ActorContext, defineActor } from "../../../../../src/features/actors/definition.ts";
+import { defineOpenActor } from "../../../../support/open-actors.ts";
 import type { Prng } from "../../../engine/prng.ts";
 import type { Worker } from "../../../workload.ts";
 import type { FeatureContext } from "../../features/feature.ts";
@@ -97,7 +98,7 @@ function destroy(context: Context): void {
 }
 
 /** The definition for callers. Both types have the same methods. */
-const lobby = defineActor({ name: "lobby" as string, state: createState, methods: METHODS });
+const lobby = defineOpenActor({ name: "lobby" as string, state: createState, methods: METHODS });
 
 export type Room = typeof lobby;
 
