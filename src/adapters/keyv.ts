@@ -44,8 +44,8 @@ export type { KeyvStore };
 
 /**
  * A store for Keyv, as `keyvStore` returns it. Values are strings, because Keyv serializes them. The cluster deletes a
- * value when it expires. When the cluster's memory quota is full, it also evicts the least recently written values.
- * etcd evicts nothing.
+ * value when it expires. When the cluster's memory quota is full, it also evicts the least recently written values
+ * of the largest namespace. etcd evicts nothing.
  *
  * Keyv 6 uses this store through its bridge for the interface of Keyv 5, so both versions pass a relative `ttl`.
  */
@@ -81,7 +81,8 @@ class KeyvStore {
 
   /**
    * Returns the prefix of the caller's namespace. The store applies it, because Keyv 6 leaves that to the store, and so
-   * does Keyv 5 without `useKeyPrefix`. The namespace is encoded, so that "a" does not contain "a:b".
+   * does Keyv 5 without `useKeyPrefix`. The namespace is encoded, so that "a" does not contain "a:b". The
+   * cluster finds the namespace in this prefix, see `features/key-value/eviction.ts`.
    *
    * @throws ConclaveError `INVALID_ARGUMENT` if several namespaces share this store, and the key does not begin with one
    */

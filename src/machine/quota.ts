@@ -9,7 +9,8 @@
  * for other names.
  *
  * *Evictable* data does not count as used, so it never causes a rejection. It lives in the free memory, and shrinks
- * after each entry until it fits there again, see `divideFreeMemory`.
+ * after each entry until it fits there again, see `divideFreeMemory`. A quota that falls deletes no failed jobs, see
+ * `KeptFailures`.
  *
  * All fractions of the quotas are in this file, and `guides/reference/limits.md` explains them.
  */
@@ -119,9 +120,9 @@ const MIN_NAME_SHARE = 0.1;
 /** Each machine is guaranteed a capacity of this share of the memory quota, even if other machines leave less. */
 const MIN_MACHINE_SHARE = 0.05;
 /** The share of the free memory, and of the free disk quota, that all evictable data together can fill. */
-const EVICTABLE_SHARE = 0.9;
-/** Rate limiters can fill this share of the free memory even if failed jobs leave less. */
-const MIN_LIMITER_SHARE = 0.05;
+export const EVICTABLE_SHARE = 0.9;
+/** Caches and rate limiters can each fill this share of the free memory even if failed jobs leave less. */
+const MIN_KEYS_SHARE = 0.05;
 /** The maximum share for auxiliary data: a history, or the sessions and leases of clients. */
 const SMALL_SHARE = 0.1;
 /** Nodes warn when this share of a quota is used, which is before it rejects new work. */
@@ -151,13 +152,62 @@ export const DEFAULT_DISK_QUOTA: DiskQuota = {
   acceptedBytes: DEFAULT_DISK_QUOTA_BYTES,
 };
 
+/**
+ * The space that failed jobs keep after a quota has fallen. A quota often falls only for a moment, as when a script with
+ * a small heap joins, or another program fills the disk. Failed jobs then can't grow beyond this space, and other data
+ * evicts them only as it would under the earlier quota.
+ */
+export interface KeptFailures {
+  /** The quota before it fell. */
+  readonly quotaBytes: number;
+  /** The size of the failed jobs when the quota fell. */
+  readonly bytes: number;
+  /**
+   * The cluster's `elapsedMs` from which `bytes` shrinks with the failed jobs, so that a quota which stays low applies
+   * in the end. Until then, jobs that are retried have space to fail again.
+   */
+  readonly fixedUntilMs: number;
+}
+
+export type KeptByQuota = Readonly<Record<"memory" | "disk", KeptFailures>>;
+
+export const NONE_KEPT: KeptFailures = { quotaBytes: 0, bytes: 0, fixedUntilMs: 0 };
+const KEPT_FIXED_MS = 24 * 3_600_000;
+
+/** The state as one of the two quotas measures it. */
+interface Fill {
+  readonly quotaBytes: number;
+  readonly failedBytes: number;
+  readonly nowMs: number;
+}
+
+const keptBytesOf = ({ quotaBytes, bytes }: KeptFailures, usedBytes: number): number =>
+  Math.min(bytes, (quotaBytes - usedBytes) * EVICTABLE_SHARE);
+
+/**
+ * Returns the space that failed jobs keep after an entry. It ends when the quota is back, or when no space is left.
+ *
+ * @param beforeBytes the quota before the entry
+ */
+function nextKept(kept: KeptFailures, beforeBytes: number, { quotaBytes, failedBytes, nowMs }: Fill): KeptFailures {
+  const next =
+    quotaBytes < beforeBytes
+      ? { quotaBytes: Math.max(kept.quotaBytes, beforeBytes), bytes: failedBytes, fixedUntilMs: nowMs + KEPT_FIXED_MS }
+      : { ...kept, bytes: nowMs < kept.fixedUntilMs ? kept.bytes : Math.min(kept.bytes, failedBytes) };
+  return quotaBytes < next.quotaBytes && next.bytes > 0 ? next : NONE_KEPT;
+}
+
 /** The sizes that a quota needs from its replicated state. */
 export interface Usage {
+  /** Returns the active cluster version. In version 1, caches have no minimum, and failed jobs keep no space. */
+  version(): number;
   /** Returns the size of the state without its evictable data. */
   usedBytes(): number;
   /** Returns the size of the payloads without those of evictable data. */
   payloadBytes(): number;
   evictableBytes(kind: EvictableKind): number;
+  /** Returns the size of the payloads of failed jobs, which are the only evictable data with payloads. */
+  evictablePayloadBytes(): number;
   timers(): DeferredSizes;
   attachments(): DeferredSizes;
 }
@@ -181,24 +231,27 @@ export const historyBytesOnDisk = (capacity: Pick<Capacity, "historyBytes" | "hi
  * rate limiters share the rest, and the larger of the two shrinks first, so that a flood of one can't empty the other.
  *
  * Rate limiters keep a minimum, because a limiter without memory rejects all users once one user has reached the limit.
- * That minimum is outside of the budget, so that a flood of keys never deletes a failed job.
+ * So do caches, which can hold sessions. These minimums are outside of the budget, so that a flood of keys never deletes
+ * a failed job.
  */
-function divideFreeMemory(quotaBytes: number, freeBytes: number, usage: Usage): EvictableSizes {
+function divideFreeMemory(quotaBytes: number, freeBytes: number, keptBytes: number, usage: Usage): EvictableSizes {
   const budgetBytes = freeBytes * EVICTABLE_SHARE;
   const minBytes = historyShareOf(quotaBytes, 0);
   const restBytes = Math.max(0, budgetBytes - usage.evictableBytes("failures"));
   const besideCaches = restBytes - Math.min(usage.evictableBytes("caches"), restBytes / 2);
-  const limiters = Math.max(besideCaches, freeBytes * MIN_LIMITER_SHARE, minBytes);
+  const limiters = Math.max(besideCaches, freeBytes * MIN_KEYS_SHARE, minBytes);
+  const minCacheBytes = usage.version() < 2 ? 0 : freeBytes * MIN_KEYS_SHARE;
   return {
-    caches: Math.max(0, restBytes - Math.min(usage.evictableBytes("limiters"), limiters)),
+    caches: Math.max(minCacheBytes, restBytes - Math.min(usage.evictableBytes("limiters"), limiters)),
     limiters,
-    failures: Math.max(budgetBytes, minBytes),
+    failures: Math.max(budgetBytes, minBytes, keptBytes),
   };
 }
 
 export class StateQuota implements Quota {
   bytes = Number.POSITIVE_INFINITY;
   disk = DEFAULT_DISK_QUOTA;
+  kept: KeptByQuota = { memory: NONE_KEPT, disk: NONE_KEPT };
   readonly #usage: Usage;
 
   constructor(usage: Usage) {
@@ -218,17 +271,32 @@ export class StateQuota implements Quota {
     this.disk = { bytes, maxBytes, acceptedBytes: Math.max(bytes, Math.min(neededBytes, this.disk.acceptedBytes)) };
   }
 
+  /** Updates `kept`. Call it after each entry, before evictable data shrinks, with both quotas before that entry. */
+  keepFailures(memoryBytes: number, diskBytes: number, nowMs: number): void {
+    const { memory, disk } = this.kept;
+    const hasFallen = this.bytes < memoryBytes || this.disk.bytes < diskBytes;
+    if (this.#usage.version() < 2 || (!hasFallen && memory === NONE_KEPT && disk === NONE_KEPT)) return;
+    const failedBytes = this.#usage.evictableBytes("failures");
+    const failedDiskBytes = failedBytes + this.#usage.evictablePayloadBytes();
+    this.kept = {
+      memory: nextKept(memory, memoryBytes, { quotaBytes: this.bytes, failedBytes, nowMs }),
+      disk: nextKept(disk, diskBytes, { quotaBytes: this.disk.bytes, failedBytes: failedDiskBytes, nowMs }),
+    };
+  }
+
   get capacity(): Capacity {
     const usedBytes = this.#usage.usedBytes();
     const freeBytes = Math.max(0, this.bytes - usedBytes);
-    const freeDiskBytes = this.disk.bytes - usedBytes - this.#usage.payloadBytes();
+    const usedDiskBytes = usedBytes + this.#usage.payloadBytes();
+    const freeDiskBytes = this.disk.bytes - usedDiskBytes;
+    const keptDiskBytes = keptBytesOf(this.kept.disk, usedDiskBytes);
     const minPayloadBytes = Math.min(historyShareOf(this.disk.maxBytes, 0), KEPT_HISTORY_BYTES);
     const historyPayloadBytes = Math.max(historyShareOf(this.disk.bytes, freeDiskBytes), minPayloadBytes);
     return {
       historyBytes: historyShareOf(this.bytes, freeBytes),
       historyPayloadBytes,
-      evictableBytes: divideFreeMemory(this.bytes, freeBytes, this.#usage),
-      failureDiskBytes: Math.max(freeDiskBytes * EVICTABLE_SHARE, historyPayloadBytes),
+      evictableBytes: divideFreeMemory(this.bytes, freeBytes, keptBytesOf(this.kept.memory, usedBytes), this.#usage),
+      failureDiskBytes: Math.max(freeDiskBytes * EVICTABLE_SHARE, historyPayloadBytes, keptDiskBytes),
     };
   }
 

@@ -49,9 +49,11 @@ export class ReplicatedState {
   #version = FIRST_VERSION;
   #sessions = new ClientSessions();
   readonly #quota = new StateQuota({
+    version: () => this.#version.active,
     usedBytes: () => this.stateBytes,
     payloadBytes: () => this.#usedPayloadBytes,
     evictableBytes: (kind) => this.#machine.evictableBytes(kind),
+    evictablePayloadBytes: () => this.evictablePayloadBytes,
     timers: () => this.#deadlines.sizes,
     attachments: () => this.#leases.sizes,
   });
@@ -175,6 +177,11 @@ export class ReplicatedState {
     return this.#machine.payloadBytes;
   }
 
+  /** The part of `payloadBytes` that belongs to failed jobs that can be evicted. */
+  get evictablePayloadBytes(): number {
+    return this.#machine.evictablePayloadBytes;
+  }
+
   /** See `CommandRunner.addedPayloadBytes`. */
   get addedPayloadBytes(): number {
     return this.#runner.addedPayloadBytes;
@@ -186,7 +193,7 @@ export class ReplicatedState {
   }
 
   get #usedPayloadBytes(): number {
-    return this.payloadBytes - this.#machine.evictablePayloadBytes;
+    return this.payloadBytes - this.evictablePayloadBytes;
   }
 
   /** The limit of `diskBytes`. */
@@ -242,8 +249,10 @@ export class ReplicatedState {
     this.adjustTime?.(this.#deadlines, last);
     this.#runner.beginEntry(index, this.#version.active, this.#deadlines, this.#leases, this.#revocations);
     this.#leases.beginEntry(index, this.#quota.bytes);
+    const { quotaBytes, diskQuotaBytes } = this;
     const applied = this.#applyData(index, decoded, times.timeMs);
     if (tick === null) this.#isNew = false;
+    this.#quota.keepFailures(quotaBytes, diskQuotaBytes, this.time.elapsedMs);
     this.#runner.trim();
     // Without a history there is no timer, so a cluster that has nothing to forget writes nothing.
     if (!this.#deadlines.has("timer", HISTORY_TIMER) && this.#machine.hasHistory) {
@@ -393,6 +402,7 @@ export class ReplicatedState {
       revocations: this.#revocations.snapshot(Tag.revocations),
       quotaBytes: this.#quota.bytes,
       diskQuota: this.#quota.disk,
+      kept: this.#quota.kept,
       lastBackupMs: this.lastBackupMs,
       machine: this.#machine.snapshot(payloads, this.#version.active),
     };
@@ -423,6 +433,7 @@ export class ReplicatedState {
       this.#revocations = revocations;
       this.#quota.bytes = head.quotaBytes;
       this.#quota.disk = head.diskQuota;
+      this.#quota.kept = head.kept;
       this.lastBackupMs = head.lastBackupMs;
       this.#appliedIndex = index;
       this.#deadlines = deadlines;

@@ -6,6 +6,7 @@
  *     revocations       the revoked secrets, if there are any
  *     quota             the quota, once it is set
  *     diskQuota         the disk quota, once it is set
+ *     kept              the space that failed jobs keep, for each quota that has fallen
  *     lastBackup        the time of the last backup, if there was one
  *     deadlines         the time of the cluster, and its deadlines
  *     leases            the leases, and their attachments
@@ -28,7 +29,7 @@ import { type ClusterVersion, checkClusterVersion, FIRST_VERSION } from "./clust
 import { Deadlines } from "./deadlines.ts";
 import { LeaseTable } from "./leases.ts";
 import { HISTORY_PIECE, packPieces } from "./pieces.ts";
-import { DEFAULT_DISK_QUOTA, type DiskQuota } from "./quota.ts";
+import { DEFAULT_DISK_QUOTA, type DiskQuota, type KeptByQuota, type KeptFailures, NONE_KEPT } from "./quota.ts";
 import { RevocationList } from "./revocation-list.ts";
 import { firstStoredNumber, newSession, type Session, type SessionTree, storeOutcome } from "./session.ts";
 
@@ -44,6 +45,8 @@ export const Tag = {
   lastBackup: 10,
   quota: 20,
   diskQuota: 21,
+  keptMemory: 22,
+  keptDisk: 23,
 } as const;
 const Item = { session: 1, outcome: 2, outcomeWithHoles: 3 } as const;
 
@@ -56,6 +59,7 @@ export interface SnapshotContent {
   readonly revocations: Iterable<Uint8Array>;
   readonly quotaBytes: number;
   readonly diskQuota: DiskQuota;
+  readonly kept: KeptByQuota;
   readonly lastBackupMs: number;
   readonly machine: Iterable<Uint8Array>;
 }
@@ -135,6 +139,13 @@ function* headPieces(state: SnapshotContent, payloads: PayloadHandle[]): Generat
     const { bytes, maxBytes, acceptedBytes } = diskQuota;
     yield new ByteWriter(25).u8(Tag.diskQuota).u53(bytes).u53(maxBytes).u53(acceptedBytes).finish();
   }
+  for (const [tag, kept] of [
+    [Tag.keptMemory, state.kept.memory],
+    [Tag.keptDisk, state.kept.disk],
+  ] as const) {
+    if (kept === NONE_KEPT) continue;
+    yield new ByteWriter(25).u8(tag).f64(kept.quotaBytes).u53(kept.bytes).f64(kept.fixedUntilMs).finish();
+  }
   if (state.lastBackupMs > 0) yield new ByteWriter(9).u8(Tag.lastBackup).u53(state.lastBackupMs).finish();
   yield* deadlines;
   yield* leases;
@@ -183,6 +194,7 @@ export async function readHead(
   const deadlines = new Deadlines();
   let quotaBytes = Number.POSITIVE_INFINITY;
   let diskQuota = DEFAULT_DISK_QUOTA;
+  const kept = { memory: NONE_KEPT, disk: NONE_KEPT };
   let lastBackupMs = 0;
   const leases = new LeaseTable(deadlines);
   const revocations = new RevocationList(deadlines);
@@ -191,7 +203,7 @@ export async function readHead(
     const tag = reader.u8();
     if (tag === Tag.headEnd) {
       checkCount("pieces before those of the machine", reader.u53(), count);
-      const head = { version, deadlines, leases, revocations, quotaBytes, diskQuota, lastBackupMs };
+      const head = { version, deadlines, leases, revocations, quotaBytes, diskQuota, kept, lastBackupMs };
       return { ...head, sessions: sessions.finish() };
     }
     if (tag === Tag.sessions) sessions.read(reader, payloads);
@@ -201,11 +213,19 @@ export async function readHead(
     else if (tag === Tag.quota) quotaBytes = reader.u53();
     else if (tag === Tag.diskQuota)
       diskQuota = { bytes: reader.u53(), maxBytes: reader.u53(), acceptedBytes: reader.u53() };
+    else if (tag === Tag.keptMemory) kept.memory = readKept(reader);
+    else if (tag === Tag.keptDisk) kept.disk = readKept(reader);
     else if (tag === Tag.lastBackup) lastBackupMs = reader.u53();
     else if (tag === Tag.revocations) revocations.read(reader);
     else throw new RangeError(`unexpected piece with tag ${tag} among the sessions`);
   }
 }
+
+const readKept = (reader: ByteReader): KeptFailures => ({
+  quotaBytes: reader.f64(),
+  bytes: reader.u53(),
+  fixedUntilMs: reader.f64(),
+});
 
 /** Reads only the first piece of a snapshot. @throws as `checkClusterVersion` */
 export async function checkSnapshotVersion(pieces: AsyncIterable<SnapshotPiece>, highest: number): Promise<void> {

@@ -8,6 +8,7 @@
  */
 
 import { DEFAULT_DISK_QUOTA_BYTES } from "../base/limits.ts";
+import { EVICTABLE_SHARE } from "../machine/quota.ts";
 import { getConfiguration, hasQuorum } from "../raft/index.ts";
 import type { Peer } from "../transport/actor-system/index.ts";
 import type { EntryData } from "../transport/protocol/entry.ts";
@@ -16,6 +17,8 @@ import type { NodeContext } from "./context.ts";
 
 /** Payload files can be half dead, and a snapshot writes new files before it deletes old ones. */
 const SPACE_PER_QUOTA = 3;
+/** The share of the space that failed jobs leave, unless the quota has fallen and they keep more. */
+const SHARE_BESIDE_FAILURES = 1 - EVICTABLE_SHARE / SPACE_PER_QUOTA;
 /** An offer rises only by this factor or more, so that small changes of the free space cause no log entries. */
 const MIN_RISE = 1.1;
 
@@ -95,13 +98,15 @@ export class DiskQuotaKeeper {
   }
 
   async #getOffer(): Promise<DiskOffer> {
-    const { diskQuotaBytes, getDiskSpace, limits, state, store, wal } = this.#context;
+    const { diskQuotaBytes, getDiskSpace, limits, replicated, state, store, wal } = this.#context;
     const space = await getDiskSpace();
     let maxBytes = diskQuotaBytes ?? DEFAULT_DISK_QUOTA_BYTES;
     let bytes = maxBytes;
     if (space !== null) {
       // Adds what the quota already covers, and reserves space for a second snapshot.
-      const spaceBytes = space.freeBytes + store.payloads.bytes + wal.bytes - (store.latest?.bytes ?? 0);
+      const ownBytes = space.freeBytes + store.payloads.bytes + wal.bytes - (store.latest?.bytes ?? 0);
+      // New payloads can't take the space that failed jobs keep.
+      const spaceBytes = Math.min(ownBytes, (ownBytes - replicated.evictablePayloadBytes) / SHARE_BESIDE_FAILURES);
       maxBytes = Math.min(diskQuotaBytes ?? Number.POSITIVE_INFINITY, quotaFor(space.totalBytes, limits.maxLogBytes));
       bytes = Math.min(maxBytes, quotaFor(spaceBytes, limits.maxLogBytes));
     }

@@ -9,13 +9,13 @@ import { testCluster } from "../../src/tools/testing/index.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { KEYV_TESTS } from "./keyv-behaviour.ts";
+import { KEYV_CONFIG, KEYV_TESTS } from "./keyv-behaviour.ts";
 
 const test = virtualSuite("adapters");
 
 for (const [name, body] of Object.entries(KEYV_TESTS)) {
   test(`Keyv: ${name}`, async () => {
-    await using cluster = await testCluster({ nodes: 1 });
+    await using cluster = await testCluster({ nodes: 1, config: KEYV_CONFIG, onEvent() {} });
     await body(Keyv, cluster.client);
   });
 }

@@ -12,6 +12,9 @@ async function entriesOf(keyv: KeyvClass): Promise<unknown[]> {
   return entries;
 }
 
+/** The tests need a cluster with this configuration. */
+export const KEYV_CONFIG = { quotaBytes: 4 * 2 ** 20 };
+
 export const KEYV_TESTS: Readonly<Record<string, (Keyv: typeof KeyvClass, client: Client) => Promise<void>>> = {
   "no method reads or deletes the values of another namespace": async (Keyv, client) => {
     // Keyv 5 puts the namespace in front of each key, unless `useKeyPrefix` is false. Keyv 6 never does.
@@ -34,6 +37,17 @@ export const KEYV_TESTS: Readonly<Record<string, (Keyv: typeof KeyvClass, client
         assert.equal([await keyv.has("two"), await entriesOf(keyv)], [false, []]);
       }
     }
+  },
+
+  "a namespace that fills the memory evicts no value of a smaller namespace": async (Keyv, client) => {
+    const open = (namespace?: string, useKeyPrefix = true) =>
+      new Keyv({ store: keyvStore(client), namespace, useKeyPrefix } as never);
+    const small = [open("sessions"), open(undefined, false), open("pages:small", false)];
+    const pages = open("pages");
+    for (const keyv of small) await keyv.set("ann", "logged in");
+    for (let i = 0; i < 45; i++) await pages.set(`${i}:en`, "x".repeat(100_000));
+    assert.equal(await pages.hasMany(["0:en", "44:en"]), [false, true]);
+    assert.equal(await Promise.all(small.map((keyv) => keyv.has("ann"))), [true, true, true]);
   },
 
   "instances that share a store get their own values or an error": async (Keyv, client) => {

@@ -14,7 +14,7 @@ import { testCluster } from "../../src/tools/testing/index.ts";
 import { createProject, npmInstall, removeAll, SKIP_REASON } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";
 import { testedVersionsOf } from "../support/tested-versions.ts";
-import { KEYV_TESTS } from "./keyv-behaviour.ts";
+import { KEYV_CONFIG, KEYV_TESTS } from "./keyv-behaviour.ts";
 
 const SUITE = "@keyv/test-suite@2.1.2";
 /** Replaces the packages that the tests do not import by a small one that they do. */
@@ -100,7 +100,7 @@ else {
           const project = createProject(`keyv-${version}`);
           installed ??= npmInstall(project, [`keyv@${version}`]);
           await installed;
-          await using cluster = await testCluster({ nodes: 1 });
+          await using cluster = await testCluster({ nodes: 1, config: KEYV_CONFIG, onEvent() {} });
           await body(loadKeyv(project), cluster.client);
         },
         { timeoutMs: 200_000 },

@@ -91,11 +91,12 @@ test("floods of keys delete no failed job, spare small caches and limiters, and 
   assert.is(warnings.filter(({ type }) => type === "cache-full").length, 1);
 });
 
-test("failed jobs shrink last, in the largest queue, and a limiter beside them still admits new users", async () => {
+test("failed jobs shrink last, in the largest queue, and leave memory for a session and for a limiter", async () => {
   await using started = await startCluster();
   const { client, warnings, getTypes } = started;
   const [mails, invoices] = [client.queue("mails"), client.queue("invoices")];
   await failJobs(invoices, 10);
+  await keyvStore(client, { space: "sessions" }).set("ann", "logged in");
   await floodCache(client, 50);
   await floodLimiter(client, "logins", 500);
   await failJobs(mails, 200);
@@ -105,6 +106,7 @@ test("failed jobs shrink last, in the largest queue, and a limiter beside them s
   const kept = await countFailed(mails);
   assert.equal([await countFailed(invoices), counts.reduce((a, b) => a + b)], [10, 200 - kept]);
   assert.ok(kept > 130, `${kept} jobs`);
+  assert.is(await keyvStore(client, { space: "sessions" }).get("ann"), "logged in");
 
   await sleep(RATE.windowMs);
   const limiter = client.rateLimiter("logins", RATE);

@@ -77,6 +77,11 @@ for (const [name, change, expected] of [
     /queues\.push/,
   ],
   ["another share of the quota", edit("machine/quota.ts", "new: 0.75", "new: 0.76"), /In a replay from/],
+  [
+    "another time for which failed jobs keep their space",
+    edit("machine/quota.ts", "KEPT_FIXED_MS = 24", "KEPT_FIXED_MS = 23"),
+    /lower-quotas/,
+  ],
   ["another format of snapshots", edit("machine/state-snapshot.ts", "quota: 20", "quota: 99"), /leaves another state/],
   [
     "another format of backups",

@@ -16,11 +16,14 @@ const NONE = new DeferredSizes(() => undefined);
 /** A state that consists of the sizes of its names, such as "queues/mail". */
 class Fixture {
   readonly sizes = new Map<string, number>();
+  version = 2;
   evictable = { caches: 0, limiters: 0, failures: 0 };
   readonly quota = new StateQuota({
+    version: () => this.version,
     usedBytes: () => this.#sum(""),
     payloadBytes: () => 0,
     evictableBytes: (kind) => this.evictable[kind],
+    evictablePayloadBytes: () => 0,
     timers: () => NONE,
     attachments: () => NONE,
   });
@@ -101,7 +104,10 @@ test("evictable data shares 90 % of the free memory, of which failed jobs can ta
   assert.equal(divide(9_000, 1_000, 2_000), [6_000, 3_500, 9_000], "the larger cache shrinks");
   assert.equal(divide(1_000, 9_000, 2_000), [1_000, 6_000, 9_000], "the larger limiter shrinks");
   assert.equal(divide(9_000, 9_000, 2_000), [3_500, 3_500, 9_000]);
-  assert.equal(divide(9_000, 9_000, 20_000), [0, 500, 9_000], "limiters keep 5 % of the free memory");
+  assert.equal(divide(9_000, 9_000, 20_000), [500, 500, 9_000], "caches and limiters each keep 5 % of the free memory");
+  state.version = 1;
+  assert.equal(divide(9_000, 9_000, 20_000), [0, 500, 9_000], "in version 1, only limiters do");
+  state.version = 2;
   state.sizes.set("queues/mail", 2 * QUOTA_BYTES);
   assert.equal(divide(9_000, 9_000, 9_000), [0, 320, 320], "a full cluster leaves 1 % of the quota");
 });

@@ -88,6 +88,7 @@ const FLOODS: Readonly<Record<string, (i: number) => Uint8Array>> = {
   "encoded values": (i) => put(`k${i}`, { encoded: new Uint8Array(10) }),
   "expiring keys": (i) => put(`k${i}`, `${i}`, 1e9),
   "cached keys": (i) => put(`keyv\0k${i}`, `${i}`, 1e9, CACHES),
+  "namespaces of a cache": (i) => put(`keyv\0tenant%20${i}:k`, `${i}`, 1e9, CACHES),
   "keys of a rate limiter": (i) => take("logins", i),
   "rate limiters": (i) => take(`limiter ${i}`, i),
   "names of a space": (i) => put(`job ${i}\0`, "done", 1e9, ONCE),
@@ -153,6 +154,7 @@ async function fill(
   const apply = (data: Parameters<typeof encodeEntryData>[0]): unknown =>
     replicated.apply(replicated.appliedIndex + 1, encodeEntryData(data));
   apply({ type: "open-session" });
+  apply({ type: "activate-version", version: replicated.highestVersion });
   for (let at = 1; getBytes() < bytes; at += BATCH) {
     assert.ok(at <= BATCH || getBytes() > at, "the commands add to the state");
     const commands = Array.from({ length: BATCH }, (_, i) => commandOf(at + i));

@@ -213,6 +213,22 @@ test.virtual.slow(
     }),
 );
 
+test.virtual("when another program fills the disk, failed jobs stay, and new jobs can't count on their space", () =>
+  withNodes({}, async (hosts) => {
+    const space = { totalBytes: 300 * MiB, freeBytes: 300 * MiB };
+    hosts.disks.set("n1", Object.assign(new MemoryDisk(), { space: async () => space }));
+    await start(hosts, ["n1"]);
+    const queue = hosts.node("n1").client.queue("q");
+    const data = new Uint8Array(50_000);
+    for (const _ of range(100)) await queue.cancel(await queue.push(data));
+    space.freeBytes = MiB / 2;
+    await eventually("the lower quota", () => hosts.node("n1").status().diskQuotaBytes < 10 * MiB);
+    const [count] = await flood(queue, data);
+    assert.ok(count * data.byteLength < space.freeBytes, `${count} jobs`);
+    assert.is((await queue.getJobCounts()).failed, 100);
+  }),
+);
+
 test.virtual("while snapshots fail, push fails and workers drain the queue; afterwards push works again", () =>
   withNodes({}, async (hosts) => {
     await start(hosts, ["n1"]);

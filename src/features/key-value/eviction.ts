@@ -2,7 +2,7 @@
 
 import { addToCount } from "../../base/collections/counts.ts";
 import type { MachineWarning } from "../../machine/warnings.ts";
-import { firstNameOf } from "../shared/checks.ts";
+import { firstNameOf, SEPARATOR } from "../shared/checks.ts";
 import type { StoredEntry, Write } from "./plan.ts";
 import { CACHES } from "./spaces.ts";
 import { type EvictionOrder, type Group, oldestOf, type SpaceKind, type SpaceUsage } from "./usage.ts";
@@ -36,13 +36,23 @@ export interface UpdateContext {
   warn(warning: MachineWarning): void;
 }
 
+/** Returns the cache of a key: the `space` of its store for Keyv, and its namespace, which ends at a colon. */
+function cacheOf(key: string): string {
+  const end = key.indexOf(":", key.indexOf(SEPARATOR));
+  return end < 0 ? firstNameOf(key) : key.slice(0, end);
+}
+
+/** Returns a name such as "keyv:pages", or only the space for a store without a namespace. */
+const describeCache = (cache: string): string => cache.split(SEPARATOR).filter(Boolean).join(":");
+
 /** A cache loses its least recently written key. */
 export const CACHE_SPACE: Space = {
   name: CACHES,
   eviction: {
     kind: "caches",
     rankCount: 1,
-    groupOf: firstNameOf,
+    groupOf: cacheOf,
+    groupOfVersion1: firstNameOf,
     rankOf: () => 0,
     evict: (cache, { write }) => write({ key: (oldestOf(cache, 0) as StoredEntry).key, value: null }),
   },
@@ -66,7 +76,7 @@ export function evictKeys(
     if (count >= MAX_EVICTED && usage.evictableBytes <= bytesBefore) break;
     const group = usage.largestGroup as Group;
     evict(group, context);
-    addToCount(counts, firstNameOf(group.name), 1);
+    addToCount(counts, kind === "caches" ? describeCache(group.name) : firstNameOf(group.name), 1);
   }
   const type = kind === "caches" ? "cache-full" : "rate-limiter-full";
   for (const [name, count] of counts) context.warn({ type, name, count });

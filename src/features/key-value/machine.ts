@@ -12,6 +12,7 @@ import type {
   ChangeListener,
   NamedMachine,
   QueryTime,
+  RawUpgradeContext,
   SnapshotLoader,
   Topic,
 } from "../../machine/machine.ts";
@@ -58,7 +59,7 @@ import {
   type KeyValueResults,
 } from "./responses.ts";
 import { copyValue, emptyState, type KeyValueState, keyValueSnapshotPieces, newKeyFeed, StateReader } from "./state.ts";
-import type { Replacement } from "./usage.ts";
+import { type Replacement, SpaceUsage } from "./usage.ts";
 import { quoteKey, type Value } from "./values.ts";
 
 /** The `EntryWork` of finding and deleting one key, expressed as the bytes that could be copied in the same time. */
@@ -84,7 +85,7 @@ export class KeyValueMachine implements NamedMachine {
   constructor(feedBounds: FeedBounds = FEED_BOUNDS, space: Space = { name: "" }) {
     this.#feedBounds = feedBounds;
     this.#space = space;
-    this.#state = emptyState(feedBounds, space);
+    this.#state = emptyState(feedBounds, new SpaceUsage(space));
   }
 
   get bytes(): number {
@@ -175,6 +176,13 @@ export class KeyValueMachine implements NamedMachine {
 
   describeDeferred(id: string): CommandDescription {
     return { machine: this.#space.name, command: "expire", name: ownIdOfDeferred(id) };
+  }
+
+  /** Sorts the keys of caches into the groups of cluster version 2. */
+  upgrade({ version }: RawUpgradeContext): void {
+    if (version !== 2 || this.#space.eviction?.groupOfVersion1 === undefined) return;
+    this.#state = { ...this.#state, usage: this.#state.usage.regroup() };
+    this.#evictableBytesBefore = this.evictableBytes();
   }
 
   metrics(): readonly Metric[] {

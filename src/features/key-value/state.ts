@@ -18,10 +18,10 @@ export interface KeyValueState {
 }
 
 /** @param lastRevision the revision before that of the first change */
-export const emptyState = (bounds: FeedBounds, space: SpaceKind, lastRevision = 0): KeyValueState => ({
+export const emptyState = (bounds: FeedBounds, usage: SpaceUsage, lastRevision = 0): KeyValueState => ({
   entries: emptyTree(),
   changes: newKeyFeed(bounds, lastRevision),
-  usage: new SpaceUsage(space),
+  usage,
 });
 
 /** Estimates the size of a change. Counts strings in UTF-16 units, to avoid encoding them. */
@@ -32,20 +32,22 @@ const bytesOf = (change: Change<Value>): number =>
 export const newKeyFeed = (bounds: FeedBounds, lastRevision = 0): ChangeFeed<Change<Value>> =>
   new ChangeFeed({ ...bounds, match: "prefix", bytesOf }, lastRevision);
 
-/** The first byte of a piece: the type of its items. */
-const PieceKind = { entries: 1, changes: HISTORY_PIECE } as const;
+/** The first byte of a piece: the type of its items. The kind of the entries also stores `SpaceUsage.isRegrouped`. */
+const PieceKind = { entries: 1, regroupedEntries: 3, changes: HISTORY_PIECE } as const;
 
 /** Returns the pieces of a snapshot. The state is cloned first, so later changes do not affect the snapshot. */
-export function keyValueSnapshotPieces({ entries, changes }: KeyValueState): Iterable<Uint8Array> {
-  return writePieces(entries.clone(), changes.lastRevision, changes.snapshot(writeChange));
+export function keyValueSnapshotPieces({ entries, changes, usage }: KeyValueState): Iterable<Uint8Array> {
+  const kind = usage.isRegrouped ? PieceKind.regroupedEntries : PieceKind.entries;
+  const head = new ByteWriter(9).u8(kind).u53(changes.lastRevision).finish();
+  return writePieces(head, entries.clone(), changes.snapshot(writeChange));
 }
 
 function* writePieces(
+  head: Uint8Array,
   entries: KeyValueState["entries"],
-  revision: number,
   history: Iterable<Uint8Array>,
 ): Generator<Uint8Array> {
-  yield* packPieces(new ByteWriter(9).u8(PieceKind.entries).u53(revision).finish(), entries.values(), writeEntry);
+  yield* packPieces(head, entries.values(), writeEntry);
   yield* history;
 }
 
@@ -86,9 +88,10 @@ export class StateReader {
       this.#read.changes.load(piece, readCopiedChange);
       return;
     }
-    if (kind !== PieceKind.entries) throw new RangeError(`unexpected kind of piece: ${kind}`);
+    const isRegrouped = kind === PieceKind.regroupedEntries;
+    if (kind !== PieceKind.entries && !isRegrouped) throw new RangeError(`unexpected kind of piece: ${kind}`);
     const revision = reader.u53();
-    this.#read ??= { ...emptyState(this.#bounds, this.#space, revision), revision };
+    this.#read ??= { ...emptyState(this.#bounds, new SpaceUsage(this.#space, isRegrouped), revision), revision };
     const read = this.#read;
     if (revision !== read.revision) throw new RangeError(`expected revision ${read.revision}, not ${revision}`);
     readEntries(reader, read);

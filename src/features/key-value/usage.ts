@@ -30,6 +30,8 @@ export interface EvictionOrder {
   readonly kind: Exclude<EvictableKind, "failures">;
   readonly rankCount: number;
   groupOf(key: string): string;
+  /** Replaces `groupOf` until cluster version 2 is activated. */
+  groupOfVersion1?(key: string): string;
   rankOf(entry: StoredEntry): number;
 }
 
@@ -55,6 +57,8 @@ export interface Replacement {
 }
 
 export class SpaceUsage {
+  /** True once a space with `groupOfVersion1` has left that version. */
+  readonly isRegrouped: boolean;
   readonly #space: SpaceKind;
   #bytes = 0;
   #expiryBytes = 0;
@@ -63,7 +67,8 @@ export class SpaceUsage {
   /** The groups, with the largest last. Null unless the space evicts keys. */
   readonly #bySize: Tree<Group, undefined> | null;
 
-  constructor(space: SpaceKind) {
+  constructor(space: SpaceKind, isRegrouped = false) {
+    this.isRegrouped = isRegrouped;
     this.#space = space;
     this.#bySize = space.eviction === undefined ? null : emptyTree(compareGroups);
   }
@@ -97,9 +102,19 @@ export class SpaceUsage {
   groupOf(key: string): Group | null {
     const { name: space, eviction } = this.#space;
     if (space === "") return null;
-    const name = eviction?.groupOf(key) ?? firstNameOf(key);
+    const earlierName = this.isRegrouped ? undefined : eviction?.groupOfVersion1?.(key);
+    const name = earlierName ?? eviction?.groupOf(key) ?? firstNameOf(key);
     const known = this.#groups.get(name);
     return known ?? { name, bytes: 0, ranks: Array.from({ length: eviction?.rankCount ?? 0 }, () => emptyTree()) };
+  }
+
+  /** Returns the usage of the same entries in the groups of cluster version 2. Adding them by revision is fastest. */
+  regroup(): SpaceUsage {
+    const usage = new SpaceUsage(this.#space, true);
+    for (const rank of this.#groups.values().flatMap(({ ranks }) => ranks)) {
+      for (const entry of rank.values()) usage.record(usage.measure(entry.key, undefined, entry));
+    }
+    return usage;
   }
 
   /** Counts a change that was made. */

@@ -36,6 +36,8 @@ const FLOODS = {
   "cached values": (i: number) => keyvStore(client).set(`k${i}`, `${i}`.padEnd(20_000, "x")),
 };
 
+const setInNamespace = (namespace: string) => Object.assign(keyvStore(client), { namespace }).set("key", "value");
+
 export type Flood = keyof typeof FLOODS;
 
 export interface Flooded {
@@ -58,13 +60,14 @@ serveCalls({
     await client.queue("other").push(0, LONG);
   },
 
-  /** Floods a cache, a rate limiter and a queue with failed jobs, each with about three times the quota. */
+  /** Floods caches, a rate limiter and a queue with failed jobs, each with about three times the quota. */
   async floodEvictable(): Promise<void> {
     const [limiter, queue] = [client.rateLimiter("logins", { limit: 3, windowMs: 1e9 }), client.queue("failing")];
     const worker = queue.work(() => Promise.reject(new Error("down")), { concurrency: 200, onError() {} });
     for (let round = 0; round < 100; round++) {
       await Promise.all([
         ...Array.from({ length: 15 }, (_, i) => FLOODS["cached values"](15 * round + i)),
+        ...Array.from({ length: 100 }, (_, i) => setInNamespace(`tenant ${round} ${i}`)),
         ...Array.from({ length: 1_000 }, (_, i) => limiter.take([round, i >> 1], 1, LONG)),
         queue.pushBulk(Array(400).fill({ data: "x".repeat(200), attempts: 1 }), LONG),
       ]);

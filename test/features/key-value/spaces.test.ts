@@ -35,6 +35,27 @@ test("no entry makes a cache outgrow its capacity, and one that is too large shr
   assert.is(timers.length, 2, "a timer continues the eviction");
 });
 
+for (const [version, evicted, name] of [
+  [1, "a:keyv\0sessions:ann", "a:keyv"],
+  [2, "a:keyv\0pages:0", "a:keyv:pages"],
+] as const) {
+  test(`in cluster version ${version}, the cache "${name}" evicts a key of version 1, also after a snapshot`, async () => {
+    const create = () => new KeyValueMachine(FEED_BOUNDS, { ...CACHE_SPACE, name: "space" });
+    const [cache, restored] = [create(), create()];
+    for (const key of ["sessions:ann", "pages:0", "pages:1", "pages:2"]) put(cache, `a:keyv\0${key}`);
+    if (version === 2) cache.upgrade({ ...CONTEXT, version, convertDeferred() {} });
+    await restored.restore(fromDisk(cache.snapshot()));
+    const { capacity } = CONTEXT.quota;
+    const evictableBytes = { ...capacity.evictableBytes, caches: cache.evictableBytes() - 1 };
+    for (const one of [cache, restored]) {
+      const seen: unknown[] = [];
+      one.onChange((notice) => seen.push(notice.type === "changed" && notice.key));
+      one.trim({ ...capacity, evictableBytes }, () => ({ ...CONTEXT, warn: (warning) => void seen.push(warning) }));
+      assert.equal(seen, [evicted, { type: "cache-full", name, count: 1 }]);
+    }
+  });
+}
+
 test("a space reports its changes and the topics of its watches under its own name", () => {
   const machine = new KeyValueMachine(FEED_BOUNDS, { name: "space" });
   const notices: unknown[] = [];

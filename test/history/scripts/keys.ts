@@ -7,6 +7,7 @@ import { BUILT_IN_MACHINES } from "../../../src/features/machines.ts";
 import type { RateLimitRequest } from "../../../src/features/rate-limit/machine.ts";
 import { encodeLeaseCommand } from "../../../src/transport/protocol/leases.ts";
 import type { Prng } from "../../simulator/engine/prng.ts";
+import { openQueue } from "./queues.ts";
 import { type Scripts, times } from "./scripted-log.ts";
 
 const SPACES = ["", ...BUILT_IN_MACHINES.flatMap((machine) => ("commands" in machine ? [] : machine.name))];
@@ -51,6 +52,22 @@ export const KEY_SCRIPTS: Scripts = {
       });
       log.send(...times(60, (i) => encodeCommand(fill(i), space)));
       if (space === CACHES) await log.snapshot(); // No result shows an eviction, so a replay has to compare this state.
+    }
+  },
+
+  /** The largest namespace shrinks first, and failed jobs leave the caches a minimum. */
+  async caches(log) {
+    const { queue, call, push } = openQueue(log, "q");
+    const fill = (prefix: string, count: number) =>
+      log.send(...times(count, (i) => encodeCommand({ op: "put", key: prefix + i, value: "x".repeat(300) }, CACHES)));
+    log.setQuota(60_000);
+    for (const namespace of ["sessions", ""]) fill(`${prefixOf("keyv")}${namespace}:`, 2);
+    fill(`${prefixOf("a:b")}pages:`, 20);
+    fill(`${prefixOf("keyv")}pages:pages:`, 120);
+    await log.snapshot();
+    for (const id of times(70, String)) {
+      push({ id });
+      call("cancel", { queue, id });
     }
   },
 

@@ -30,7 +30,7 @@ const DAY_MS = 24 * 3_600_000;
 type Entry = Partial<ArgsOf<"push">["jobs"][number]>;
 
 /** Returns shorthands for the commands of one queue. */
-function openQueue(log: ScriptedLog, queue: string) {
+export function openQueue(log: ScriptedLog, queue: string) {
   const call = log.callerOf(queues);
   const push = (...jobs: Entry[]) => call("push", { queue, ...BOUNDS, jobs: jobs.map((job) => ({ ...JOB, ...job })) });
   const take = (count = 1, consumer = `${log.state.appliedIndex}`): OfTakenJob[] => {
@@ -79,6 +79,41 @@ export const QUEUE_SCRIPTS: Scripts = {
     for (const share of [1.1, 0]) {
       log.append({ type: "set-disk-quota", bytes: Math.floor(log.state.diskBytes * share), maxBytes: 500_000 });
       await work(log, prng, "a", 20);
+    }
+  },
+
+  /** Failed jobs keep their space when a quota falls. They lose it to other data, to new failures, and when they leave. */
+  async "lower-quotas"(log) {
+    const { queue, call, push } = openQueue(log, "q");
+    const data = new Uint8Array(300);
+    const ids = times(40, (i) => `${i}`);
+    const fail = (id: string): void => {
+      push({ id, data });
+      call("cancel", { queue, id });
+    };
+    for (const setQuota of [
+      (bytes: number) => log.setQuota(bytes),
+      (bytes: number) => log.append({ type: "set-disk-quota", bytes, maxBytes: 1_000_000 }),
+    ]) {
+      setQuota(60_000);
+      for (const id of ids.slice(0, 30)) fail(id);
+      setQuota(20_000);
+      await log.snapshot();
+      for (const id of ids.slice(30)) fail(id);
+      for (const id of ids) call("retry", { queue, id, state: "failed" });
+      for (const id of ids) call("cancel", { queue, id });
+      setQuota(55_000);
+      for (const id of ids) push({ id: `waiting ${id}`, data });
+      setQuota(20_000);
+      const remove = (id: string) => call("remove", { queue, id, scope: "job" });
+      for (const id of ids) remove(`waiting ${id}`);
+      for (const ms of [DAY_MS - 1, 1]) {
+        log.tick(ms);
+        for (const id of ids) remove(id);
+        for (const id of ids) fail(id);
+      }
+      for (const id of ids) remove(id);
+      setQuota(1_000_000);
     }
   },
 

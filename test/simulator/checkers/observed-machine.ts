@@ -6,7 +6,7 @@ import type { PayloadHandle } from "../../../src/base/codec/payload.ts";
 import { checksumOf } from "../../../src/base/codec/payload-checksum.ts";
 import type { ApplyContext, RawMachine } from "../../../src/machine/index.ts";
 import { HISTORY_PIECE } from "../../../src/machine/pieces.ts";
-import { type Capacity, OverQuota, type Quota, UNLIMITED } from "../../../src/machine/quota.ts";
+import { type Capacity, OverQuota, type Quota, StateQuota, UNLIMITED } from "../../../src/machine/quota.ts";
 
 /** Returns a state machine that forwards to `machine` everything except the given methods. */
 export function overrideMachine(machine: RawMachine, overrides: Partial<RawMachine>): RawMachine {
@@ -65,6 +65,8 @@ export interface StateObserver {
  */
 export function observeState(machine: RawMachine, observer: StateObserver): RawMachine {
   let hasAged = false;
+  /** The quota after the previous entry. */
+  let quotaBytes = 0;
   /** `ageHistory` gets no index, so the next timer or the `trim` of the same entry reports it. */
   const reportAging = (index: number): void => {
     if (hasAged) observer.applied(index, NO_RESULT, NO_RESULT);
@@ -110,11 +112,16 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
       const before = machine.bytes;
       const failedBytes = machine.evictableBytes("failures");
       machine.trim(room, () => context);
-      const problem = checkEvictable(machine, quota, room, failedBytes);
+      const problem = checkEvictable(machine, context, room, failedBytes);
       if (problem !== null) observer.exceeded(problem);
+      const hasFallen = context.version >= 2 && quota.bytes < quotaBytes;
+      if (hasFallen && machine.evictableBytes("failures") < failedBytes)
+        observer.exceeded(`failed jobs were evicted because the quota fell from ${quotaBytes} to ${quota.bytes} bytes`);
+      quotaBytes = quota.bytes;
       const { bytes } = machine;
       if (bytes !== before) observer.applied(index, NO_RESULT, new ByteWriter().u53(bytes).finish());
-      if (bytes > quota.bytes) observer.exceeded(`${bytes} bytes, with a quota of ${quota.bytes}`);
+      if (bytes - keptBytesOf(machine, quota) > quota.bytes)
+        observer.exceeded(`${bytes} bytes, with a quota of ${quota.bytes}`);
     },
     ageHistory: () => {
       machine.ageHistory();
@@ -148,10 +155,15 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
     restore: async (parts, payloads) => {
       await machine.restore(joinParts(parts), payloads);
       isCustomActive = machine.custom?.isActive;
+      quotaBytes = 0;
       observer.restored(digestOf(machine));
     },
   });
 }
+
+/** Returns the memory that failed jobs may keep outside of the quota, because the quota has fallen. */
+const keptBytesOf = (machine: RawMachine, quota: Quota): number =>
+  quota instanceof StateQuota ? Math.min(quota.kept.memory.bytes, machine.evictableBytes("failures")) : 0;
 
 /**
  * Checks after `trim` that the evictable data fits into its budget, and that failed jobs have shrunk last.
@@ -159,17 +171,25 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
  * @param room the capacity before `trim`
  * @param failedBytes the memory of the failed jobs before `trim`
  */
-function checkEvictable(machine: RawMachine, quota: Quota, room: Capacity, failedBytes: number): string | null {
+function checkEvictable(
+  machine: RawMachine,
+  context: ApplyContext,
+  room: Capacity,
+  failedBytes: number,
+): string | null {
+  const { quota, version } = context;
   const caches = machine.evictableBytes("caches");
   const limiters = machine.evictableBytes("limiters");
   const failures = machine.evictableBytes("failures");
   // A history gets a tenth of the free memory. In a cluster that is more than 90 % full, this is an upper bound.
   const freeBytes = 10 * Math.max(room.historyBytes, quota.capacity.historyBytes);
   const minLimiterBytes = Math.max(0.05 * freeBytes, 0.01 * quota.bytes) + 1;
+  const minCacheBytes = version < 2 ? 0 : 0.05 * freeBytes + 1;
+  const keyBytes = (caches > minCacheBytes ? caches : 0) + (limiters > minLimiterBytes ? limiters : 0);
   const sizes = `caches have ${caches} bytes, limiters ${limiters}, failed jobs ${failures}, and ${freeBytes} are free`;
-  const budgetedBytes = caches + failures + (limiters > minLimiterBytes ? limiters : 0);
-  if (budgetedBytes > 0.9 * freeBytes + 1) return `the evictable data exceeds its budget: ${sizes}`;
-  const isEarly = failures < failedBytes && (caches > 0 || limiters > minLimiterBytes);
+  const budgetBytes = Math.max(0.9 * freeBytes + 1, keptBytesOf(machine, quota));
+  if (keyBytes + failures > budgetBytes) return `the evictable data exceeds its budget: ${sizes}`;
+  const isEarly = failures < failedBytes && keyBytes > 0;
   return isEarly ? `failed jobs were evicted before keys: ${sizes}` : null;
 }
 

@@ -244,7 +244,8 @@ export class JobHistory {
    * freed, even if all old jobs are small.
    *
    * The disk quota can fall for a moment, as when another program fills the disk. That must not delete jobs, so the disk
-   * quota only keeps the lists from growing, and deletes failed jobs whose space new payloads need.
+   * quota only keeps the lists from growing. New payloads delete failed jobs only beyond `failureDiskBytes`, which
+   * includes the space that these jobs keep after such a fall.
    *
    * @param before the sizes before the running command
    */

@@ -1,6 +1,7 @@
 /**
  * A cluster with a small memory quota. Clients flood a cache, and also one queue, machine, rate limiter or the
- * key-value store. In some runs, failed jobs fill the free memory. All other calls still have to succeed.
+ * key-value store. In some runs, failed jobs fill the free memory, and the quota falls when a node restarts. All other
+ * calls still have to succeed, and the values of a small namespace stay in their cache.
  */
 
 import { keyvStore } from "../../../../src/adapters/keyv.ts";
@@ -75,16 +76,27 @@ const createFloodWorkload: CreateFeatureWorkload = ({ prng, report, count }) => 
   const isLimiterFlooded = prng.chance(0.25);
   const callsPerKey = prng.pick([1, 2]);
   const hasOutage = prng.chance(0.5);
+  /** Only beside a flooded limiter, because other floods would exceed the lower quota. */
+  const firstFactor = isLimiterFlooded && hasOutage ? 1.5 : 1;
   const quotas = new Map<string, number>();
   const added: string[] = [];
   const rejected: string[] = [];
   let created = 0;
   let isGuesserDenied = false;
+  let hasSession = false;
 
+  /** Called at each start of a node. */
   const quotaOf = (node: string): number => {
-    const bytes = quotas.get(node) ?? prng.pick(QUOTAS_BYTES);
-    quotas.set(node, bytes);
-    return bytes;
+    const bytes = prng.pick(QUOTAS_BYTES) * (quotas.has(node) ? 1 : firstFactor);
+    if (!quotas.has(node) || firstFactor > 1) quotas.set(node, bytes);
+    return quotas.get(node) as number;
+  };
+
+  /** The flooded cache has the same `space`, and no namespace. A full cluster can empty both, so it must not be full. */
+  const keepSession = async ({ client }: Worker): Promise<void> => {
+    const sessions = Object.assign(keyvStore(client), { namespace: "sessions" });
+    if (!hasSession) hasSession = await sessions.set("ann", "logged in");
+    else if (!(await sessions.has("ann")) && isLimiterFlooded) report("quota-shared", "a flood has evicted a session");
   };
 
   const flood = async ({ client }: Worker): Promise<void> => {
@@ -144,6 +156,7 @@ const createFloodWorkload: CreateFeatureWorkload = ({ prng, report, count }) => 
     },
     async (worker) =>
       (await worker.client.lock("lock", { signal: abortAfter(worker, WAIT_MS), ttlMs: 1_000 })).release(),
+    keepSession,
     ({ client, prng }) =>
       keyvStore(client).setMany(
         Array.from({ length: CACHED_BATCH }, () => ({
@@ -172,7 +185,7 @@ const createFloodWorkload: CreateFeatureWorkload = ({ prng, report, count }) => 
       }
     },
     findUnreleased: async ({ client }) => {
-      const lowest = Math.min(...(await client.cluster.members()).map(({ id }) => quotaOf(id)));
+      const lowest = Math.min(...(await client.cluster.members()).map(({ id }) => quotas.get(id) ?? 0));
       const wrong = (await client.cluster.status()).find((node) => "error" in node || node.quotaBytes !== lowest);
       return wrong === undefined ? null : `the quota of ${wrong.id} is not ${lowest}, that of the smallest member`;
     },
