@@ -27,6 +27,8 @@ const WAIT_MS = 500;
 const RATE = { limit: 1, windowMs: 365 * 24 * 60 * 60 * 1_000 };
 const LIMITED_BATCH = 20;
 const FAILED_BATCH = 8;
+/** This many failed jobs need more than the lower quota. */
+const FAILED_BEFORE_FALL = 200;
 
 class Shelves extends Tables {
   readonly items = this.addTable<{ readonly id: string; readonly sets: readonly Set<number>[] }>("items", {
@@ -77,18 +79,19 @@ const createFloodWorkload: CreateFeatureWorkload = ({ prng, report, count }) => 
   const callsPerKey = prng.pick([1, 2]);
   const hasOutage = prng.chance(0.5);
   /** Only beside a flooded limiter, because other floods would exceed the lower quota. */
-  const firstFactor = isLimiterFlooded && hasOutage ? 1.5 : 1;
+  const canFall = isLimiterFlooded && hasOutage;
   const quotas = new Map<string, number>();
   const added: string[] = [];
   const rejected: string[] = [];
   let created = 0;
+  let failedCount = 0;
   let isGuesserDenied = false;
   let hasSession = false;
 
   /** Called at each start of a node. */
   const quotaOf = (node: string): number => {
-    const bytes = prng.pick(QUOTAS_BYTES) * (quotas.has(node) ? 1 : firstFactor);
-    if (!quotas.has(node) || firstFactor > 1) quotas.set(node, bytes);
+    const factor = canFall && failedCount < FAILED_BEFORE_FALL ? 1.5 : 1;
+    if (!quotas.has(node) || canFall) quotas.set(node, factor * prng.pick(QUOTAS_BYTES));
     return quotas.get(node) as number;
   };
 
@@ -132,6 +135,7 @@ const createFloodWorkload: CreateFeatureWorkload = ({ prng, report, count }) => 
         const id = `failed ${++created}`;
         await queue.push(VALUE, { id, delayMs: RATE.windowMs });
         await queue.cancel(id);
+        failedCount++;
       }
     } catch (error) {
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
@@ -171,6 +175,10 @@ const createFloodWorkload: CreateFeatureWorkload = ({ prng, report, count }) => 
     machines: [shelves],
     quotaOf,
     work: async (worker) => {
+      if (canFall && failedCount < FAILED_BEFORE_FALL) {
+        await Promise.all(Array.from({ length: FAILED_BATCH }, () => failJobs(worker)));
+        return;
+      }
       if (hasOutage && worker.prng.chance(0.3)) return failJobs(worker);
       const isFlooding = worker.prng.chance(0.5);
       if (isFlooding && !isLimiterFlooded) {
