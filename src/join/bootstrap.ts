@@ -14,6 +14,7 @@ import { bootstrapNode } from "../server/index.ts";
 import { ignoreErrors } from "../transport/actor-system/index.ts";
 import { resolveDataDir } from "./data-dir.ts";
 import { securityOf } from "./environment.ts";
+import { checkNodeStart } from "./one-host/left-behind.ts";
 import { configOf, FIXED_HOSTS_OPTIONS, type FixedHostsOptions } from "./options.ts";
 import { isReplica, REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";
 import { resolveBackup } from "./start.ts";
@@ -76,6 +77,7 @@ export async function bootstrap(options: BootstrapOptions | BootstrapReplicasOpt
   }
   const { id, environment = realEnvironment } = options;
   const { cluster, nodes } = await configOf(options);
+  await checkNodeStart(options);
   const bootstrapping = bootstrapNode({
     environment,
     cluster,

@@ -20,7 +20,7 @@ import { isNextBuild, joinNothing } from "./next-build.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import { checkNodePort } from "./node-port.ts";
 import { joinOneHost } from "./one-host/join.ts";
-import { warnIfRelative, watchForEmptyStart } from "./one-host/left-behind.ts";
+import { checkNodeStart, checkReplicaStart } from "./one-host/left-behind.ts";
 import { isOneHost, type OneHostOptions } from "./one-host/options.ts";
 import {
   checkFixedHostsOptions,
@@ -30,7 +30,6 @@ import {
   type JoinHooks,
 } from "./options.ts";
 import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
-import { REPLICA_FOLDER } from "./start.ts";
 import { leaveAtStop } from "./stop.ts";
 import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
 import { throwIfUnhandled, withLogEvents } from "./warnings.ts";
@@ -91,11 +90,12 @@ export function join(options: JoinOptions = {}): Promise<ClusterNode> {
 export async function joinWithHooks(given: FixedHostsOptions | ReplicaOptions, hooks: JoinHooks): Promise<ClusterNode> {
   if (isReplica(given)) {
     const { options, config, discovery } = await prepareReplica(given);
+    await checkReplicaStart(options);
     return joinCluster(options, config, { ...hooks, discovery });
   }
   checkFixedHostsOptions(given);
   const config = await configOf(given);
-  await warnIfRelative(given);
+  await checkNodeStart(given);
   return joinCluster(given, config, hooks);
 }
 
@@ -107,7 +107,6 @@ async function joinCluster(given: FixedHostsOptions, config: Config, hooks: Join
   const security = server ? gatewaySecurityOf(given, readSecret) : null;
   const options = server ? withoutGateway(given) : given;
   const environment = environmentOf(options, readSecret);
-  const emptyStart = await watchForEmptyStart(options, hooks.discovery === undefined ? id : REPLICA_FOLDER);
   let isStopped = false;
   const { promise: stopped, resolve } = Promise.withResolvers<ConclaveError | null>();
   const stop = (reason: ConclaveError | null): void => {
@@ -117,7 +116,7 @@ async function joinCluster(given: FixedHostsOptions, config: Config, hooks: Join
   const starting = startEmbeddedNode(
     { threadFile: "join/thread/conclave-thread.ts", start: startOnThisThread },
     {
-      options: emptyStart === null ? options : { ...options, onEvent: emptyStart.onEvent },
+      options,
       hooks,
       config,
       environment,
@@ -168,7 +167,6 @@ async function joinCluster(given: FixedHostsOptions, config: Config, hooks: Join
     checkPort(); // The server might have begun to listen after the first check.
     throw hooks.discovery === undefined ? withConnectRemedy(error, id, ownUrl) : error;
   }
-  void emptyStart?.warnIfEmpty(client);
   /**
    * Reports "stopped" as soon as closing begins. The node might still be the leader, but the program must not act as
    * the leader.

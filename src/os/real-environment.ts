@@ -7,6 +7,7 @@ import { readSecretVariables } from "../security/secret-variables.ts";
 import type { Security } from "../security/security.ts";
 import { disk } from "./disk/disk.ts";
 import { network } from "./network/network.ts";
+import { isOnHostingPlatform } from "./process/host.ts";
 import { getMemoryLimit } from "./process/memory-limit.ts";
 import { readOptionalVariable } from "./process/permissions.ts";
 import { PROCESS_NAME } from "./process/process-name.ts";
@@ -37,8 +38,12 @@ export const realEnvironment: Environment = {
 
 let last: { readonly variables: string; readonly security: Security | undefined } | undefined;
 
+/** True if NODE_ENV is "development" or "test". */
+export const isDevelopment = (): boolean => ["development", "test"].includes(readOptionalVariable("NODE_ENV") ?? "");
+
 /**
- * True if NODE_ENV is "production". False if the program is not permitted to read the variable, as on Deno without the
- * permission.
+ * True if NODE_ENV is "production", and on a hosting platform outside of development. A variable that Deno does not
+ * permit the program to read counts as not set.
  */
-export const isProduction = (): boolean => readOptionalVariable("NODE_ENV") === "production";
+export const isProduction = (): boolean =>
+  readOptionalVariable("NODE_ENV") === "production" || (isOnHostingPlatform() && !isDevelopment());

@@ -1,7 +1,8 @@
-/** Deployments that would leave the data of one host behind. */
+/** First starts that would leave data behind. */
 
-// @own-process: it changes NODE_ENV and the working directory, and replaces the output of warnings.
+// @own-process: it changes environment variables and the working directory, and replaces the output of warnings.
 
+import { spawnSync } from "node:child_process";
 import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import * as path from "node:path";
@@ -9,11 +10,10 @@ import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { postgres } from "../../src/backends/postgres/index.ts";
 import { forgetWarnings, warningOutput } from "../../src/base/warning.ts";
-import { type ConclaveError, connect, join, saveBackup } from "../../src/index.ts";
+import { bootstrap, type ConclaveError, connect, join, saveBackup } from "../../src/index.ts";
 import { connectByOptions } from "../../src/tools/cli/processes/connect.ts";
 import { sharedPostgres } from "../support/postgres.ts";
 import { afterTest, suite } from "../support/suite.ts";
-import { collectWarningsStartingWith } from "../support/warnings.ts";
 
 const test = suite("join: data that a deployment leaves behind");
 const getServer = sharedPostgres(test);
@@ -21,21 +21,23 @@ const getServer = sharedPostgres(test);
 type Options = NonNullable<Parameters<typeof join>[0]>;
 
 const LONG_TIMEOUT = { timeoutMs: 60_000 };
+const PRODUCTION = { NODE_ENV: "production" };
+const CLI = path.join(import.meta.dirname, "../../src/tools/cli/main.ts");
 const COMMON = { thread: false, ...LONG_TIMEOUT };
 
 /** Makes a new project the working directory. Returns its path, and the warnings about data from now on. */
-function enterProject(nodeEnv = ""): { project: string; warnings: string[] } {
+function enterProject(variables: object = {}): { project: string; warnings: string[] } {
   const project = fs.realpathSync(fs.mkdtempSync(path.join(tmpdir(), "conclave-")));
   fs.writeFileSync(path.join(project, "package.json"), "{}");
   const before = process.cwd();
   process.chdir(project);
-  process.env["NODE_ENV"] = nodeEnv;
+  Object.assign(process.env, { NODE_ENV: "development", FLY_MACHINE_ID: "", container: "" }, variables);
   afterTest(() => {
     process.chdir(before);
     fs.rmSync(project, { recursive: true, force: true, maxRetries: 3 });
   });
   const warnings: string[] = [];
-  warningOutput.emit = (text) => void (text.includes("one-host") && warnings.push(text));
+  warningOutput.emit = (text) => void (text.includes("host") && warnings.push(text));
   return { project, warnings };
 }
 
@@ -51,60 +53,99 @@ async function createUrl(): Promise<string> {
   return `ws://127.0.0.1:${(await freePorts(1))[0]}`;
 }
 
-test("in production, one host needs an absolute dataDir, and the error says how to keep existing data", async () => {
-  const { project, warnings } = enterProject();
-  await countStart({ oneHost: true });
-  process.env["NODE_ENV"] = "production";
-  assert.match(
-    await errorOf({ oneHost: true, dataDir: "data" }),
-    /^CONFIG_INVALID .*"dataDir" .* absolute.* volume\.$/,
-  );
-  const [, folder = ""] = /move (.*) into that folder/.exec(await errorOf({ oneHost: true })) ?? [];
-  const dataDir = path.join(project, "data");
-  fs.mkdirSync(dataDir);
-  fs.renameSync(folder, path.join(dataDir, path.basename(folder)));
-  assert.equal([await countStart({ oneHost: true, dataDir }), warnings], [2, []]);
+/** Fails unless two attempts are refused with the same error, and leave no file in the project. Returns the error. */
+async function refuse(options: Options): Promise<string> {
+  const listFiles = () => fs.readdirSync(".", { recursive: true });
+  const files = listFiles();
+  const error = await errorOf(options);
+  assert.match(error, /^CONFIG_INVALID /);
+  assert.equal([await errorOf(options), listFiles()], [error, files]);
+  return error;
+}
+
+const ON_PLATFORM = { NODE_ENV: "", FLY_MACHINE_ID: "1" };
+const fixedHost = async (dataDir: string) => ({ id: "a", peers: { a: await createUrl() }, dataDir });
+
+for (const [place, variables, reason] of [
+  ["with NODE_ENV", PRODUCTION, /NODE_ENV is "production"/],
+  ["on a platform", ON_PLATFORM, /hosting platform .* "development" or "test"/],
+] as const) {
+  test(`in production ${place}, a first start needs oneHost, and an absolute dataDir`, async () => {
+    const { project, warnings } = enterProject(variables);
+    const dataDir = path.join(project, "data");
+    assert.match(await refuse({}), reason);
+    assert.match(await refuse({ dataDir }), /`oneHost: true`.*`discover`.*`peers`/);
+    for (const options of [{ oneHost: true }, await fixedHost("data")]) assert.match(await refuse(options), "absolute");
+    assert.equal([await countStart({ oneHost: true, dataDir }), warnings], [1, []]);
+  });
+
+  test(`in production ${place}, a node that has data starts with options that a first start can't have`, async () => {
+    const { project, warnings } = enterProject();
+    const inRelease = { oneHost: true, dataDir: path.join(project, "releases", "7") };
+    const all = [await fixedHost("data"), inRelease, {}];
+    for (const options of all) await countStart(options);
+    Object.assign(process.env, variables);
+    for (const options of all) assert.is(await countStart(options), 2);
+    await using _first = await join(COMMON);
+    assert.is(await countStart({}), 3);
+    assert.match(warnings.join("\n"), /^This process shares no data with other hosts[^\n]*$/);
+  });
+}
+
+test("a container causes a warning, except in development and tests, where a platform does not count as production", async () => {
+  const { warnings } = enterProject({ container: "podman", FLY_MACHINE_ID: "1" });
+  for (const NODE_ENV of ["development", "test"]) {
+    Object.assign(process.env, { NODE_ENV });
+    assert.equal([await countStart({ dataDir: NODE_ENV }), warnings], [1, []]);
+  }
+  Object.assign(process.env, { NODE_ENV: "", FLY_MACHINE_ID: "" });
+  assert.is(await countStart({}), 1);
+  assert.match(warnings.join(), "other containers");
 });
 
-test("in production, a dataDir inside a release causes a warning, unless it is a link to shared data", async () => {
-  const { project, warnings } = enterProject("production");
+test("in production, a first start inside a release is refused, unless dataDir is a link to shared data", async () => {
+  const { project } = enterProject(PRODUCTION);
   const release = path.join(project, "releases", "20270105");
   for (const folder of [release, "shared"]) fs.mkdirSync(folder, { recursive: true });
   fs.symlinkSync(release, "current", "junction");
   fs.symlinkSync(path.resolve("shared"), path.join(release, "linked"), "junction");
-  await countStart({ oneHost: true, dataDir: path.resolve("current", "linked") });
-  assert.equal(warnings, []);
-  await countStart({ oneHost: true, dataDir: path.resolve("current", "data") });
-  assert.match(warnings.join(), `inside the release ${release},`);
+  const dataDir = path.resolve("current", "data");
+  for (const options of [{ oneHost: true, dataDir }, await fixedHost(dataDir)])
+    assert.match(await refuse(options), `inside the release ${release},`);
+  assert.is(await countStart({ oneHost: true, dataDir: path.resolve("current", "linked") }), 1);
 });
 
-test("in production, one host warns if it starts empty while the default folder has data", async () => {
-  const { project, warnings } = enterProject();
-  for (const _ of [1, 2]) await countStart({ oneHost: true });
-  process.env["NODE_ENV"] = "production";
+test("in production, one host does not start empty while the default folder has data, and the remedy works", async () => {
+  const { project } = enterProject();
+  for (const _ of [1, 2]) await countStart({});
+  Object.assign(process.env, PRODUCTION);
   const options = { oneHost: true, dataDir: path.join(project, "data") };
-  assert.is(await countStart(options), 1);
-  const [, empty = "", old = ""] =
-    /empty data in (.*), and does not use the data in (.*?)\. /.exec(warnings.splice(0).join()) ?? [];
-  fs.rmSync(empty, { recursive: true });
-  fs.renameSync(old, empty);
-  assert.equal([await countStart(options), warnings], [3, []]);
+  const error = await refuse(options);
+  assert.match(await errorOf({ ...options, restore: "missing.backup" }), "missing.backup");
+  assert.is(await refuse(options), error, "a restore that failed leaves no data");
+  const [, old = "", folder = ""] = /move (.*) to (.*)\. Otherwise/.exec(error) ?? [];
+  fs.rmSync(folder, { recursive: true });
+  fs.renameSync(old, folder);
+  assert.is(await countStart(options), 3);
 });
 
-test("in production, a node with peers warns if it starts empty in a relative dataDir", async () => {
-  const { project } = enterProject("production");
-  const warnings = collectWarningsStartingWith("Node a starts empty");
-  const options = { id: "a", peers: { a: await createUrl() } };
-  for (const dataDir of [project, "data", "data"]) {
-    forgetWarnings();
-    await countStart({ ...options, dataDir });
-  }
-  assert.is(warnings.length, 1);
+test("in production, bootstrap and the command line refuse a relative path for a first start", async () => {
+  enterProject(PRODUCTION);
+  const options = await fixedHost("data");
+  assert.match(await bootstrap(options).then(String, String), "absolute");
+  fs.writeFileSync(
+    "cluster.config.json",
+    JSON.stringify({ cluster: "shop", nodes: [{ id: "a", url: options.peers.a }] }),
+  );
+  const { status, stderr } = spawnSync(process.execPath, [CLI, "node", "--id", "a"], { timeout: 60_000 });
+  assert.match(`${stderr}`, "absolute");
+  assert.not.equal(status, 0);
+  assert.equal(fs.readdirSync(".").sort(), ["cluster.config.json", "package.json"]);
 });
 
 /** Returns the options of a new cluster. */
 const DEPLOYMENTS: Record<string, (name: string) => Promise<Options>> = {
-  peers: async (dataDir) => ({ id: "a", peers: { a: await createUrl() }, dataDir }),
+  peers: (name) => fixedHost(name === "tried" ? name : path.resolve(name)),
   discover: async (dataDir) => {
     const url = await createUrl();
     return { discover: [url], url, dataDir, claim: () => true };
@@ -113,19 +154,20 @@ const DEPLOYMENTS: Record<string, (name: string) => Promise<Options>> = {
 };
 
 for (const [name, create] of Object.entries(DEPLOYMENTS)) {
-  const title = `with ${name}, only a cluster that starts empty beside the data of one host warns, and its remedy works`;
+  const title = `with ${name}, a new cluster beside the data of one host warns, is refused in production, and the remedy works`;
   (name === "peers" ? test : test.slow)(title, async () => {
     const { project, warnings } = enterProject();
-    for (const _ of [1, 2, 3]) await countStart({ oneHost: true });
-    const empty = await create("empty");
-    assert.is(await countStart(empty), 1);
-    const [, dataDir] = /conclave backup --data-dir (.*) --to .* `restore`/.exec(warnings.splice(0).join()) ?? [];
-    assert.is(dataDir, path.join(project, ".conclave"));
+    for (const _ of [1, 2, 3]) await countStart({});
+    const [tried, moved] = [await create("tried"), await create("moved")];
+    assert.is(await countStart(tried), 1);
+    assert.match(warnings.splice(0).join(), "does not have the data");
     forgetWarnings();
-    assert.is(await countStart(empty), 2);
+    Object.assign(process.env, PRODUCTION);
+    assert.is(await countStart(tried), 2);
+    const [, dataDir] = /conclave backup --data-dir (.*) --to .* `restore`/.exec(await refuse(moved)) ?? [];
+    assert.is(dataDir, path.join(project, ".conclave"));
     const { client } = await connectByOptions({ dataDir });
     await saveBackup(client, "moved.backup").finally(() => client.close());
-    const moved = await create("moved");
     assert.equal([await countStart({ ...moved, restore: "moved.backup" }), await countStart(moved)], [4, 5]);
     assert.equal(warnings, []);
   });

@@ -454,7 +454,7 @@ test("globalThis has no symbol of Conclave after the last close, or after a join
   }
 });
 
-test("options of other shapes are errors, and production needs oneHost", async () => {
+test("options of other shapes are errors", async () => {
   const dataDir = createFolder();
   const reject = (options: object): Promise<string> => errorOf(join({ dataDir, ...options }));
   assert.match(await reject({ id: "a" }), /^INVALID_ARGUMENT The option "id" of join has no effect on one host/);
@@ -467,19 +467,6 @@ test("options of other shapes are errors, and production needs oneHost", async (
     /either "oneHost" or "peers"/,
   );
   assert.match(await reject({ oneHost: true, quotaBytes: 1 }), /^CONFIG_INVALID .*quotaBytes/);
-  const before = process.env["NODE_ENV"];
-  process.env["NODE_ENV"] = "production";
-  try {
-    assert.match(await reject({}), /^CONFIG_INVALID NODE_ENV .*`oneHost: true`.*`discover`.*`peers`/);
-    assert.equal(fs.readdirSync(dataDir), []);
-    await (await join({ dataDir, oneHost: true })).close();
-  } finally {
-    process.env["NODE_ENV"] = before ?? "";
-  }
-  process.env["KUBERNETES_SERVICE_HOST"] = "10.0.0.1";
-  await (await join({ dataDir })).close();
-  delete process.env["KUBERNETES_SERVICE_HOST"];
-  await until(() => warnings.some((text) => text.includes("runs in a container")));
 });
 
 test("a backup moves the data from one host to three nodes, and back", async () => {

@@ -2,6 +2,7 @@
 
 import { type Context, suite as uvuSuite } from "uvu";
 import { forgetWarnings } from "../../src/base/warning.ts";
+import { PLATFORM_VARIABLES } from "../../src/os/process/host.ts";
 import { threads } from "../../src/os/thread/start.ts";
 import { skipStalls } from "./steady-clock.ts";
 import type { TestKind } from "./test-files.ts";
@@ -10,6 +11,8 @@ import { inVirtualTime, type VirtualHost } from "./virtual-time.ts";
 // Nodes run without a thread, because a thread would have neither virtual time nor the steady clock. Tests of the
 // thread pass `thread: true`, or start programs.
 threads.isDefault = false;
+// On a hosting platform, the tests and the programs that they start would otherwise count as production.
+for (const variable of PLATFORM_VARIABLES) delete process.env[variable];
 
 /** The limit only has to end tests that hang, so it is long enough for a very busy host. */
 const TEST_TIMEOUT_MS = 120_000;

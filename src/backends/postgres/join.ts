@@ -8,14 +8,14 @@ import { warn } from "../../base/warning.ts";
 import { type Config, portOf } from "../../config/index.ts";
 import { Client } from "../../features/client.ts";
 import type { ClusterNode } from "../../join/cluster-node.ts";
+import { DEFAULT_DATA_DIR } from "../../join/data-dir.ts";
 import { startEmbeddedNode } from "../../join/embedded-node.ts";
 import { environmentOf } from "../../join/environment.ts";
 import { gatewaySecurityOf, withoutGateway } from "../../join/gateway.ts";
 import type { EmbeddedNodeOptions } from "../../join/node-interface.ts";
 import { checkNodePort } from "../../join/node-port.ts";
-import { findOneHostData, warnOfEmptyStart } from "../../join/one-host/left-behind.ts";
+import { checkNewCluster } from "../../join/one-host/left-behind.ts";
 import type { FixedHostsOptions, FollowOptions } from "../../join/options.ts";
-import { resolveBackup } from "../../join/start.ts";
 import type { StorageOptions } from "../../join/storage.ts";
 import { followNode } from "../../join/takeover/client.ts";
 import {
@@ -72,7 +72,8 @@ export async function joinPostgres(
     await tables.checkRights();
     await tables.warnIfNotDurable();
     const stored = await peekClusterName((file) => tables.peekFile(file));
-    if (stored === null) await warnIfDataStaysBehind(options);
+    if (stored === null && options.command === undefined && options.environment === undefined)
+      await checkNewCluster({ dataDir: DEFAULT_DATA_DIR, restore: options.restore });
     return chooseClusterName(tables, stored ?? config.cluster, config.cluster, options);
   });
   const { resolver = realResolver } = environment;
@@ -87,14 +88,6 @@ export async function joinPostgres(
   });
   lock.getSeenIndex = () => Client.getLastSeenIndex(participant.client);
   return participant.join({ ...given, port: direct?.port }, security);
-}
-
-/** Warns if a new cluster starts empty beside data of one host. `storage` has no `dataDir`, so that is the default. */
-async function warnIfDataStaysBehind(options: StorageOptions & CliJoinOptions): Promise<void> {
-  const { restore, command, environment } = options;
-  if (resolveBackup(restore) !== undefined || command !== undefined || environment !== undefined) return;
-  const dataDir = await findOneHostData();
-  if (dataDir !== undefined) warnOfEmptyStart(dataDir, "choose a new `schema`");
 }
 
 /**

@@ -1,105 +1,115 @@
-/** Warns of deployments that would leave the data of one host behind. */
+/**
+ * Refuses a first start in production that would leave data behind, now or at the next release. These checks write
+ * nothing, and never refuse a node that has data.
+ */
 
+import { realpath } from "node:fs/promises";
 import * as path from "node:path";
+import { ConclaveError } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
-import { Client } from "../../features/client.ts";
 import { exists } from "../../os/process/host.ts";
-import { isPermitted } from "../../os/process/permissions.ts";
+import { readOptionalVariable } from "../../os/process/permissions.ts";
 import { isProduction, realEnvironment } from "../../os/real-environment.ts";
-import type { NodeEvent } from "../../server/index.ts";
-import { generationOf } from "../../transport/protocol/cluster-id.ts";
+import { readIdentity } from "../../storage/index.ts";
 import { DEFAULT_DATA_DIR, findSharedFolder, resolveDataDir } from "../data-dir.ts";
 import type { FixedHostsOptions } from "../options.ts";
+import { REPLICA_FOLDER, resolveBackup } from "../start.ts";
 import { NODE_ID } from "../takeover/node.ts";
-import { listenerOf } from "../warnings.ts";
 import { FOLDER } from "./folder.ts";
+
+type StartOptions = Pick<FixedHostsOptions, "dataDir" | "restore" | "joinUrls" | "environment">;
 
 /** Capistrano, Deployer and similar tools put each release into such a folder, named by a time, a number or a commit. */
 const RELEASE = /^.*[\\/]releases[\\/](?:v?\d[^\\/]*|[\da-f]{7,40})(?=[\\/])/;
 
-/** @param folder without symbolic links, because `current` is a link to a release, and a release can link to shared data */
-export function warnIfInRelease(folder: string): void {
-  const [release] = RELEASE.exec(folder) ?? [];
-  if (release === undefined) return;
-  const problem = `The data in ${folder} is inside the release ${release}, so the next release would start empty.`;
-  const remedy = "Stop all processes, move the data directory out of the release, and pass its new path as `dataDir`.";
-  warn("data-in-release", `${problem} ${remedy}`);
+/** Returns the error for a start that only production refuses. */
+export function refuseInProduction(problem: string): ConclaveError {
+  const reason =
+    readOptionalVariable("NODE_ENV") === "production"
+      ? 'NODE_ENV is "production".'
+      : 'This hosting platform counts as production, unless NODE_ENV is "development" or "test".';
+  return new ConclaveError("CONFIG_INVALID", `${reason} ${problem}`);
 }
 
 /**
- * Returns the data directory in which `join` has stored data on one host, if there is one. A program with a relative
- * `dataDir` might have used the default before, and so might a program in production, which needs an absolute path.
+ * Whether a node has founded or joined a cluster. A start that failed can leave files without that. Damaged data counts,
+ * so that the start reports the damage.
  */
-export async function findOneHostData(dataDir = DEFAULT_DATA_DIR): Promise<string | undefined> {
-  const mayHaveMoved = isProduction() || !path.isAbsolute(dataDir);
-  for (const candidate of new Set(mayHaveMoved ? [dataDir, DEFAULT_DATA_DIR] : [dataDir])) {
-    const { path: folder } = await findSharedFolder(path.join(candidate, FOLDER));
-    if (!isPermitted({ name: "read", path: folder })) continue;
-    const names = await realEnvironment.disk.list(folder).catch((): string[] => []);
-    if (names.includes(NODE_ID)) return path.dirname(folder);
-  }
-  return undefined;
+async function hasData(folder: string): Promise<boolean> {
+  if (!(await exists(folder))) return false;
+  return readIdentity(realEnvironment.disk, folder).then(
+    (identity) => Boolean(identity?.clusterId),
+    () => true,
+  );
 }
 
-/** Warns if one host starts empty in production, although the project's default folder has data. */
-export async function warnIfDefaultHasData(dataDir: string): Promise<void> {
+/** Returns the folder of one host in a data directory, if that folder has data. */
+export async function findOneHostData(dataDir: string): Promise<string | undefined> {
+  const { path: folder } = await findSharedFolder(path.join(dataDir, FOLDER));
+  return (await hasData(path.join(folder, NODE_ID))) ? folder : undefined;
+}
+
+/** Checks the first start of one host in production. @throws ConclaveError `CONFIG_INVALID` */
+export async function checkFirstStartOnOneHost({ dataDir, restore }: StartOptions): Promise<void> {
   const folder = path.join(dataDir, FOLDER);
-  const found = (await exists(folder)) ? undefined : await findOneHostData();
-  if (found === undefined) return;
-  const old = path.join(found, FOLDER);
-  const problem = `This program has started with empty data in ${folder}, and does not use the data in ${old}.`;
-  const remedy = "To use that data, stop all processes, delete the first folder, and move the second folder there.";
-  warn("one-host-data-unused", `${problem} ${remedy}`);
+  await checkLastingFolder(dataDir, folder);
+  const old = resolveBackup(restore) === undefined ? await findOneHostData(DEFAULT_DATA_DIR) : undefined;
+  if (old === undefined) return;
+  const remedy = `To use that data, stop all processes, and move ${old} to ${folder}. Otherwise delete it.`;
+  throw refuseInProduction(`This program would start empty, although it has data in its default folder. ${remedy}`);
 }
 
-/** Warns if a node of fixed hosts starts empty in production, at a path that depends on the folder of the release. */
-export async function warnIfRelative({ id, dataDir, environment }: FixedHostsOptions): Promise<void> {
-  if (!isProduction() || environment !== undefined || path.isAbsolute(dataDir)) return;
-  const folder = resolveDataDir(dataDir, id);
-  if (await exists(folder)) return;
-  const problem = `Node ${id} starts empty in ${folder}. Its \`dataDir\` is relative, so each release in a new folder does that.`;
-  const remedy = "Stop the node, move its data to a folder that outlasts your releases, and pass that absolute path.";
-  warn("data-in-release", `${problem} ${remedy}`);
+/** Checks the start of a node on a fixed host. @throws ConclaveError `CONFIG_INVALID` */
+export async function checkNodeStart(options: StartOptions & { readonly id: string }): Promise<void> {
+  const folder = resolveDataDir(options.dataDir, options.id);
+  if (options.environment !== undefined || (await hasData(folder))) return;
+  if (isProduction()) await checkLastingFolder(options.dataDir, folder);
+  if (!options.joinUrls?.length) await checkNewCluster(options);
 }
 
-interface EmptyStartWatch {
-  /** Replaces the option `onEvent` of the node, and calls it. */
-  onEvent(event: NodeEvent): void;
-  /** Waits for a leader. Then warns if the node had no data, and its cluster did not begin with a backup. */
-  warnIfEmpty(client: Client): Promise<void>;
+/** Checks the start of a replica, which needs no lasting folder. @throws ConclaveError `CONFIG_INVALID` */
+export async function checkReplicaStart(options: StartOptions): Promise<void> {
+  if (options.environment !== undefined || (await hasData(resolveDataDir(options.dataDir, REPLICA_FOLDER)))) return;
+  await checkNewCluster(options);
 }
 
 /**
- * Watches the start of a node with `peers`, `config` or `discover`. Returns null if no data of one host is beside it.
+ * Refuses to start a new cluster without the data of one host. Outside of production it only warns, because a project
+ * can try one deployment after the other.
  *
- * @param subfolder the node's folder in its data directory
+ * @throws ConclaveError `CONFIG_INVALID`
  */
-export async function watchForEmptyStart(
-  options: FixedHostsOptions,
-  subfolder: string,
-): Promise<EmptyStartWatch | null> {
-  const { dataDir, environment } = options;
-  const found = environment === undefined ? await findOneHostData(dataDir) : undefined;
-  if (found === undefined) return null;
-  const clear = `move ${resolveDataDir(dataDir, subfolder)} and the folders of the other nodes aside`;
-  let hasStartedEmpty = false;
-  return {
-    onEvent(event) {
-      hasStartedEmpty ||= event.type === "recovered" && event.lastIndex === 0;
-      return listenerOf(options)(event);
-    },
-    async warnIfEmpty(client) {
-      const clusterId = await Client.getClusterId(client);
-      if (hasStartedEmpty && generationOf(clusterId) === 0) warnOfEmptyStart(found, clear);
-    },
-  };
+export async function checkNewCluster({ dataDir, restore }: StartOptions): Promise<void> {
+  if (resolveBackup(restore) !== undefined) return;
+  // A program with a relative path might have used the default before, and so might one that production made change it.
+  const mayHaveMoved = isProduction() || !path.isAbsolute(dataDir);
+  const old = (await findOneHostData(dataDir)) ?? (mayHaveMoved ? await findOneHostData(DEFAULT_DATA_DIR) : undefined);
+  if (old === undefined) return;
+  const save = `run \`conclave backup --data-dir ${path.dirname(old)} --to backups\``;
+  const move = `To move that data, ${save}, and start a new cluster with that file as \`restore\`.`;
+  const problem = `A new cluster does not have the data that \`join\` stored on one host. ${move} Otherwise delete ${old}.`;
+  if (isProduction()) throw refuseInProduction(problem);
+  warn("one-host-data-unused", problem);
 }
 
-/** @param clear says how to get rid of the new cluster, because a restore never replaces data */
-export function warnOfEmptyStart(dataDir: string, clear: string): void {
-  const problem = `This cluster has started without the data that \`join\` stored on one host, in ${dataDir}.`;
-  const save = `run \`conclave backup --data-dir ${dataDir} --to backups\``;
-  const move = `stop all processes, ${clear}, ${save}, and pass the new file as the option \`restore\` of join`;
-  const remove = `If you don't need the data, delete ${path.join(dataDir, FOLDER)}.`;
-  warn("one-host-data-unused", `${problem} To move it, ${move}. See the guide "Back up and restore". ${remove}`);
+/** @param folder the folder in `dataDir` that would get the data */
+async function checkLastingFolder(dataDir: string, folder: string): Promise<void> {
+  const remedy =
+    'Name a volume, or a folder that outlasts your releases, such as "/var/lib/shop". Move the data of an earlier ' +
+    "release there.";
+  if (!path.isAbsolute(dataDir)) {
+    const risk = "or else a release in a new folder, or a new container, would start empty";
+    throw refuseInProduction(`A first start needs an absolute path as \`dataDir\` or --data-dir, ${risk}. ${remedy}`);
+  }
+  // `current` is a link to a release, and a release can link to shared data.
+  const [release] = RELEASE.exec(await followLinks(folder)) ?? [];
+  if (release === undefined) return;
+  throw refuseInProduction(`${dataDir} is inside the release ${release}, so each release would start empty. ${remedy}`);
+}
+
+/** Resolves the symbolic links in the part of a path that exists. */
+async function followLinks(file: string): Promise<string> {
+  if (await exists(file)) return realpath(file);
+  const parent = path.dirname(file);
+  return parent === file ? file : path.join(await followLinks(parent), path.basename(file));
 }

@@ -10,16 +10,13 @@ import { isPermitted, readOptionalVariable, requirePermissions } from "./permiss
 
 /** Docker, Podman and Kubernetes create these paths in a container. */
 const CONTAINER_FILES = ["/.dockerenv", "/run/.containerenv", "/var/run/secrets/kubernetes.io"];
-/**
- * Kubernetes, Amazon ECS, Cloud Run, Fly.io, Heroku, and Podman or systemd-nspawn set these variables in a container.
- */
-const CONTAINER_VARIABLES = [
+/** Kubernetes, Amazon ECS, Cloud Run, Fly.io and Heroku set these variables. They replace containers with their disks. */
+export const PLATFORM_VARIABLES = [
   "KUBERNETES_SERVICE_HOST",
   "ECS_CONTAINER_METADATA_URI_V4",
   "K_SERVICE",
   "FLY_MACHINE_ID",
   "DYNO",
-  "container",
 ];
 
 /** Whether a path exists. Returns false if Deno does not permit reading it. */
@@ -37,8 +34,11 @@ const readSystemLink = async (path: string): Promise<string | undefined> =>
 /** Returns the id of this boot of Linux, which is the same in all containers of a host; "" if it is unknown. */
 export const readBootId = async (): Promise<string> => (await readSystemFile("/proc/sys/kernel/random/boot_id")).trim();
 
+export const isOnHostingPlatform = (): boolean => PLATFORM_VARIABLES.some(readOptionalVariable);
+
+/** Podman and systemd-nspawn set the variable `container`. */
 export const isInContainer = async (): Promise<boolean> =>
-  CONTAINER_VARIABLES.some(readOptionalVariable) || (await Promise.all(CONTAINER_FILES.map(exists))).includes(true);
+  Boolean(readOptionalVariable("container")) || (await Promise.all(CONTAINER_FILES.map(exists))).includes(true);
 
 /**
  * Returns the id of this process's network namespace, on Linux. Processes in different namespaces can't reach each
