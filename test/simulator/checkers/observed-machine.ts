@@ -65,8 +65,8 @@ export interface StateObserver {
  */
 export function observeState(machine: RawMachine, observer: StateObserver): RawMachine {
   let hasAged = false;
-  /** The quota after the previous entry. */
-  let quotaBytes = 0;
+  /** The quota after the previous entry; 0 if the next entry has to evict failed jobs under that quota too. */
+  let fittingQuotaBytes = 0;
   /** `ageHistory` gets no index, so the next timer or the `trim` of the same entry reports it. */
   const reportAging = (index: number): void => {
     if (hasAged) observer.applied(index, NO_RESULT, NO_RESULT);
@@ -111,13 +111,13 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
       if (Number.isFinite(quota.bytes)) beforeCommand(index);
       const before = machine.bytes;
       const failedBytes = machine.evictableBytes("failures");
-      machine.trim(room, () => context);
+      machine.trim(room, getContext);
       const problem = checkEvictable(machine, context, room, failedBytes);
       if (problem !== null) observer.exceeded(problem);
-      const hasFallen = context.version >= 2 && quota.bytes < quotaBytes;
-      if (hasFallen && machine.evictableBytes("failures") < failedBytes)
-        observer.exceeded(`failed jobs were evicted because the quota fell from ${quotaBytes} to ${quota.bytes} bytes`);
-      quotaBytes = quota.bytes;
+      const failedBytesLeft = machine.evictableBytes("failures");
+      if (context.version >= 2 && quota.bytes < fittingQuotaBytes && failedBytesLeft < failedBytes)
+        observer.exceeded(`lost failed jobs, because the quota fell from ${fittingQuotaBytes} to ${quota.bytes} bytes`);
+      fittingQuotaBytes = failedBytesLeft <= quota.capacity.evictableBytes.failures ? quota.bytes : 0;
       const { bytes } = machine;
       if (bytes !== before) observer.applied(index, NO_RESULT, new ByteWriter().u53(bytes).finish());
       if (bytes - keptBytesOf(machine, quota) > quota.bytes)
@@ -155,7 +155,7 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
     restore: async (parts, payloads) => {
       await machine.restore(joinParts(parts), payloads);
       isCustomActive = machine.custom?.isActive;
-      quotaBytes = 0;
+      fittingQuotaBytes = 0;
       observer.restored(digestOf(machine));
     },
   });
