@@ -36,7 +36,8 @@ export interface BackendOptions {
  * Returns a backend factory for `setDefaultBackendFactory`, or for the last argument of BullMQ's constructors.
  *
  * All of BullMQ's objects share the client, and do not use their option `connection`. A queue has its BullMQ name in
- * Conclave, or `prefix:name` if its prefix is not the default.
+ * Conclave, or `prefix:name` if its prefix is not the default. BullMQ's constructors throw `INVALID_ARGUMENT` if one
+ * queue gets connections to different databases.
  *
  * @param source a function that calls `join`, `connect` or `testCluster`. The backend calls it for the first of
  * BullMQ's objects, and closes its result after the last. If the function fails, the waiting calls get its error, and

@@ -20,7 +20,7 @@ import type { queues } from "../../features/queue/machine/machine.ts";
 import { waitForPayloads } from "../../features/queue/unavailable.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { BackendBase, type Options } from "./base.ts";
-import { claimDatabase, SHARES_JOBS } from "./databases.ts";
+import { claimDatabase } from "./databases.ts";
 import { createRedisClient } from "./redis-client.ts";
 import { toQueueName } from "./translate.ts";
 
@@ -214,9 +214,7 @@ export abstract class BackendConnection extends BackendBase {
     this.conclave = client;
     this.queue = toQueueName(this.qualifiedName);
     this.link = new QueueLink(client["queueContext"], this.queue);
-    if (name !== "" && !claimDatabase(client["queueContext"], this.queue, options.connection)) {
-      this.link.warn("shares-jobs", SHARES_JOBS);
-    }
+    if (name !== "") claimDatabase(client["queueContext"], this.queue, options.connection);
   }
 
   /** BullMQ's backend for Redis has its connection here. */

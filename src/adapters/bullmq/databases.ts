@@ -1,19 +1,13 @@
-/** Finds queues that were separate in Redis only because they were on different servers, or in different databases. */
+/** Rejects queues that were separate in Redis only because they were on different servers, or in different databases. */
 
 import { isObject } from "../../base/codec/plain-value.ts";
-import type { QueueClientOptions } from "../../features/queue/context.ts";
-
-/** The message names no connection, because a URL can contain a password. */
-export const SHARES_JOBS =
-  "This name is used with different connections to Redis. Conclave ignores `connection`, so these queues now share " +
-  "their jobs. To keep them apart, give each its own `prefix` once no job waits, because jobs keep their prefix. " +
-  "If they are one queue, pass the same `connection`.";
+import { invalidArgument } from "../../base/errors.ts";
 
 const MAX_QUEUES = 10_000;
 const LOOPBACK = /^(127\.0\.0\.1|\[?::1\]?)$/;
 
 /** For each client, the database that each of its queues has named first. */
-const databases = new WeakMap<QueueClientOptions, Map<string, string>>();
+const databases = new WeakMap<object, Map<string, string>>();
 
 const fieldsOf = (value: unknown): Record<string, unknown> => (isObject(value) ? { ...value } : {});
 
@@ -36,13 +30,27 @@ function identify(connection: unknown): string {
   ]);
 }
 
-/** Remembers the database of a queue. Returns false if the queue was opened with another database before. */
-export function claimDatabase(client: QueueClientOptions, queue: string, connection: unknown): boolean {
+/**
+ * Remembers the database of a queue.
+ *
+ * @param client the client, or the object that will provide it
+ * @throws ConclaveError `INVALID_ARGUMENT` if the queue was opened with another database before
+ */
+export function claimDatabase(client: object, queue: string, connection: unknown): void {
+  // The stand-in of `redis-client.ts` has a function for each property, and names no database.
+  if (typeof Object(connection).options === "function") return;
   const known = databases.get(client) ?? new Map<string, string>();
   databases.set(client, known);
   const database = identify(connection);
-  if (known.has(queue)) return known.get(queue) === database;
+  if (known.get(queue) === database) return;
+  if (known.has(queue)) {
+    // The message names no connection, because a URL can contain a password.
+    throw invalidArgument(
+      `The queue "${queue}" is used with different connections to Redis. Conclave ignores \`connection\`, so these ` +
+        "queues would share their jobs. If they are one queue, pass the same `connection` everywhere. Otherwise give " +
+        "each its own `prefix`. Jobs that are already in Conclave stay with the old prefix.",
+    );
+  }
   if (known.size === MAX_QUEUES) known.delete(known.keys().next().value as string);
   known.set(queue, database);
-  return true;
 }

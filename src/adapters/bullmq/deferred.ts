@@ -12,6 +12,8 @@ import { warn } from "../../base/warning.ts";
 import type { Client } from "../../features/client.ts";
 import { QueueBackend } from "./backend.ts";
 import { BackendBase, type Options } from "./base.ts";
+import { claimDatabase } from "./databases.ts";
+import { toQueueName } from "./translate.ts";
 
 /** A "flow-queue" is a result of `forQueue`. BullMQ never closes it, so it does not keep the client open. */
 type Role = "producer" | "worker" | "listener" | "flow-queue";
@@ -42,7 +44,8 @@ export class DeferredBackend extends BackendBase {
     super(name, options);
     this.#shared = shared;
     this.#role = role;
-    if (role !== "flow-queue") shared.add(this.#attach);
+    if (name !== "") claimDatabase(shared, toQueueName(this.qualifiedName), options.connection);
+    if (role !== "flow-queue") shared.add(this.#onClient);
   }
 
   get client(): Promise<object> {
@@ -87,17 +90,25 @@ export class DeferredBackend extends BackendBase {
     if (!force && this.#role === "producer" && this.#openCalls > 0) {
       await new Promise<void>((resolve) => (this.#onIdle = resolve));
     }
-    await this.#shared.remove(this.#attach);
+    await this.#shared.remove(this.#onClient);
     this.emit("close");
   }
 
-  readonly #attach = (client: Client): QueueBackend => {
+  readonly #onClient = (client: Client): void => {
+    try {
+      this.#attach(client);
+    } catch {
+      // Another backend of this client has claimed the queue for another database. Each call gets that error.
+    }
+  };
+
+  #attach(client: Client): QueueBackend {
     if (this.#backend !== undefined) return this.#backend;
     this.#backend = new QueueBackend(client, this.name, this.options, this.#role === "worker");
     this.#backend.on("error", (error) => this.emit("error", error));
     if (this.#listenerName !== undefined) void this.#backend.setName(this.#listenerName);
     return this.#backend;
-  };
+  }
 
   async #call<T>(call: (backend: QueueBackend) => Promise<T>): Promise<T> {
     if (this.#backend === undefined && this.closing !== undefined) throw closedError();

@@ -144,24 +144,50 @@ test("the function does not run in the context of the request that creates the f
   assert.is(seen, "setup");
 });
 
-test("queues of one name cause a warning only if their connections name different databases", async () => {
+const isRefusal = ({ code, message }: ConclaveError): boolean =>
+  code === "INVALID_ARGUMENT" && /its own `prefix`/.test(message) && !message.includes("hunter2");
+
+test("a constructor throws only if its connection names another database than an earlier one for its queue", async () => {
   const { client } = await (await prepare()).start();
-  const warnings = collectWarningsStartingWith('Queue "database');
-  const pairs: readonly [ConnectionOptions, ConnectionOptions, number][] = [
-    [{ db: 1 }, { db: 2 }, 1],
-    [{ host: "a" }, { host: "b", password: "hunter2" }, 1],
-    [{ url: "redis://:hunter2@a/1" }, { url: "redis://:hunter2@a/2" }, 1],
-    [{}, new Redis({ port: 6380, lazyConnect: true }), 1],
-    [{}, new Redis({ lazyConnect: true }), 0],
-    [{}, { host: "127.0.0.1", port: 6379, db: 0, maxRetriesPerRequest: null }, 0],
-    [{ url: "redis://ann:hunter2@a:1/2" }, { host: "a", port: 1, db: 2 }, 0],
+  const first = new Queue("first", OPTIONS, createBackend(client));
+  const pairs: readonly [ConnectionOptions, ConnectionOptions, boolean][] = [
+    [{ db: 1 }, { db: 2 }, false],
+    [{ host: "a" }, { host: "b", password: "hunter2" }, false],
+    [{ url: "redis://:hunter2@a/1" }, { url: "redis://:hunter2@a/2" }, false],
+    [{}, new Redis({ port: 6380, lazyConnect: true }), false],
+    [{}, new Redis({ lazyConnect: true }), true],
+    [{}, { host: "127.0.0.1", port: 6379, db: 0, maxRetriesPerRequest: null }, true],
+    [{ url: "redis://ann:hunter2@a:1/2" }, { host: "a", port: 1, db: 2 }, true],
+    [{ host: "a" }, (await first.getBackend().client) as ConnectionOptions, true],
   ];
-  for (const [i, [first, second, count]] of pairs.entries()) {
-    const all = [{ connection: first }, { connection: second }, { connection: { db: 9 }, prefix: "database" }];
-    await closeAll(...all.map((options) => new Queue(`database${i}`, options, createBackend(client))));
-    assert.not.match(warnings.join(), "hunter2");
-    assert.is(warnings.splice(0).length, count, `pair ${i}`);
+  for (const [i, [earlier, connection, isSame]] of pairs.entries()) {
+    for (const backend of [createBackend(client), createBackend(Promise.resolve(client))]) {
+      const name = `database${i}`;
+      const all = [{ connection: earlier }, { connection: { db: 9 }, prefix: "database" }];
+      const queues = all.map((options) => new Queue(name, options, backend));
+      if (isSame) queues.push(new Queue(name, { connection }, backend));
+      else {
+        assert.throws(() => new Queue(name, { connection }, backend), isRefusal);
+        assert.throws(() => new Worker(name, async () => {}, { connection }, backend), isRefusal);
+      }
+      await closeAll(...queues);
+    }
   }
+  await first.close();
+});
+
+test("flows, and backends that turn out to have one client, fail their calls for a queue of another database", async () => {
+  const { client } = await (await prepare()).start();
+  const backend = createBackend(Promise.resolve(client));
+  const queue = new Queue("q", { connection: { db: 1 } }, backend);
+  const flows = new FlowProducer({ connection: { db: 2 } }, backend);
+  assert.ok(await flows.add({ name: "a", queueName: "q" }).then(() => false, isRefusal));
+  const other = createBackend(Promise.resolve(client));
+  const refused = new Queue("q", { connection: { db: 2 } }, other).on("error", () => {});
+  const unrelated = new Queue("unrelated", OPTIONS, other);
+  assert.ok(await refused.add("a", {}).then(() => false, isRefusal));
+  assert.equal([await queue.count(), await unrelated.count()], [0, 0]);
+  await closeAll(queue, flows, refused, unrelated);
 });
 
 test("add warns of the option repeat of BullMQ 5, but not for a copy of a scheduler's job", async () => {
