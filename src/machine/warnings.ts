@@ -32,8 +32,8 @@ type JobWarning =
       readonly steps: string;
     }
   /**
-   * The time of a schedule's next job has come, but its previous job has not finished. `schedule` and `state` describe
-   * the most recent case.
+   * The time of a schedule's next job has come, but its previous job has not finished, and is not paused. `schedule` and
+   * `state` describe the most recent case.
    */
   | {
       readonly type: "schedule-blocked";
@@ -80,7 +80,7 @@ function describeJobWarning(warning: JobWarning): string {
     const more = count === 1 ? "" : ` ${count} more jobs of schedules are late.`;
     const remedy =
       warning.state === "waiting"
-        ? "Start more workers, resume the queue if it is paused, or end the schedule with `unschedule`."
+        ? "Start more workers, or end the schedule with `unschedule`."
         : "Limit its jobs with `maxRunMs` and `attempts`, choose a longer interval, or pass `mayOverlap: true`.";
     const problem = `can't add its next job, because its previous job is still ${warning.state}`;
     const missed = 'Only with `missed: "all"` does each missed time get a job.';

@@ -87,6 +87,18 @@ test("a schedule warns once if no worker takes its job, and not while the late j
   assert.equal(times, [null, ...[0, 0, 1, 2, 3].map((hours) => startAt + hours * HOUR_MS)]);
 });
 
+test("a schedule does not warn while its queue or its group is paused", async () => {
+  await using scene = await start();
+  const { cluster, queue, blocked } = scene;
+  const options = { everyMs: HOUR_MS, startAt: cluster.now() + 1_000 };
+  const paused = cluster.client.queue("paused");
+  await Promise.all([paused.pause(), queue.pause({ group: "ann" })]);
+  await paused.schedule("queue", null, options);
+  for (const group of ["ann", "bob"]) await queue.schedule(group, null, { ...options, group });
+  await cluster.advanceTime(3 * HOUR_MS);
+  assert.equal(blocked, ["bob waiting"]);
+});
+
 test("a schedule warns if its previous job is between two attempts, unless its jobs may overlap", async () => {
   await using scene = await start();
   const { cluster, queue, blocked } = scene;

@@ -6,6 +6,7 @@ import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
+import { collectWarnings } from "../../support/warnings.ts";
 import { countEntries } from "../clients.ts";
 
 const test = virtualSuite("queue: jobs");
@@ -88,19 +89,31 @@ test("a job that is removed when it is completed has a result for a minute, and 
     assert.match(await queue.result<string>("a").catch(String), /no longer kept/);
   }));
 
-test("a job whose result can't be stored is completed once, and its clients learn why", () =>
+test("a job whose result can't be stored is completed once, and only the callers that ask for the result get an error", () =>
   withQueue(async (queue) => {
-    const errors: string[] = [];
+    const reports: unknown[] = [];
     const cycle: unknown[] = [];
     cycle.push(cycle);
     const ids = await queue.pushBulk([{ data: 0 }, { data: 1 }]);
-    const onError = (error: unknown): void => void errors.push((error as ConclaveError).code);
-    const worker = queue.work(({ data }) => (data === 0 ? cycle : "x".repeat(2 ** 20)), { onError });
+    const text = "x".repeat(2 ** 20);
+    const worker = queue.work(({ data }) => (data === 0 ? cycle : text), {
+      onError: (error) => void reports.push(error),
+      onCompleted: ({ data }, result) => void reports.push(result === (data === 0 ? cycle : text)),
+    });
     for (const id of ids) assert.is(await codeOf(queue.result(id)), "RESULT_NOT_STORED");
     await worker.close();
     const [large, cyclic] = await queue.getJobs({ state: "completed" });
     assert.match(`${large?.resultError} ${cyclic?.resultError}`, /The limit is .* a cycle/);
-    assert.equal([errors, large?.attemptsMade], [["RESULT_NOT_STORED", "RESULT_NOT_STORED"], 1]);
+    assert.equal([reports, large?.attemptsMade], [[true, true], 1]);
+  }));
+
+test("a worker that returns the response of `fetch` causes no warning", () =>
+  withQueue(async (queue) => {
+    const warnings = collectWarnings("work");
+    const worker = queue.work(async () => new Response());
+    assert.is(await codeOf(queue.result(await queue.push(null))), "RESULT_NOT_STORED");
+    await worker.close();
+    assert.equal(warnings, []);
   }));
 
 test("a worker goes on whatever its function and its onError throw", () =>

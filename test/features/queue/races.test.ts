@@ -139,16 +139,22 @@ test("a step that was interrupted does not run again after it has lost a race", 
     assert.match(warnings.join(), /job.step\("book"\) has not ended.* harmless/);
   }));
 
-test("the warning about a failure in a parallel branch says that it is harmless if the function has caught it", () =>
+test("failed steps that the function has awaited beside others cause no warning", () =>
   withWorkflow(async ({ queue, warnings, step, start }) => {
-    await start((job) =>
-      Promise.allSettled([job.step("mail", decline, { attempts: 1 }), step(job, "other", 100)]).then(() => {}),
-    );
+    await start(async (job) => {
+      const mail = () => job.step("mail", decline, { attempts: 1 });
+      const outcomes = await Promise.allSettled([mail(), mail(), step(job, "other", 100)]);
+      await job.sleep("nap", 1_000);
+      return [outcomes.map(({ status }) => status), await Promise.any([mail(), step(job, "fallback", 100)])];
+    });
+    assert.equal([await queue.result("a"), warnings], [[["rejected", "rejected", "fulfilled"], "fallback"], []]);
+  }));
+
+test("a step that fails for good after the function has returned causes a warning", () =>
+  withWorkflow(async ({ queue, warnings, start }) => {
+    await start((job) => void job.step("mail", decline, { attempts: 1 }));
     await queue.result("a");
-    assert.match(
-      warnings.join(),
-      /job.step\("mail"\) has failed. This is harmless if the function has caught the error/,
-    );
+    assert.match(warnings.join(), /job.step\("mail"\) has failed.* declined$/);
   }));
 
 test("a deadline ends the retries of a step, also if a wrapper reports the function's end only after the step has failed", () =>

@@ -247,14 +247,14 @@ test("a failing job cancels its children, and undoes its steps after theirs", ()
     assert.equal(ran, ["a", "child", "undo child completed", "undo a completed"]);
   }));
 
-test("a job that completes cancels the child that has lost a race, with a warning", () =>
+test("a job that completes cancels the child that has lost a race, without a warning", () =>
   withWorkflow(async ({ cluster, queue, warnings, start }) => {
     await start((job) =>
       Promise.race([job.child("c", { id: "c", queue: "idle", data: null }), job.sleep("limit", 1_000)]),
     );
     await queue.result("a");
     assert.is((await cluster.client.queue("idle").getJob("c"))?.failureCause, "cancelled");
-    assert.match(warnings.join(), 'job.child("c") has not ended, and so is cancelled');
+    assert.equal(warnings, []);
   }));
 
 test("`retry` continues the failed and the cancelled children at their steps, and `retryAll` leaves that to the parent", () =>

@@ -10,6 +10,7 @@
 
 import { checkInteger, full, invalid, joinNames } from "../../shared/checks.ts";
 import {
+  groupOf,
   jobIdOf,
   type OfJob,
   type OpenJob,
@@ -18,6 +19,7 @@ import {
   type SentOptions,
   stateOf,
 } from "../records.ts";
+import { groupRow } from "./groups.ts";
 import { addJob, checkDataSize } from "./lifecycle.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, ScheduleRow, State } from "./state.ts";
@@ -119,7 +121,7 @@ export const scheduleCommands = {
   scheduleDue(state: State, { queue: name, id }: OfJob, context: Context): void {
     const queue = openQueue(state, name);
     const blocker = findBlocker(queue, id, context);
-    if (blocker !== undefined)
+    if (blocker !== undefined && !isPaused(queue, blocker))
       context.warn({ type: "schedule-blocked", queue: name, count: 1, schedule: id, state: stateOf(blocker) });
     addJobWhenDue(queue, id, context);
   },
@@ -161,6 +163,9 @@ function findBlocker(queue: QueueState, id: string, context: Context): OpenJob |
   if (isAdded) return hasEnded({ ...schedule, timeMs: timeMs + gapMs }) ? undefined : queue.job(jobIdOf(id, timeMs));
   return hasEnded(schedule) || timeMs > context.loggedAt ? undefined : previousJobOf(queue, schedule);
 }
+
+const isPaused = (queue: QueueState, job: OpenJob): boolean =>
+  (queue.row.pause ?? groupRow(queue, groupOf(job)).pause) !== null;
 
 /**
  * Adds the next job of a schedule if its time has come by the leader's clock. Otherwise sets a timer for that time. The

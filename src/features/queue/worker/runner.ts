@@ -5,7 +5,7 @@ import { isRetryable, RetryBackoff } from "../../../base/async/retry.ts";
 import type { ClientEnvironment } from "../../../base/environment.ts";
 import { type ConclaveError, hasCode, messageOf } from "../../../base/errors.ts";
 import { warnOfLateError } from "../../shared/late-error.ts";
-import { decodeData, type EncodedResult, encodeJobResult, resultNotStored } from "../data.ts";
+import { decodeData, type EncodedResult, encodeJobResult } from "../data.ts";
 import type { SendAck } from "./completions.ts";
 import { type Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import type { Job } from "./job.ts";
@@ -16,6 +16,11 @@ import { type OnLateEnd, type ThreadOutcome, ThreadPool } from "./threads/pool.t
 
 /** The function of a worker, or the URL of its module. */
 export type JobFunction<T> = ((job: Job<T>) => unknown) | URL;
+
+interface Returned extends EncodedResult {
+  /** The value that has caused `resultError`, for `onCompleted`. Such a value can't leave a thread. */
+  readonly unencodable?: unknown;
+}
 
 /** The id that a job scheduler of BullMQ gives its jobs: the id of the scheduler, and a time. */
 const SCHEDULER_JOB_ID = /^repeat:(.+):\d{13}$/;
@@ -75,30 +80,26 @@ export class Runner<T> {
     return null;
   }
 
-  /** Completes a job. If its result can never be stored, completes it without one, so that it does not run again. */
+  /**
+   * Completes a job. If its result can never be stored, completes it without one, so that it does not run again. Only
+   * the callers that ask for the result get an error, because many functions return a value by accident.
+   */
   async complete(job: TakenJob<T>, returned: EncodedResult): Promise<void> {
-    const failures = this.#failures;
     try {
-      const resultError = await this.#acknowledge(job, returned);
-      void this.#reportCompleted(job);
-      if (resultError === undefined) return;
-      const text = `The result of job "${job.id}" is missing, although the job is completed. ${resultError}`;
-      if (!failures.hasOnError) failures.warn("job-result-missing", text);
-      void failures.report(resultNotStored(job.id, resultError), job);
+      await this.#acknowledge(job, returned);
+      void this.#reportCompleted(job, returned);
     } catch (error) {
       if (!job.hasEnded) await job.fail(toThrown(error));
       else if (!job.isCancelled) this.#reportGone(job, error, job.ended);
     }
   }
 
-  /** Returns the reason why the result is missing, if it is. */
-  async #acknowledge(job: TakenJob<T>, returned: EncodedResult): Promise<string | undefined> {
+  async #acknowledge(job: TakenJob<T>, returned: EncodedResult): Promise<void> {
     let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
     // Does not use `retryUntilAvailable`, which needs the costly signal `job.ended` from the start.
     for (const backoff = new RetryBackoff(this.#environment); ;) {
       try {
-        await job.complete(outcome, this.#sendAck);
-        return outcome.resultError;
+        return await job.complete(outcome, this.#sendAck);
       } catch (error) {
         if (hasCode(error, "TOO_LARGE") && outcome.resultError === undefined)
           outcome = { resultError: toReason(error.message) };
@@ -140,12 +141,16 @@ export class Runner<T> {
     void this.#failures.report(thrown.error, job);
   }
 
-  async #reportCompleted(job: TakenJob<T>): Promise<void> {
+  /** @param returned is set if the function has returned the result, and not passed it to `ack` */
+  async #reportCompleted(job: TakenJob<T>, returned?: Returned): Promise<void> {
     const { onCompleted } = this.#failures.options;
     const { completion } = job;
     if (onCompleted === undefined || completion === null) return;
+    const { result, unencodable }: Returned = (completion.resultError !== undefined && returned) || completion;
     try {
-      await this.#failures.runCallback("onCompleted", () => onCompleted(job, decodeData("result", completion.result)));
+      await this.#failures.runCallback("onCompleted", () =>
+        onCompleted(job, unencodable ?? decodeData("result", result)),
+      );
     } catch (bug) {
       this.#failures.warn("on-completed-failed", `onCompleted of a queue's worker has failed: ${messageOf(bug)}`);
     }
@@ -178,8 +183,11 @@ export class Runner<T> {
   }
 }
 
-const toOutcome = (ending: Ending): ThreadOutcome =>
-  "error" in ending ? { ...toThrown(ending.error), ...ending } : encodeJobResult(ending.value);
+function toOutcome(ending: Ending): Returned | Thrown {
+  if ("error" in ending) return { ...toThrown(ending.error), ...ending };
+  const encoded = encodeJobResult(ending.value);
+  return encoded.resultError === undefined ? encoded : { ...encoded, unencodable: ending.value };
+}
 
 function callFunction<T>(job: TakenJob<T>, run: (job: Job<T>) => unknown, report: OnLateEnd): Promise<ThreadOutcome> {
   return new Promise((resolve) => {

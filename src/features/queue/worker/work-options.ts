@@ -24,7 +24,7 @@ export interface WorkOptions<T> extends Pick<TakeOptions, "visibilityTimeoutMs">
   /** The default for jobs without the option `maxRunMs`. It counts from the start of the function. Default: no limit. */
   readonly maxRunMs?: number;
   /**
-   * Called with the stored result, when the cluster has stored that a job of this worker is completed. A worker that is
+   * Called with the result, when the cluster has stored that a job of this worker is completed. A worker that is
    * killed can miss the call. If `onCompleted` fails, the process gets a warning.
    */
   onCompleted?(job: Job<T>, result: unknown): void;

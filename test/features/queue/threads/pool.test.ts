@@ -77,8 +77,8 @@ test("a job has the same data, progress, result and errors in a thread, and one 
     const echo = await run(queue, "echo", data);
     assert.equal(echo?.result, { id: echo?.id, name: "echo", data, attempt: 1, url: "http://localhost/" });
     assert.is(echo?.progress, 2_000);
-    assert.is((await run(queue, "cycle"))?.state, "completed");
-    assert.match(String(errors.pop()), "cycle");
+    const cyclic = await run(queue, "cycle");
+    assert.match(`${cyclic?.state}: ${cyclic?.resultError}`, /^completed: .*cycle/);
     const failed = await run(queue, "throw");
     assert.equal([failed?.failedReason, failed?.attemptsMade], ["no paper", 2]);
     assert.match(failed?.stacktrace[0] ?? "", /RangeError: no paper \(E_PAPER\)\n.*job\.ts/);

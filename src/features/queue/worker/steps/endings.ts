@@ -61,12 +61,13 @@ export function findForgottenChild({ pending, mayHaveRaced }: OpenStepCalls): Fa
 
 /** Warns of the calls that a job leaves behind when it completes. */
 export function warnOfLeftovers({ job, warn }: StepsHost, calls: OpenStepCalls): void {
-  for (const { step } of [...calls.sideFailures, ...calls.pending]) {
+  for (const { step } of [...calls.lateFailures, ...calls.pending]) {
     const text = `Job "${job.id}" completes, although ${errors.describeStepCall(step)}`;
     if (step.hasFailed || step.failures)
-      warn("job-step-failed", `${text} has failed. ${errors.IF_CAUGHT} Its error: ${step.reason}`);
-    else if (step.type === "child")
-      warn("job-child-cancelled", `${text} has not ended, and so is cancelled. ${errors.IF_RACED}`);
+      warn(
+        "job-step-failed",
+        `${text} has failed. Put \`await\` before it. ${errors.IF_RACED} Its error: ${step.reason}`,
+      );
     else if (step.type === "step" || (step.type === "sleep" && !calls.mayHaveRaced))
       warn("job-call-unused", `${text} has not ended. Put \`await\` before it. ${errors.IF_RACED}`);
   }

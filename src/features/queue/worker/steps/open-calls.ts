@@ -46,8 +46,8 @@ export class OpenStepCalls {
   count = 0;
   /** False until the function gets an outcome while another call is open. Until then, no call can have lost a race. */
   mayHaveRaced = false;
-  /** The failed calls that the function might not have awaited. */
-  readonly sideFailures: StepCall[] = [];
+  /** The calls that have failed after the function had ended, so that it can't have awaited them. */
+  readonly lateFailures: StepCall[] = [];
   hasStoredSteps: boolean;
   /** True if a write has shown that the job is cancelled. The run then only waits for its interruption. */
   isCancelled = false;
@@ -131,7 +131,7 @@ export class OpenStepCalls {
     this.#copy.markReceived(call.step);
     const hasOthers = --this.count > 0;
     this.mayHaveRaced ||= hasOthers && !hasEnded;
-    if (call.step.hasFailed && (hasOthers || hasEnded)) this.sideFailures.push(call);
+    if (call.step.hasFailed && hasEnded) this.lateFailures.push(call);
     return call;
   }
 
