@@ -2,6 +2,7 @@
 
 // @other-packages
 
+import { hash, randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -13,9 +14,10 @@ import * as assert from "uvu/assert";
 import { WebSocket } from "ws";
 import { type AdapterOptions, createAdapter } from "../../src/adapters/socket.io.ts";
 import { standardClock } from "../../src/base/async/clock.ts";
-import type { Client } from "../../src/client.ts";
+import { type Client, hasCode } from "../../src/client.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { command, Running } from "../end-to-end/cluster.ts";
+import { Events } from "../support/network.ts";
 import { withNodes } from "../support/nodes.ts";
 import { afterTest, suite } from "../support/suite.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";
@@ -296,25 +298,145 @@ test.slow("a request does not wait for a process that is killed", () =>
   }),
 );
 
-test("details of sockets that are too large for one message are sent in several", () =>
+const MiB = 1024 * 1024;
+
+/** Shortens a large value, because a failure would otherwise print it. */
+const digestOf = (value: unknown): string => hash("sha256", Buffer.isBuffer(value) ? value : JSON.stringify(value));
+
+test.slow("a server that is blocked for a moment gets a large event and a burst", () =>
+  withNodes({ nodes: 1 }, async (cluster) => {
+    await cluster.startServers();
+    const url = cluster.members.map((member) => member.url);
+    const other = new Running(...command(path.join(import.meta.dirname, "socket.io-server.ts"), ...url));
+    try {
+      await other.text(/ready/);
+      const io = new Server(createServer(), { adapter: createAdapter(await cluster.connect()) });
+      await io.fetchSockets();
+      for (const [i, count] of [1, 320].entries()) {
+        io.serverSideEmit("block", 2_000);
+        for (let sent = 0; sent < count; sent++) io.serverSideEmit("text", "x".repeat((40 * MiB) / count));
+        assert.equal(await io.serverSideEmitWithAck("length"), [(i + 1) * 40 * MiB]);
+      }
+      await io.close();
+    } finally {
+      await other.kill("SIGKILL");
+    }
+  }),
+);
+
+test("large events of two servers reach all clients, in their order among small events", () =>
   withServers(2, async (a, b) => {
-    await Promise.all([b.connect(), b.connect(), b.connect()]);
-    const data = "x".repeat(700_000);
-    for (const socket of b.io.sockets.sockets.values()) socket.data = data;
+    const received = (await Promise.all([a.connect(), b.connect()])).map(eventsOf);
+    const values = [1, "ü".repeat(MiB), 2, randomBytes(2 * MiB), 3];
+    for (const value of values) for (const [name, { io }] of Object.entries({ a, b })) io.emit(name, value);
+    await a.io.fetchSockets();
+    a.io.emit("end");
+    for (const events of await Promise.all(received)) {
+      for (const sender of ["a", "b"]) {
+        const own = events.filter(([name]) => name === sender).map(([, value]) => digestOf(value));
+        assert.equal(own, values.map(digestOf));
+      }
+    }
+  }));
+
+test("requests, acknowledgements, responses and the details of sockets can be large", () =>
+  withServers(
+    2,
+    async (a, b) => {
+      const data = randomBytes(1.5 * MiB);
+      const client = await b.connect();
+      for (const socket of b.io.sockets.sockets.values()) socket.data = data;
+      for (const echo of [client, b.io] as Pick<Socket, "on">[]) echo.on("echo", (value, callback) => callback(value));
+      const results = [
+        await a.io.timeout(60_000).emitWithAck("echo", data),
+        await a.io.serverSideEmitWithAck("echo", data),
+        (await a.io.fetchSockets()).map((socket) => socket.data),
+      ];
+      assert.equal(results.flat().map(digestOf), Array(3).fill(digestOf(data)));
+    },
+    { server: { maxHttpBufferSize: 2 * MiB } },
+  ));
+
+test("other servers deliver the same values as Socket.IO's own parser", () =>
+  withServers(2, async (a, b) => {
+    const received = (await Promise.all([a.connect(), b.connect()])).map(eventsOf);
+    const itself = { a: 1, toJSON: () => itself };
+    const values = [
+      JSON.parse(`${"[".repeat(1_500)}${"]".repeat(1_500)}`),
+      JSON.parse('{"__proto__":{"a":1},"lone":"\\ud800"}'),
+      [new Date(0), Object("text"), Object(1), new Map([[1, 2]]), itself, { toJSON: () => new Date(0) }],
+      { named: { toJSON: (key: string) => `key ${key}` } },
+      [Float32Array.of(1), new ArrayBuffer(0), new Date(0), Object(1), { toJSON: () => ({ bytes: Buffer.of(1) }) }],
+    ];
+    for (const value of values) a.io.emit("value", value);
+    a.io.emit("end");
+    const [own = [], other = []] = await Promise.all(received);
+    assert.is(own.length, values.length);
     assert.equal(
-      (await a.io.fetchSockets()).map((socket) => socket.data),
-      [data, data, data],
+      other.map((event) => JSON.stringify(event)),
+      own.map((event) => JSON.stringify(event)),
     );
   }));
 
+test.slow("an event that other servers can't get throws, and no client gets it", () =>
+  withServers(1, async ({ io, connect }) => {
+    const received = eventsOf(await connect());
+    const isTooLarge = (error: unknown): boolean => hasCode(error, "TOO_LARGE");
+    assert.throws(() => io.emit("file", Buffer.alloc(64 * MiB)), isTooLarge);
+    assert.throws(() => io.serverSideEmit("file", Buffer.alloc(64 * MiB)), isTooLarge);
+    io.emit("end");
+    assert.is((await received).length, 0);
+  }),
+);
+
+for (const closed of ["io", "client"] as const) {
+  test(`\`${closed}.close\` sends the events that still wait, with the bytes that they had at \`emit\``, () =>
+    withServers(2, async (a, b) => {
+      const received = eventsOf(await b.connect());
+      const warnings = collectWarningsStartingWith("Other Socket.IO servers");
+      const reused = Buffer.of(1);
+      a.io.emit("large", "x".repeat(3 * MiB));
+      a.io.emit("small", reused);
+      reused.fill(2);
+      a.io.emit("end");
+      await a[closed].close();
+      const [large, small] = await received;
+      assert.equal([large?.[0], small, warnings], ["large", ["small", Buffer.of(1)], []]);
+    }));
+}
+
+test("a server of release 0.1.0 gets no parts for an event that fits, nor for its `fetchSockets`", () =>
+  withServers(
+    1,
+    async ({ io, client, connect }) => {
+      collectWarningsStartingWith("`fetchSockets`");
+      const messages = new Events<{ readonly type: string; readonly values?: { data: string }[]; isLast?: boolean }>();
+      const onMessage = ({ content }: { content?: [string] }) =>
+        messages.add(JSON.parse(content?.[0] ?? '{"type":"part"}'));
+      await using _requests = await client.subscribe("mixed", onMessage);
+      await using _replies = await client.subscribe("mixed#old", onMessage);
+      await Promise.all([connect(), connect(), connect()]);
+      const lengths = [700_000, 700_000, 2 * MiB];
+      for (const [i, socket] of [...io.sockets.sockets.values()].entries()) socket.data = "x".repeat(lengths[i] ?? 0);
+      io.to("vacant").emit("fits", "x".repeat(MiB - 180));
+      const fetch = { type: "fetch", target: { rooms: [] }, namespace: "/", id: "1" };
+      await client.publish("mixed", { from: "old", content: [JSON.stringify(fetch)] });
+      await messages.when("the end of the response", ({ type, isLast }) => isLast === true || type === "part");
+      assert.equal(new Set(messages.all.map(({ type }) => type)), new Set(["broadcast", "fetch", "response"]));
+      assert.equal(
+        messages.all.flatMap(({ values = [] }) => values.map(({ data }) => data.length)),
+        [700_000, 700_000, undefined],
+      );
+    },
+    { adapter: { name: "mixed" } },
+  ));
+
 const RECOVERY = { server: { connectionStateRecovery: {} } };
 
-/** JSON that a client can send, and that no server can pass on. Each number has 21 digits in a message. */
+/** JSON that a client can send, and that no server can pass on. */
 const HOSTILE_VALUES = {
   deep: `${"[".repeat(50_000)}${"]".repeat(50_000)}`,
-  // The key `toJSON` selects the slower encoder, which overflows the stack at about this depth.
-  "barely encodable": `{"toJSON":1,"a":${"[".repeat(2_000)}${"]".repeat(2_000)}}`,
-  large: `[${Array(100_000).fill("1e20")}]`,
+  "barely too deep": `${"[".repeat(2_000)}${"]".repeat(2_000)}`,
 };
 
 /** Connects a client that writes its own packets, and responds to each event with the same value. */
@@ -417,6 +539,28 @@ test("a client that loses its connection recovers its rooms and missed events at
       );
       const [restored] = b.io.sockets.sockets.values();
       assert.equal([client.recovered, client.id, restored?.data], [true, id, { name: "ann" }]);
+    },
+    RECOVERY,
+  ));
+
+test("a client recovers a large event at another server", () =>
+  withServers(
+    2,
+    async (a, b) => {
+      const client = await a.connect();
+      const first = eventOf(client, "first");
+      b.io.emit("first");
+      await first;
+      const reconnect = await loseConnection(client, a);
+      a.io.emit("large", "x".repeat(2 * MiB));
+      await a.io.fetchSockets();
+      const received = eventsOf(client);
+      await reconnect(b);
+      b.io.emit("end");
+      assert.equal(
+        (await received).map(([name, text]) => [name, String(text).length]),
+        [["large", 2 * MiB]],
+      );
     },
     RECOVERY,
   ));

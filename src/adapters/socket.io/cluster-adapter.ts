@@ -114,8 +114,8 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
       group.addNamespace(namespace.name, (request, replies) => this.#handle(request, replies));
     }
 
-    close(): void {
-      this.#group.removeNamespace(this.nsp.name);
+    close(): Promise<void> {
+      return this.#group.removeNamespace(this.nsp.name);
     }
 
     serverCount(): Promise<number> {
@@ -188,17 +188,20 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
       return new Set((await this.fetchSockets({ rooms })).map(({ id }) => id));
     }
 
-    async serverSideEmit(args: unknown[]): Promise<void> {
+    /** Is not `async`, because Socket.IO ignores the result, and an error has to reach its caller. */
+    serverSideEmit(args: unknown[]): void {
       const callback = args.at(-1);
-      if (typeof callback !== "function") return this.#send({ type: "emit", args });
+      if (typeof callback !== "function") {
+        this.#send({ type: "emit", args });
+        return;
+      }
       const responses: unknown[] = [];
       const onResponse = (values: readonly unknown[]): void => void responses.push(...values);
       const request = { type: "emit-with-ack", args: args.slice(0, -1) } as const;
-      const error = await this.#ask(request, { onResponse }).then(
-        () => null,
-        (reason: unknown) => reason,
+      void this.#ask(request, { onResponse }).then(
+        () => callback(null, responses),
+        (error: unknown) => callback(error, responses),
       );
-      callback(error, responses);
     }
 
     /** Called if the server has the option `connectionStateRecovery`, and so is `restoreSession`. */

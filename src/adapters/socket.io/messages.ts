@@ -5,6 +5,7 @@
 
 import * as v from "valibot";
 import { standardRandom } from "../../base/async/clock.ts";
+import { isDateObject } from "../../base/codec/plain-value.ts";
 
 export type Room = string;
 
@@ -67,55 +68,78 @@ type Reply =
 export type AdapterMessage = (AdapterRequest | SessionChange | Reply) & {
   readonly namespace: string;
   readonly id: string;
+  /** Set in a request whose response may be split, see `parts.ts`. Servers of release 0.1.0 do not set it. */
+  readonly readsParts?: boolean;
 };
 
 /** The JSON, and the binary values. In place of each binary value, the JSON has a random mark and the value's index. */
 export type Encoded = readonly [json: string, mark?: string, ...values: Uint8Array[]];
 
 /** Far below the depth at which the stack of a sender or of a receiver overflows, which varies while a process runs. */
-const MAX_DEPTH = 500;
+const MAX_DEPTH = 2_000;
+/** Each level needs more of the stack in a message with binary data. Socket.IO's own parser accepts 100 such levels. */
+const MAX_BINARY_DEPTH = 500;
 
-/** @throws RangeError if a value is nested too deeply, or is circular */
+/**
+ * Treats values as the encoder of `socket.io-parser` does.
+ *
+ * @throws RangeError if a value is nested too deeply, or is circular; TypeError for a bigint
+ */
 export function encodeAdapterMessage(message: AdapterMessage, maxDepth = MAX_DEPTH): Encoded {
-  if (isPlainJson(message, maxDepth)) return [JSON.stringify(message)];
+  if (!hasBinary(message, maxDepth)) return [JSON.stringify(message)];
   const binary: Uint8Array[] = [];
-  let mark: string | undefined;
-  const replace = (bytes: Uint8Array): string => {
-    mark ??= standardRandom.id();
-    return `${mark}${binary.push(bytes) - 1}`;
-  };
-  const json = JSON.stringify(withoutBinary(message, replace, maxDepth));
-  return mark === undefined ? [json] : [json, mark, ...binary];
+  const mark = standardRandom.id();
+  const replace = (bytes: Uint8Array): string => `${mark}${binary.push(bytes) - 1}`;
+  const json = JSON.stringify(withoutBinary(message, replace, Math.min(maxDepth, MAX_BINARY_DEPTH)));
+  return [json, mark, ...binary];
 }
 
-const MAX_SMALL_LENGTH = 64 * 1024;
+export const countEncodedBytes = (encoded: Encoded): number =>
+  encoded.reduce((bytes, value) => bytes + Buffer.byteLength(value ?? ""), 0);
+
+const MAX_SMALL_BYTES = 64 * 1024;
 
 /** Whether a value can be encoded, and leaves enough space in a message for a few more such values. */
 export function isSmall(value: unknown): boolean {
   try {
-    const parts = encodeAdapterMessage({ type: "ack", value, namespace: "", id: "" }, MAX_DEPTH / 2);
-    return parts.reduce((length, part) => length + (part?.length ?? 0), 0) <= MAX_SMALL_LENGTH;
+    const encoded = encodeAdapterMessage({ type: "ack", value, namespace: "", id: "" }, MAX_BINARY_DEPTH / 2);
+    return countEncodedBytes(encoded) <= MAX_SMALL_BYTES;
   } catch {
     return false;
   }
 }
 
-/** Returns true if a value certainly has no binary data. That is a fast path for most messages. */
-function isPlainJson(value: unknown, maxDepth: number): boolean {
-  if (typeof value !== "object" || value === null) return true;
-  if (maxDepth === 0 || value instanceof ArrayBuffer || ArrayBuffer.isView(value) || "toJSON" in value) return false;
-  return Object.values(value).every((member) => isPlainJson(member, maxDepth - 1));
+const tooDeep = (): RangeError =>
+  new RangeError(`A value is circular, or has more than ${MAX_DEPTH} levels, or ${MAX_BINARY_DEPTH} with binary data.`);
+
+const hasToJson = (value: object): value is { toJSON(): unknown } =>
+  "toJSON" in value && typeof value.toJSON === "function" && !Array.isArray(value);
+
+/** @param isConverted is true for the result of a `toJSON`, which is not converted again */
+function hasBinary(value: unknown, maxDepth: number, isConverted = false): boolean {
+  if (typeof value !== "object" || value === null) return false;
+  if (maxDepth === 0) throw tooDeep();
+  if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) return true;
+  if (!isConverted && hasToJson(value)) return hasBinary(value.toJSON(), maxDepth, true);
+  for (const member of Array.isArray(value) ? value : Object.values(value))
+    if (hasBinary(member, maxDepth - 1)) return true;
+  return false;
 }
 
 /** Returns a copy in which `replace` has replaced all binary values. */
-function withoutBinary(value: unknown, replace: (bytes: Uint8Array) => string, maxDepth: number): unknown {
-  if (typeof value !== "object" || value === null) return value;
-  if (maxDepth === 0) throw new RangeError(`A value is circular, or has more than ${MAX_DEPTH} levels.`);
+function withoutBinary(
+  value: unknown,
+  replace: (bytes: Uint8Array) => string,
+  maxDepth: number,
+  isConverted = false,
+): unknown {
+  if (typeof value !== "object" || value === null || isDateObject(value)) return value;
+  if (maxDepth === 0) throw tooDeep();
   if (value instanceof ArrayBuffer) return replace(new Uint8Array(value));
   if (ArrayBuffer.isView(value)) return replace(new Uint8Array(value.buffer, value.byteOffset, value.byteLength));
+  if (!isConverted && hasToJson(value)) return withoutBinary(value.toJSON(), replace, maxDepth, true);
   const copy = (member: unknown): unknown => withoutBinary(member, replace, maxDepth - 1);
-  if ("toJSON" in value && typeof value.toJSON === "function") return copy(value.toJSON());
-  if (Array.isArray(value)) return value.map(copy);
+  if (Array.isArray(value)) return Array.from(value, copy);
   return Object.fromEntries(Object.entries(value).map(([key, member]) => [key, copy(member)]));
 }
 

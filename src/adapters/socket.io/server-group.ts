@@ -1,5 +1,6 @@
 /** Connects one Socket.IO server to the servers of other processes. */
 
+import { isAborted, onAbort } from "../../base/async/abort.ts";
 import { standardClock, standardRandom } from "../../base/async/clock.ts";
 import { isRetryable, RetryBackoff } from "../../base/async/retry.ts";
 import type { Timer } from "../../base/environment.ts";
@@ -11,22 +12,24 @@ import {
   type AdapterMessage,
   type AdapterRequest,
   decode,
-  type Encoded,
   encodeAdapterMessage,
   type Room,
   type SocketSession,
   type SocketTarget,
 } from "./messages.ts";
+import { PacedSender } from "./paced-sender.ts";
+import { measureEnvelope, PartJoiner, type ServerEnvelope, splitMessage } from "./parts.ts";
 
-interface Envelope {
-  /** The id of a server. */
-  readonly from: string;
-  readonly content: Encoded;
-}
+/** No Socket.IO server has this namespace, so each of them responds to a request in it with an empty list. */
+const NO_NAMESPACE = "";
+/** See `paced-sender.ts`. */
+const PROBE: AdapterRequest = { type: "fetch", target: { rooms: [] } };
+/** A server that takes longer to respond to a probe no longer delays the messages for the other servers. */
+const MAX_PROBE_MS = 5_000;
 
 /** Sends the responses to one request. */
 export interface Replies {
-  /** @param shrink returns the replacement for a value that fits into no message */
+  /** @param shrink returns the replacement for a value that can't be sent */
   respond<Value>(values: readonly Value[], shrink?: (value: Value) => Value): void;
   ack(value: unknown): void;
 }
@@ -65,6 +68,13 @@ export class ServerGroup {
   readonly #closing = new AbortController();
   readonly #history: EventHistory | null;
   readonly #ready: Promise<void>;
+  readonly #sender: PacedSender;
+  readonly #maxValueBytes: number;
+  /** The servers that have not responded to a probe in time, and have sent nothing since then. */
+  readonly #silent = new Set<string>();
+  readonly #partsOfRequests = new PartJoiner(standardClock, () => this.#onGap());
+  /** A request whose response is lost ends with its timeout. */
+  readonly #partsOfReplies = new PartJoiner(standardClock, () => {});
   #presence: Presence | null = null;
   #markTimer: Timer | null = null;
   readonly #backoff = new RetryBackoff({ clock: standardClock, random: standardRandom });
@@ -74,6 +84,18 @@ export class ServerGroup {
     this.#topic = name;
     this.#timeoutMs = timeoutMs;
     this.#history = history && new EventHistory({ ...history, clock: standardClock, server: this.#id });
+    const { maxValueBytes, work, environment } = client["queueContext"];
+    this.#maxValueBytes = maxValueBytes;
+    this.#sender = new PacedSender({
+      publish: (topic, envelope) => client.publish(topic, envelope),
+      probe: async () => (this.isClosed || isAborted(environment.closed) ? undefined : this.#probe()),
+      onWaiting: () => work.add("events for other Socket.IO servers"),
+    });
+    if (environment.closed)
+      onAbort(
+        this.#closing.signal,
+        onAbort(environment.closed, () => this.#stopWaiting()),
+      );
     this.#ready = this.#join();
     this.#ready.catch((error) => this.#warn(error));
   }
@@ -91,12 +113,19 @@ export class ServerGroup {
     this.#handlers.set(name, handle);
   }
 
-  /** Removes a namespace. After the last namespace, closes the connection to the other servers. */
-  removeNamespace(name: string): void {
+  /** Removes a namespace. After the last one, sends the waiting messages, and closes the connection to the other servers. */
+  async removeNamespace(name: string): Promise<void> {
     this.#handlers.delete(name);
+    if (this.#handlers.size === 0 && this.#sender.drained !== null) await this.#sender.drained;
     if (this.#handlers.size > 0) return;
     this.#closing.abort();
+    this.#stopWaiting();
+  }
+
+  #stopWaiting(): void {
     for (const { end } of this.#pending.values()) end();
+    this.#partsOfRequests.clear();
+    this.#partsOfReplies.clear();
   }
 
   /** Returns the number of servers, including this one. */
@@ -111,9 +140,9 @@ export class ServerGroup {
     return ids.filter((id): id is string => typeof id === "string" && id !== this.#id);
   }
 
-  /** Sends a request that expects no response. */
+  /** Sends a request that expects no response. @throws like `#prepare` */
   send(namespace: string, request: AdapterRequest): void {
-    if (!isLocal(request)) this.#publish(this.#topic, encodeAdapterMessage({ ...request, namespace, id: "" }));
+    if (!isLocal(request)) this.#publish(this.#prepare(this.#topic, { ...request, namespace, id: "" }));
   }
 
   /** Sends an event to all other servers. Returns the data to send to this server's own clients. */
@@ -149,13 +178,15 @@ export class ServerGroup {
   ask(namespace: string, request: AdapterRequest, handlers: ResponseHandlers): Promise<void> {
     if (isLocal(request)) return Promise.resolve();
     const id = standardRandom.id();
-    const content = encodeAdapterMessage({ ...request, namespace, id });
+    const send = this.#prepare(this.#topic, { ...request, namespace, id, readsParts: true });
+    const isProbe = request === PROBE;
     return new Promise((resolve, reject) => {
       const asked = new Set<string>();
       const missing = new Set([this.#id]); // This server counts as missing until it has joined the group.
       const end = (): void => {
         timer.cancel();
         this.#pending.delete(id);
+        if (isProbe) for (const server of missing) this.#silent.add(server);
         if (missing.size === 0) resolve();
         // Socket.IO's own adapters have the same message.
         else reject(new Error(`timeout reached: missing ${missing.size} responses`));
@@ -164,53 +195,72 @@ export class ServerGroup {
       this.#pending.set(id, { ...handlers, asked, missing, end });
       this.#ready.then(() => {
         if (!this.#pending.has(id)) return;
-        for (const other of this.#others) for (const servers of [asked, missing]) servers.add(other);
-        if (asked.size > 0) this.#publish(this.#topic, content);
+        for (const other of this.#others) {
+          asked.add(other);
+          if (!isProbe || !this.#silent.has(other)) missing.add(other);
+        }
+        if (asked.size > 0) this.#publish(send);
         this.#endResponse(this.#id, id);
       }, reject);
     });
   }
 
+  #probe(): Promise<void> {
+    return this.ask(NO_NAMESPACE, PROBE, { timeoutMs: MAX_PROBE_MS, onResponse: () => {} }).catch(() => {});
+  }
+
   async #join(): Promise<void> {
     const { signal } = this.#closing;
-    const onMessage = (envelope: Envelope): void => {
-      try {
-        const { from, content } = envelope;
-        if (typeof from !== "string") throw new TypeError("a message has no sender");
-        // This server also receives its own messages, which only the history needs.
-        if (from !== this.#id || this.#history !== null) this.#onMessage(from, decode(content));
-      } catch (error) {
-        warn(
-          "socket-message-failed",
-          "A message from another Socket.IO server could not be handled.",
-          messageOf(error),
-        );
-      }
-    };
-    const onGap = (): void => {
-      warn("socket-messages-missed", SOCKET_GAP);
-      this.#history?.clear();
-      this.#markPosition();
-    };
+    const receiveWith =
+      (joiner: PartJoiner) =>
+      (envelope: ServerEnvelope): void => {
+        try {
+          const { from } = envelope;
+          if (typeof from !== "string") throw new TypeError("a message has no sender");
+          // This server also receives its own messages, which only the history needs.
+          if (from === this.#id && this.#history === null) return;
+          this.#silent.delete(from);
+          const content = "bytes" in envelope ? joiner.add(envelope) : envelope.content;
+          if (content !== null) this.#onMessage(from, decode(content));
+        } catch (error) {
+          warn(
+            "socket-message-failed",
+            "A message from another Socket.IO server could not be handled.",
+            messageOf(error),
+          );
+        }
+      };
     const options = { signal, timeoutMs: Number.POSITIVE_INFINITY };
-    await this.#client.subscribe(this.#topic, onMessage, { ...options, onGap });
+    await this.#client.subscribe(this.#topic, receiveWith(this.#partsOfRequests), {
+      ...options,
+      onGap: () => this.#onGap(),
+    });
     this.#markPosition();
-    // A request whose response is lost ends with its timeout.
-    await this.#client.subscribe(`${this.#topic}#${this.#id}`, onMessage, { ...options, onGap: () => {} });
+    await this.#client.subscribe(`${this.#topic}#${this.#id}`, receiveWith(this.#partsOfReplies), {
+      ...options,
+      onGap: () => {},
+    });
     this.#presence = await this.#client.presence(this.#topic, {
       ...options,
       value: this.#id,
       onChange: ({ type, value: id }) => {
         if (type !== "left" || typeof id !== "string") return;
+        this.#silent.delete(id);
         for (const request of this.#pending.keys()) this.#onResponse(id, request, [], true);
       },
     });
   }
 
+  #onGap(): void {
+    warn("socket-messages-missed", SOCKET_GAP);
+    this.#history?.clear();
+    this.#markPosition();
+  }
+
   /** Sends an event to no client, so that this server has a position in the history. */
   #markPosition(): void {
     this.#markTimer = null;
-    if (this.#history !== null) this.broadcast("", { rooms: [] }, []);
+    if (this.#history !== null) this.broadcast(NO_NAMESPACE, { rooms: [] }, []);
   }
 
   #onMessage(from: string, message: AdapterMessage): void {
@@ -234,8 +284,7 @@ export class ServerGroup {
       default: {
         const handle = this.#handlers.get(namespace);
         const topic = `${this.#topic}#${from}`;
-        const respond: Replies["respond"] = (values, shrink) =>
-          void this.#respond({ topic, namespace, id }, values, shrink);
+        const respond: Replies["respond"] = (values, shrink) => void this.#respond(topic, message, values, shrink);
         const ack = (value: unknown): void => void this.#trySend(topic, { type: "ack", value, namespace, id });
         if (handle !== undefined) handle(message, { respond, ack });
         else if (id !== "") respond([]);
@@ -243,26 +292,27 @@ export class ServerGroup {
     }
   }
 
-  /** Sends a response, in several parts if it is too large for one message. */
+  /** Sends a response, in several messages if it is too large for one. */
   async #respond<Value>(
-    request: Pick<AdapterMessage, "namespace" | "id"> & { readonly topic: string },
+    topic: string,
+    request: AdapterMessage,
     values: readonly Value[],
     shrink: ((value: Value) => Value) | undefined,
     isLast = true,
   ): Promise<void> {
-    const { topic, namespace, id } = request;
+    const { namespace, id, readsParts = false } = request;
     try {
-      await this.#send(topic, encodeAdapterMessage({ type: "response", values, isLast, namespace, id }));
+      await this.#prepare(topic, { type: "response", values, isLast, namespace, id }, readsParts)();
     } catch (error) {
       if (error instanceof ConclaveError && !hasCode(error, "TOO_LARGE")) return this.#warn(error);
       if (values.length > 1) {
         const half = values.length >> 1;
-        await this.#respond(request, values.slice(0, half), shrink, false);
-        return this.#respond(request, values.slice(half), shrink, isLast);
+        await this.#respond(topic, request, values.slice(0, half), shrink, false);
+        return this.#respond(topic, request, values.slice(half), shrink, isLast);
       }
       if (shrink === undefined) return this.#warn(error);
-      warn("socket-too-large", SOCKET_TOO_LARGE, messageOf(error));
-      await this.#respond(request, values.map(shrink), undefined, isLast);
+      warn("socket-incomplete", SOCKET_INCOMPLETE, messageOf(error));
+      await this.#respond(topic, request, values.map(shrink), undefined, isLast);
     }
   }
 
@@ -280,9 +330,9 @@ export class ServerGroup {
     if (request?.missing.size === 0 && request.onAck === undefined) request.end();
   }
 
-  #publish(topic: string, content: Encoded): void {
+  #publish(send: () => Promise<unknown>): void {
     if (this.isClosed) return;
-    this.#send(topic, content).catch((error) => {
+    send().catch((error) => {
       this.#history?.clear();
       this.#warn(error);
       if (!isRetryable(error)) return;
@@ -298,15 +348,25 @@ export class ServerGroup {
    */
   async #trySend(topic: string, message: AdapterMessage): Promise<void> {
     try {
-      if (!this.isClosed) await this.#send(topic, encodeAdapterMessage(message));
+      if (!this.isClosed) await this.#prepare(topic, message)();
     } catch (error) {
       this.#warn(error);
     }
   }
 
-  #send(topic: string, content: Encoded): Promise<number> {
-    const envelope: Envelope = { from: this.#id, content };
-    return this.#client.publish(topic, envelope);
+  /**
+   * Encodes a message, and returns the function that sends it.
+   *
+   * @throws like `encodeAdapterMessage` and `splitMessage`
+   */
+  #prepare(topic: string, message: AdapterMessage, maySplit = true): () => Promise<unknown> {
+    const whole = { from: this.#id, content: encodeAdapterMessage(message) };
+    // Probes and their responses do not wait, because two servers would otherwise wait for each other.
+    if (message.namespace === NO_NAMESPACE && message.id !== "") return () => this.#client.publish(topic, whole);
+    const bytes = measureEnvelope(whole);
+    const parts = maySplit && bytes > this.#maxValueBytes ? splitMessage(whole, this.#maxValueBytes) : null;
+    if (parts === null) return () => this.#sender.send(topic, whole, bytes);
+    return () => Promise.all(parts.map((part) => this.#sender.send(topic, part)));
   }
 
   #warn(error: unknown): void {
@@ -319,8 +379,8 @@ const SOCKET_GAP =
   "This Socket.IO server may have missed messages of other servers, because a process has crashed, a connection was " +
   "lost, or this process was too slow.";
 
-const SOCKET_TOO_LARGE =
-  "`fetchSockets` on other servers lists a socket without its `auth`, `data` or rooms, because they are too large or too " +
-  "deeply nested for a message. Check the values of clients in a middleware.";
+const SOCKET_INCOMPLETE =
+  "`fetchSockets` on other servers lists a socket without its `auth`, `data` or rooms, because they are circular, too " +
+  "deeply nested or too large. Check the values of clients in a middleware.";
 
 const isLocal = (request: AdapterRequest): boolean => "target" in request && request.target.flags?.local === true;
