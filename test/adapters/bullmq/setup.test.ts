@@ -190,6 +190,15 @@ test("flows, and backends that turn out to have one client, fail their calls for
   await closeAll(queue, flows, refused, unrelated);
 });
 
+test("a limit for the stream of events causes no warning", async () => {
+  const warnings = collectWarningsStartingWith('Queue "limited": ');
+  const options = { ...OPTIONS, streams: { events: { maxLen: 100 } } };
+  const queue = new Queue("limited", options, createBackend((await prepare()).start));
+  await queue.add("a", {});
+  await queue.close();
+  assert.equal(warnings, []);
+});
+
 test("add warns of the option repeat of BullMQ 5, but not for a copy of a scheduler's job", async () => {
   const warnings = collectWarningsStartingWith('Queue "repeated": ');
   const queue = new Queue("repeated", OPTIONS, createBackend((await prepare()).start));
