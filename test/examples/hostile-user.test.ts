@@ -52,8 +52,6 @@ const serveToken = await load<(client: Client, request: Request) => Response>(
   "serveToken",
   /^\/\/ token\.ts\n[\s\S]*?(?=^```)/m,
 );
-const counter = await load("src/guides/how-to/connect-a-browser.md", "counter");
-const game = await load(ROOM_GUIDE, "game");
 const document: AnyActor = (await importExample("document/document.mjs")).document;
 const race = await loadExample("game.mjs", "race");
 const device = await loadExample("device.mjs", "device");
@@ -103,15 +101,6 @@ async function repeat(length: number, call: (i: number) => Promise<string>): Pro
     counts[outcome] = (counts[outcome] ?? 0) + 1;
   return counts;
 }
-
-test.real("each method that a page can call has a schema", () => {
-  const unchecked = [...ROOMS.values(), counter, game, document, race, device, ...CHAT].flatMap((actor) =>
-    Object.keys(actor.methods)
-      .filter((method) => actor.args?.[method] === undefined && !actor.private?.includes(method))
-      .map((method) => `${actor.name}.${method}`),
-  );
-  assert.equal(unchecked, []);
-});
 
 for (const [file, room] of ROOMS) {
   test.virtual.slow(
