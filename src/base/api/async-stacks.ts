@@ -4,6 +4,7 @@
  * that await an async function while that function runs, so a call that succeeds captures nothing.
  */
 
+import { countHandlers } from "../async/handlers.ts";
 import { hasBrand } from "../brand.ts";
 
 const ASYNC_FRAME = "\n    at async ";
@@ -58,22 +59,9 @@ export function withAsyncStackIfAwaited<T>(call: Promise<T>): Promise<T> {
   return named;
 }
 
-/**
- * The prototype of a promise that counts its handlers. The language has no hook for that, but both `await` and `then`
- * read `constructor`. A subclass with its own `then` would hide the awaiting caller from the stack.
- */
-const COUNTS_HANDLERS: ThisType<{ handlerCount: number }> = {
-  __proto__: Promise.prototype,
-  handlerCount: 0,
-  get constructor() {
-    this.handlerCount++;
-    return Promise;
-  },
-};
-
 /** Like `withAsyncStackIfAwaited`, but passes an error that the program does not get to `report`. */
 export function reportUnlessAwaited<T>(call: Promise<T>, report: (error: unknown) => void): Promise<T> {
-  const named: Promise<T> & { handlerCount: number } = Object.setPrototypeOf(withAsyncStack(call), COUNTS_HANDLERS);
+  const named = countHandlers(withAsyncStack(call));
   call.catch(() => void named.catch((error) => named.handlerCount === 1 && report(error)));
   return named;
 }

@@ -150,6 +150,20 @@ test("failed steps that the function has awaited beside others cause no warning"
     assert.equal([await queue.result("a"), warnings], [[["rejected", "rejected", "fulfilled"], "fallback"], []]);
   }));
 
+test("a failed step and a cancelled child that the function has never awaited cause a warning", () =>
+  withWorkflow(async ({ queue, warnings, step, start }) => {
+    await start(async (job) => {
+      void job.step("mail", decline, { attempts: 1 });
+      void job.child("report", { queue: "idle", data: null });
+      const later = job.step("later", decline, { attempts: 1 });
+      await step(job, "other", 100);
+      await later.catch(() => {});
+    });
+    await queue.result("a");
+    assert.is(warnings.length, 2);
+    assert.match(warnings.join(), /job.step\("mail"\) has failed.*job.child\("report"\) has not ended/);
+  }));
+
 test("a step that fails for good after the function has returned causes a warning", () =>
   withWorkflow(async ({ queue, warnings, start }) => {
     await start((job) => void job.step("mail", decline, { attempts: 1 }));

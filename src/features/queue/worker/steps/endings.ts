@@ -16,7 +16,7 @@ import { isUnrecoverable, markUnrecoverable } from "../unrecoverable.ts";
 import type { RunRequest } from "./calls.ts";
 import * as errors from "./errors.ts";
 import type { StepsHost } from "./host.ts";
-import type { OpenStepCalls } from "./open-calls.ts";
+import type { OpenStepCalls, StepCall } from "./open-calls.ts";
 import { type Ending, type FailedEnding, toBug, toStepReason } from "./outcomes.ts";
 
 const MAX_CAUSES = 5;
@@ -59,15 +59,21 @@ export function findForgottenChild({ pending, mayHaveRaced }: OpenStepCalls): Fa
   return child && toBug(markUnrecoverable(errors.notAwaited(child.step)));
 }
 
+/** True if the function has neither awaited a call, nor passed it to a function such as `Promise.race`. */
+const isIgnored = ({ outcome }: StepCall): boolean => outcome.promise.handlerCount === 0;
+
 /** Warns of the calls that a job leaves behind when it completes. */
 export function warnOfLeftovers({ job, warn }: StepsHost, calls: OpenStepCalls): void {
-  for (const { step } of [...calls.lateFailures, ...calls.pending]) {
+  for (const call of [...calls.failures.filter(isIgnored), ...calls.lateFailures, ...calls.pending]) {
+    const { step } = call;
     const text = `Job "${job.id}" completes, although ${errors.describeStepCall(step)}`;
     if (step.hasFailed || step.failures)
       warn(
         "job-step-failed",
         `${text} has failed. Put \`await\` before it. ${errors.IF_RACED} Its error: ${step.reason}`,
       );
+    else if (step.type === "child" && isIgnored(call))
+      warn("job-call-unused", `${text} has not ended, and so is cancelled. Put \`await\` before it.`);
     else if (step.type === "step" || (step.type === "sleep" && !calls.mayHaveRaced))
       warn("job-call-unused", `${text} has not ended. Put \`await\` before it. ${errors.IF_RACED}`);
   }

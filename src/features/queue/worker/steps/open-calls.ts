@@ -1,6 +1,7 @@
 /** The calls of one run whose promises have not settled. It runs and stores them when `replay.ts` says so. */
 
 import { newContextVariable } from "../../../../base/async/async-context.ts";
+import { type CountedPromise, countHandlers } from "../../../../base/async/handlers.ts";
 import { emptyTree } from "../../../../base/collections/tree.ts";
 import { describeThrown } from "../../../../base/stack.ts";
 import { MAX_JOURNAL_BYTES, MAX_STEPS } from "../../bounds.ts";
@@ -29,7 +30,7 @@ export interface StepCall {
   dueMs: number;
   /** The error of a call that has failed, and the misuse that the function of a busy call has committed. */
   error?: unknown;
-  readonly outcome: PromiseWithResolvers<unknown>;
+  readonly outcome: PromiseWithResolvers<unknown> & { readonly promise: CountedPromise<unknown> };
 }
 
 /** The parts of `Replay` that its calls need. */
@@ -48,6 +49,8 @@ export class OpenStepCalls {
   mayHaveRaced = false;
   /** The calls that have failed after the function had ended, so that it can't have awaited them. */
   readonly lateFailures: StepCall[] = [];
+  /** The calls that have failed before that. */
+  readonly failures: StepCall[] = [];
   hasStoredSteps: boolean;
   /** True if a write has shown that the job is cancelled. The run then only waits for its interruption. */
   isCancelled = false;
@@ -95,8 +98,9 @@ export class OpenStepCalls {
 
   add(name: StepName, request: StepRequest): Promise<unknown> {
     const step = { ...name, after: this.#copy.receivedOrder };
-    const outcome = Promise.withResolvers<unknown>();
-    outcome.promise.catch(() => {}); // The function might await it only later.
+    const { promise, resolve, reject } = Promise.withResolvers<unknown>();
+    promise.catch(() => {}); // The function might await it only later.
+    const outcome = { promise: countHandlers(promise), resolve, reject };
     this.count++;
     this.#added.push({ step, state: "new", request, dueMs: NEVER, outcome });
     this.#owner.requestAdvance();
@@ -131,7 +135,7 @@ export class OpenStepCalls {
     this.#copy.markReceived(call.step);
     const hasOthers = --this.count > 0;
     this.mayHaveRaced ||= hasOthers && !hasEnded;
-    if (call.step.hasFailed && hasEnded) this.lateFailures.push(call);
+    if (call.step.hasFailed) (hasEnded ? this.lateFailures : this.failures).push(call);
     return call;
   }
 
