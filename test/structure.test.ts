@@ -227,7 +227,7 @@ test("the REPL imports only types of nodes, directories, actors and clients", ()
   for (const file of files.filter((name) => isIn(name, ["tools/cli/repl/", "tools/cli/output/"]))) {
     for (const { target, isTypeOnly } of importsOf(file)) {
       const isServer = isIn(target, ["server/", "directory/", "transport/actor-system/", "client/"]);
-      const isText = target === "server/event-texts.ts";
+      const isText = target === "server/event-messages.ts";
       assert.ok(!isServer || isTypeOnly || isText, `${file} imports more than types from ${target}`);
     }
   }

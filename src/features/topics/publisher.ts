@@ -43,7 +43,7 @@ export class Publisher {
     }
   }
 
-  /** Handles the error of a call that nobody awaits. Tells the subscribers if it can, and warns otherwise. */
+  /** Handles the error of a call that the program does not await. Tells the subscribers if it can, and warns otherwise. */
   reportDropped(topic: string, error: unknown): void {
     if (isRetryable(error) && this.#flushed === null) void this.#publishGap(topic);
     else this.#warn(topic, error);

@@ -1,4 +1,4 @@
-/** A `publish` that nobody awaits neither ends the process, nor fails silently. An unhandled rejection fails a test. */
+/** A `publish` without `await` neither ends the process, nor fails silently. An unhandled rejection fails a test. */
 
 import * as assert from "uvu/assert";
 import { codeOf, eventually } from "../../support/network.ts";

@@ -1,4 +1,4 @@
-/** The events of a process of the command line, with their levels and messages. A node's are in `server/event-texts.ts`. */
+/** The events of a process of the command line, with their levels and messages. A node's are in `server/event-messages.ts`. */
 
 import type { BackupProgress } from "../../../backup.ts";
 import { onOneLine } from "../../../base/codec/escape.ts";
@@ -11,7 +11,7 @@ import {
   type EventText,
   joinDetail,
   type LogLevel,
-} from "../../../server/event-texts.ts";
+} from "../../../server/event-messages.ts";
 import type { NodeEvent } from "../../../server/index.ts";
 import type { ActorEvent } from "../../../transport/actor-system/index.ts";
 import { colourOf, colours, describeMissingPayloads } from "./text.ts";

@@ -1,7 +1,7 @@
 /** The log of a process: lines for people, or JSON for programs. */
 
 import * as v from "valibot";
-import type { LogLevel } from "../../../server/event-texts.ts";
+import type { LogLevel } from "../../../server/event-messages.ts";
 import { describeEvent, LOG_LEVELS, type LogMessage, type ProcessEvent } from "./events.ts";
 import { colourOf, colours } from "./text.ts";
 
