@@ -184,7 +184,7 @@ test("every feature accepts a name of 512 characters, and none of 513", async ()
   const servers = [1, 2].map(() => new ServerGroup(client, { name: "€".repeat(512), timeoutMs: 1_000, history: null }));
   await sleep(100);
   assert.equal(await Promise.all(servers.map((server) => server.count())), [2, 2], "servers of Socket.IO");
-  for (const server of servers) server.removeNamespace("/");
+  for (const server of servers) await server.removeNamespace("/");
   for (const use of uses) {
     await use("€".repeat(512));
     assert.is(await codeOf(use("x".repeat(513))), "INVALID_ARGUMENT", `${use}`);
