@@ -71,6 +71,7 @@ export class Leases {
   /** The leases whose end the cluster has not confirmed yet, with the promise of that confirmation. */
   readonly #ending = new Map<SharedLease, Promise<void>>();
   #isClosing = false;
+  #hasLeftovers = false;
   readonly #closed = new AbortController();
 
   constructor(environment: ClientEnvironment, backend: LeaseBackend, defaultTtlMs = DEFAULT_TTL_MS) {
@@ -94,6 +95,11 @@ export class Leases {
 
   get isClosing(): boolean {
     return this.#isClosing;
+  }
+
+  /** True if `close` has left something in the cluster that ends only with its lease, such as a lock that is still held. */
+  get hasLeftovers(): boolean {
+    return this.#hasLeftovers;
   }
 
   /** Whether this client renews the lease with this id. */
@@ -221,15 +227,17 @@ export class Leases {
       if (!handles.some(({ isInUse }) => isInUse)) void lease.end(released);
       else for (const handle of handles) releases.push(handle.close());
     }
+    const mayHaveAttachments = (): boolean =>
+      [...this.#open, ...this.#ending.keys()].some((lease) => lease.mayHaveAttachments);
     const stop = (): void => {
+      this.#hasLeftovers = mayHaveAttachments();
       this.#closed.abort(closedError());
       for (const lease of this.#open) void lease.end(released);
     };
     if (releases.length + this.#ending.size > 0) {
       const confirmed = Promise.all(releases).then(() => Promise.all(this.#ending.values()));
       // An empty lease must not delay the last process of a cluster that shuts down.
-      const isNeeded = [...this.#open, ...this.#ending.keys()].some((lease) => lease.mayHaveAttachments);
-      const waitMs = isNeeded ? limitMs : Math.min(limitMs, MIN_RELEASE_MS);
+      const waitMs = mayHaveAttachments() ? limitMs : Math.min(limitMs, MIN_RELEASE_MS);
       return waitAtMost(this.#context.environment.clock, waitMs, confirmed).then(stop);
     }
     stop();

@@ -14,7 +14,7 @@ import { bootstrapNode } from "../server/index.ts";
 import { ignoreErrors } from "../transport/actor-system/index.ts";
 import { resolveDataDir } from "./data-dir.ts";
 import { securityOf } from "./environment.ts";
-import { checkNodeStart } from "./one-host/left-behind.ts";
+import { checkNodeStart } from "./left-behind.ts";
 import { configOf, FIXED_HOSTS_OPTIONS, type FixedHostsOptions } from "./options.ts";
 import { isReplica, REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";
 import { resolveBackup } from "./start.ts";

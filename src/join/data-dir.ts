@@ -6,6 +6,10 @@ import { exists } from "../os/process/host.ts";
 import { readOptionalVariable } from "../os/process/permissions.ts";
 
 export const DEFAULT_DATA_DIR = ".conclave";
+/** The subfolder of a data directory that the processes of one host share. */
+export const ONE_HOST_FOLDER = "one-host";
+/** The id of a node that several processes share, and the name of its folder. */
+export const NODE_ID = "local";
 
 /** A built server of Next.js or Nuxt can have one of these folders as its working directory. The next build deletes it. */
 const BUILD_OUTPUT = /(?<=[\\/])(?:\.next[\\/]standalone(?:[\\/].*)?|\.output(?:[\\/]server)?)$/;

@@ -16,11 +16,11 @@ import type { ClusterNode } from "./cluster-node.ts";
 import { startEmbeddedNode, startOnThisThread } from "./embedded-node.ts";
 import { environmentOf } from "./environment.ts";
 import { gatewaySecurityOf, type NodeGateway, startGateway, withoutGateway } from "./gateway.ts";
+import { checkNodeStart, checkReplicaStart } from "./left-behind.ts";
 import { isNextBuild, joinNothing } from "./next-build.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import { checkNodePort } from "./node-port.ts";
 import { joinOneHost } from "./one-host/join.ts";
-import { checkNodeStart, checkReplicaStart } from "./one-host/left-behind.ts";
 import { isOneHost, type OneHostOptions } from "./one-host/options.ts";
 import {
   checkFixedHostsOptions,

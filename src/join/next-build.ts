@@ -5,7 +5,8 @@ import { Client } from "../features/client.ts";
 import { readOptionalVariable } from "../os/process/permissions.ts";
 import { realEnvironment } from "../os/real-environment.ts";
 import type { ClusterNode } from "./cluster-node.ts";
-import { FOLLOWER_STATUS, NODE_ID, NODE_URL } from "./takeover/node.ts";
+import { NODE_ID } from "./data-dir.ts";
+import { FOLLOWER_STATUS, NODE_URL } from "./takeover/node.ts";
 
 export const isNextBuild = (): boolean => readOptionalVariable("NEXT_PHASE") === "phase-production-build";
 

@@ -104,7 +104,7 @@ test("a warning names `ttlMs` if commits keep taking longer than that, but not a
     await (await client.lock("a", { ttlMs: 1_000 })).release();
     assert.equal(warnings, []);
     slowUntilMs = performance.now() + 10_000;
-    await client.lock("b", { ttlMs: 900 });
+    await using _lock = await client.lock("b", { ttlMs: 900 });
     assert.is(warnings.length, 1);
     assert.match(warnings.join(), "commits take longer than `ttlMs`");
   }));

@@ -143,10 +143,7 @@ async function measureTakeover(end: (leader: Program, programs: Programs) => voi
 }
 
 test("others take everything over at once after close, and after 8 to 10 s after a crash", async () => {
-  const closedMs = await measureTakeover(({ node }) => {
-    node?.client.work.giveUp(); // The program's job runs until it is aborted.
-    void node?.close();
-  });
+  const closedMs = await measureTakeover(({ node }) => void node?.close());
   assert.ok(closedMs < 200, `${closedMs} ms`);
   const crashedMs = await measureTakeover(({ process }) => process.kill(true));
   assert.ok(crashedMs > 7_900 && crashedMs < 10_300, `${crashedMs} ms`);

@@ -21,7 +21,7 @@ const NAMESPACES = ["--map-root-user", "--pid", "--uts", "--mount-proc", "--fork
 const canIsolate = spawnSync("unshare", [...NAMESPACES, "--net", "ip", "link", "set", "lo", "up"]).status === 0;
 const NO_CONTAINERS = "unshare is not permitted";
 
-/** For each line of its input, tries to take the lock of that name for an hour. */
+/** For each line of its input, tries to take the lock of that name for an hour. Only the end of the process frees it. */
 const APP = path.join(root, "app.mjs");
 fs.writeFileSync(
   APP,
@@ -29,7 +29,7 @@ fs.writeFileSync(
     import { createInterface } from "node:readline";
     import { join } from "conclave";
 
-    const node = await join({ oneHost: true, dataDir: process.argv[2], ttlMs: 3_600_000, thread: true });
+    const node = await join({ oneHost: true, dataDir: process.argv[2], ttlMs: 3_600_000, maxCloseMs: 0, thread: true });
     for await (const name of createInterface({ input: process.stdin })) {
       const lock = await node.client.tryLock(name, { timeoutMs: 60_000 });
       console.log(JSON.stringify({ hasLock: lock !== null, runsNode: node.isLeader }));

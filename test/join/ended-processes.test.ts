@@ -47,9 +47,12 @@ test.skipIf(NO_SIGNALS)("the first call after a crash gets what the process held
   const dataDir = createFolder();
   await (await startHolder(dataDir, "join")).kill("SIGKILL");
   const node = await join({ oneHost: true, dataDir, actors: [cart] });
-  assert.ok(await node.client.tryLock("report"));
+  const lock = await node.client.tryLock("report");
+  assert.ok(lock);
   assert.is(await node.client.actor(cart, "ann").pid(), process.pid);
-  assert.is((await node.client.queue("jobs").take()).attempt, 2);
+  const job = await node.client.queue("jobs").take();
+  assert.is(job.attempt, 2);
+  await Promise.all([lock.release(), job.ack()]);
   await node.close();
   await eventually("no files", () => listFiles(path.join(dataDir, "one-host")).length === 0);
 });

@@ -86,6 +86,7 @@ export class Programs {
       actors: [room],
       environment: process.environment,
       secret: ["none"],
+      maxCloseMs: 0, // The work of `holdEverything` lasts until it is aborted.
       onEvent: (event) => void this.events.push({ ...event, id }),
     });
     return this.#add({ process, node, client: node.client });
@@ -142,7 +143,8 @@ export class Programs {
     const watch = (what: string, signal: AbortSignal): Promise<unknown> =>
       new Promise((resolve) => signal.addEventListener("abort", () => resolve(lost.add(what))));
     const acquire = async (): Promise<void> => {
-      void watch("lock", (await client.lock(name)).signal);
+      const lock = await client.lock(name);
+      void watch("lock", lock.signal).then(lock.release);
       void watch("election", (await client.elect(name)).signal);
       await new Promise<void>((started) => {
         void client.runSingleton(`singleton of ${name}`, ({ signal }) => {

@@ -139,7 +139,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       after: 'await client.queue("mails").push(1);',
       check: async (url) => assert.match(await (await fetch(url)).text(), 'queue="mails"'),
     },
-    { begin: 'import pino from "pino"', check: (_url, running) => running.text(/"msg":"leader-elected"/) },
+    { begin: 'import pino from "pino"', check: (_url, running) => running.text(/"type":"leader-elected".*"msg":"/) },
     {
       begin: 'import { context, trace } from "@opentelemetry/api"',
       before: `

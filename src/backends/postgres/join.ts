@@ -8,20 +8,19 @@ import { warn } from "../../base/warning.ts";
 import { type Config, portOf } from "../../config/index.ts";
 import { Client } from "../../features/client.ts";
 import type { ClusterNode } from "../../join/cluster-node.ts";
-import { DEFAULT_DATA_DIR } from "../../join/data-dir.ts";
+import { DEFAULT_DATA_DIR, NODE_ID } from "../../join/data-dir.ts";
 import { startEmbeddedNode } from "../../join/embedded-node.ts";
 import { environmentOf } from "../../join/environment.ts";
 import { gatewaySecurityOf, withoutGateway } from "../../join/gateway.ts";
+import { checkNewCluster } from "../../join/left-behind.ts";
 import type { EmbeddedNodeOptions } from "../../join/node-interface.ts";
 import { checkNodePort } from "../../join/node-port.ts";
-import { checkNewCluster } from "../../join/one-host/left-behind.ts";
 import type { FixedHostsOptions, FollowOptions } from "../../join/options.ts";
 import type { StorageOptions } from "../../join/storage.ts";
 import { followNode } from "../../join/takeover/client.ts";
 import {
   type CliJoinOptions,
   describeSharedNode,
-  NODE_ID,
   noDataError,
   sharedClientOptionsOf,
   sharedConfigOf,

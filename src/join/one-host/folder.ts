@@ -28,7 +28,7 @@ import { createSecurity } from "../../security/create-security.ts";
 import { createSecret } from "../../security/secret.ts";
 import type { Security } from "../../security/security.ts";
 import { isNotFoundError, lostLockError, toDiskError } from "../../storage/index.ts";
-import { findSharedFolder } from "../data-dir.ts";
+import { findSharedFolder, ONE_HOST_FOLDER } from "../data-dir.ts";
 import { type EnvironmentOptions, environmentOf } from "../environment.ts";
 import { gatewaySecurityOf } from "../gateway.ts";
 import type { HeldNodeLock, NodeHolder, NodeLock } from "../takeover/takeover.ts";
@@ -36,7 +36,6 @@ import { registerProcess } from "./processes.ts";
 import { isOffered, requestSecret, type SecretOffer } from "./secret-exchange.ts";
 import { type HolderSockets, removeOldSockets, socketsOf } from "./sockets.ts";
 
-export const FOLDER = "one-host";
 /** The interval at which a process polls the file `address` while the holder of the lock starts its node. */
 const ADDRESS_POLL_MS = 10;
 const OTHER_USERS = 0o077;
@@ -79,7 +78,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
 
   /** @throws ConclaveError `DATA_FOREIGN`, `DISK_FULL`, `DISK_FAILED` */
   static async create(dataDir: string): Promise<HostFolder> {
-    const { path: given, outer } = await findSharedFolder(path.join(dataDir, FOLDER));
+    const { path: given, outer } = await findSharedFolder(path.join(dataDir, ONE_HOST_FOLDER));
     if (outer !== undefined) {
       const remedy = `To share the data in ${outer}, pass the folder above that one as \`dataDir\`.`;
       warn("second-data-dir", `This project starts with empty data of its own, in ${given}. ${remedy}`);
@@ -98,7 +97,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
 
   /** Returns the folder without creating it, for scripts and commands. */
   static async find(dataDir: string): Promise<HostFolder> {
-    return new HostFolder((await findSharedFolder(path.join(dataDir, FOLDER))).path, "");
+    return new HostFolder((await findSharedFolder(path.join(dataDir, ONE_HOST_FOLDER))).path, "");
   }
 
   /** Returns false until a program has created the folder. @throws ConclaveError `DATA_FOREIGN`, `DISK_FAILED` */
@@ -190,8 +189,9 @@ export class HostFolder implements NodeLock<HeldFolder> {
     });
   }
 
-  async close(): Promise<void> {
-    await (await this.#registered)?.();
+  async close(hasLeases: boolean): Promise<void> {
+    // A process that stays registered loses its leases when it ends, and not only after their `ttlMs`.
+    if (!hasLeases) await (await this.#registered)?.();
   }
 
   /**

@@ -3,10 +3,11 @@
 import { sleep } from "../../base/async/wait.ts";
 import { type ConclaveError, hasCode } from "../../base/errors.ts";
 import type { NodeEvent } from "../../server/index.ts";
+import { NODE_ID } from "../data-dir.ts";
 import { startEmbeddedNode } from "../embedded-node.ts";
 import { environmentOf } from "../environment.ts";
 import { withoutGateway } from "../gateway.ts";
-import { describeSharedNode, NODE_ID, sharedConfigOf, withRemedy } from "../takeover/node.ts";
+import { describeSharedNode, sharedConfigOf, withRemedy } from "../takeover/node.ts";
 import type { StartNode } from "../takeover/takeover.ts";
 import { listenerOf } from "../warnings.ts";
 import type { HeldFolder, HostFolder } from "./folder.ts";

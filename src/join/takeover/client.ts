@@ -38,8 +38,10 @@ export async function followNode(
 ): Promise<Client> {
   const takeover = new Takeover({ environment, lock, exists, start: null, onFailure: () => {} });
   try {
-    const close: ClientParts["close"] = (closeClient) => closeClient().then(() => takeover.close());
-    return createClient(takeover, environment, options, { ...parts, close });
+    const close: ClientParts["close"] = (closeClient) =>
+      closeClient().then(() => takeover.close(client.leases.hasLeftovers));
+    const client: Client = createClient(takeover, environment, options, { ...parts, close });
+    return client;
   } catch (error) {
     await takeover.close();
     throw error;

@@ -5,17 +5,15 @@
 
 import { realpath } from "node:fs/promises";
 import * as path from "node:path";
-import { ConclaveError } from "../../base/errors.ts";
-import { warn } from "../../base/warning.ts";
-import { exists } from "../../os/process/host.ts";
-import { readOptionalVariable } from "../../os/process/permissions.ts";
-import { isProduction, realEnvironment } from "../../os/real-environment.ts";
-import { readIdentity } from "../../storage/index.ts";
-import { DEFAULT_DATA_DIR, findSharedFolder, resolveDataDir } from "../data-dir.ts";
-import type { FixedHostsOptions } from "../options.ts";
-import { REPLICA_FOLDER, resolveBackup } from "../start.ts";
-import { NODE_ID } from "../takeover/node.ts";
-import { FOLDER } from "./folder.ts";
+import { ConclaveError } from "../base/errors.ts";
+import { warn } from "../base/warning.ts";
+import { exists } from "../os/process/host.ts";
+import { isPermitted, readOptionalVariable } from "../os/process/permissions.ts";
+import { isProduction, realEnvironment } from "../os/real-environment.ts";
+import { findIdentity } from "../storage/index.ts";
+import { DEFAULT_DATA_DIR, findSharedFolder, NODE_ID, ONE_HOST_FOLDER, resolveDataDir } from "./data-dir.ts";
+import type { FixedHostsOptions } from "./options.ts";
+import { REPLICA_FOLDER, resolveBackup } from "./start.ts";
 
 type StartOptions = Pick<FixedHostsOptions, "dataDir" | "restore" | "joinUrls" | "environment">;
 
@@ -36,8 +34,8 @@ export function refuseInProduction(problem: string): ConclaveError {
  * so that the start reports the damage.
  */
 async function hasData(folder: string): Promise<boolean> {
-  if (!(await exists(folder))) return false;
-  return readIdentity(realEnvironment.disk, folder).then(
+  if (!isPermitted({ name: "read", path: folder })) return false;
+  return findIdentity(realEnvironment.disk, folder).then(
     (identity) => Boolean(identity?.clusterId),
     () => true,
   );
@@ -45,13 +43,13 @@ async function hasData(folder: string): Promise<boolean> {
 
 /** Returns the folder of one host in a data directory, if that folder has data. */
 export async function findOneHostData(dataDir: string): Promise<string | undefined> {
-  const { path: folder } = await findSharedFolder(path.join(dataDir, FOLDER));
+  const { path: folder } = await findSharedFolder(path.join(dataDir, ONE_HOST_FOLDER));
   return (await hasData(path.join(folder, NODE_ID))) ? folder : undefined;
 }
 
 /** Checks the first start of one host in production. @throws ConclaveError `CONFIG_INVALID` */
 export async function checkFirstStartOnOneHost({ dataDir, restore }: StartOptions): Promise<void> {
-  const folder = path.join(dataDir, FOLDER);
+  const folder = path.join(dataDir, ONE_HOST_FOLDER);
   await checkLastingFolder(dataDir, folder);
   const old = resolveBackup(restore) === undefined ? await findOneHostData(DEFAULT_DATA_DIR) : undefined;
   if (old === undefined) return;
