@@ -197,6 +197,7 @@ if (!("Deno" in globalThis || "Bun" in globalThis)) {
       const { client } = cluster;
       const queue = client.queue("a");
       await queue.push(1);
+      await using job = await queue.take();
       const owners: Readonly<Record<string, object>> = {
         "": { ...conclave, testCluster },
         TestCluster: cluster,
@@ -208,7 +209,7 @@ if (!("Deno" in globalThis || "Bun" in globalThis)) {
         ActorsStatus: client.actors,
         ActorClient: client.actor(cart, "1"),
         Queue: queue,
-        Job: await queue.take(),
+        Job: job,
         QueueWorker: client.queue("b").work(() => {}),
       };
       const lateCalls: Record<string, () => unknown> = {

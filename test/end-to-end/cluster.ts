@@ -241,6 +241,7 @@ export class Cluster {
 
   /** Closes all clients, kills all processes, and removes the data. */
   async stop(): Promise<void> {
+    for (const client of this.#clients) client.work.giveUp(); // A test can leave a lock or a job behind.
     await Promise.all(this.#clients.map((client) => client.close()));
     const all = [...this.#processes, ...this.nodes.values()];
     await Promise.all(all.map((running) => running.kill("SIGKILL")));

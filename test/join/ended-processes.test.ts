@@ -6,7 +6,7 @@ import * as fs from "node:fs";
 import * as path from "node:path";
 import { Worker } from "node:worker_threads";
 import * as assert from "uvu/assert";
-import { defineActor, join } from "../../src/index.ts";
+import { type Client, defineActor, join } from "../../src/index.ts";
 import { FolderProcesses, registerProcess } from "../../src/join/one-host/processes.ts";
 import { command, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { fromSources } from "../package/from-sources.ts";
@@ -43,6 +43,10 @@ async function startHolder(dataDir: string, start: "join" | "connect"): Promise<
   return holder;
 }
 
+/** Waits until the lock and the job of a holder are free. */
+const takeOver = (client: Client): Promise<void> =>
+  client.withLock("report", async () => (await client.queue("jobs").take()).ack());
+
 test.skipIf(NO_SIGNALS)("the first call after a crash gets what the process held, although no node ran", async () => {
   const dataDir = createFolder();
   await (await startHolder(dataDir, "join")).kill("SIGKILL");
@@ -69,14 +73,14 @@ test
     const queue = node.client.queue("jobs");
     assert.equal([await node.client.tryLock("report"), (await queue.getJobCounts()).active], [null, 1]);
     await holder.kill("SIGKILL");
-    await Promise.all([node.client.lock("report"), queue.take()]);
+    await takeOver(node.client);
   });
 
 test.skipIf(NO_SIGNALS).slow("a node that runs sees the end of a client", async () => {
   const dataDir = createFolder();
   await using node = await join({ oneHost: true, dataDir });
   await (await startHolder(dataDir, "connect")).kill("SIGKILL");
-  await Promise.all([node.client.lock("report"), node.client.queue("jobs").take()]);
+  await takeOver(node.client);
   await eventually("only its own files", () => listFiles(path.join(dataDir, "one-host")).length <= 2);
 });
 
@@ -92,7 +96,7 @@ test.slow("the lock of a worker thread is free when the thread is terminated", a
   const worker = new Worker(path.join(dataDir, "thread.mjs"), { workerData: dataDir });
   await once(worker, "message");
   await worker.terminate();
-  await node.client.lock("report");
+  await node.client.withLock("report", () => {});
 });
 
 test("deleted and incomplete files prove nothing, and incomplete files go away when they are old", async () => {

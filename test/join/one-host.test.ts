@@ -119,7 +119,7 @@ test("a takeover keeps the locks of the other processes, and frees those of a pr
   await using second = await joinSeparately(dataDir);
   await using third = await joinSeparately(dataDir);
   await first.client.elect("of the first", { ttlMs: 3_600_000 });
-  const lock = await second.client.lock("of the second", { ttlMs: 3_600_000 });
+  await using lock = await second.client.lock("of the second", { ttlMs: 3_600_000 });
   const waiting = third.client.elect("of the first");
   await first.close();
   await waiting;
@@ -398,10 +398,11 @@ test("after a reload, the new singleton, worker and actor replace the old ones",
 });
 
 test("in production, a second join replaces no singleton, worker or actor", async () => {
+  const dataDir = createFolder();
+  await (await join({ oneHost: true, dataDir })).close(); // A first start would fail beside data in the project.
   const before = process.env["NODE_ENV"] ?? "";
   afterTest(() => Object.assign(process.env, { NODE_ENV: before }));
   process.env["NODE_ENV"] = "production";
-  const dataDir = createFolder();
   const signals: AbortSignal[] = [];
   const working = new Set<number>();
   const start = async (version: number): Promise<ClusterNode> => {
@@ -616,13 +617,14 @@ for (const [name, script] of Object.entries(CLEAN_UPS)) {
     test.skipIf(NO_SIGNALS).slow(`after ${name}, two processes share one node (thread: ${thread})`, async () => {
       const dataDir = createFolder();
       await using first = await joinSeparately(dataDir, { thread });
-      await first.client.lock("held", { ttlMs: 3_600_000 });
+      const lock = await first.client.lock("held", { ttlMs: 3_600_000 });
       execSync(script, { cwd: dataDir });
       await using second = await joinSeparately(dataDir, { thread });
       await second.client.put("k", "new", LONG_TIMEOUT);
       assert.is((await first.client.get("k", LONG_TIMEOUT))?.value, "new");
       assert.is(await second.client.tryLock("held"), null);
       assert.is.not(first.isLeader, second.isLeader);
+      await lock.release();
       await first.close();
     });
   }

@@ -74,8 +74,8 @@ async function useFeatures(client: Client, folder: string): Promise<void> {
   await Promise.all([
     client.transaction({ then: [{ get: "key" }] }),
     client.counter("count").add(),
-    client.lock("lock").then(({ signal }) => signal.aborted),
-    client.semaphore("semaphore", { permits: 1 }),
+    client.lock("lock").then(({ signal, release }) => signal.aborted || release()),
+    client.semaphore("semaphore", { permits: 1 }).then(({ release }) => release()),
     client.elect("election"),
     client.runSingleton("singleton", () => true),
     client.runOnce("once", () => {}, { rememberMs: 86_400_000 }),

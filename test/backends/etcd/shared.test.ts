@@ -28,7 +28,10 @@ async function open(): Promise<Store> {
       await cluster.leader();
       await cluster.restart(leader);
     },
-    [Symbol.asyncDispose]: async () => void (await Promise.all(clients.map((client) => client.close()))),
+    async [Symbol.asyncDispose]() {
+      for (const client of clients) client.work.giveUp(); // A test can leave a lock or a job behind.
+      await Promise.all(clients.map((client) => client.close()));
+    },
   };
 }
 

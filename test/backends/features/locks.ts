@@ -118,12 +118,16 @@ export const locks: Feature = {
       assert.is(await a.get("door"), null);
     });
 
-    test("a client that is closed releases its locks", async ([a, b]) => {
+    test("a client that is closed waits for its locks, and releases its leaderships", async ([a, b]) => {
       const lock = await a.lock("door", { ttlMs: 60_000 });
-      const next = b.lock("door");
-      await a.close();
-      assert.ok(lock.signal.aborted);
-      assert.ok((await next).fencingToken > lock.fencingToken);
+      const leadership = await a.elect("chief", { ttlMs: 60_000 });
+      const next = [b.lock("door"), b.elect("chief")];
+      const closed = a.close();
+      await a.put("written", "under the lock", { signal: lock.signal });
+      assert.ok(lock.isHeld);
+      await Promise.all([lock.release(), closed]);
+      assert.ok(leadership.signal.aborted);
+      for (const held of await Promise.all(next)) assert.ok(held.fencingToken > leadership.fencingToken);
     });
 
     test("the error for an argument that is out of range has its name and its limits", async ([a]) => {

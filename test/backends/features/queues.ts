@@ -113,7 +113,7 @@ export const queues: Feature = {
       assert.not((await queue.status()).isPaused);
     });
 
-    test("a client that is closed returns its jobs, and stops waiting for others", async ([a, b, c]) => {
+    test("a client that is closed waits for its jobs, and stops waiting for others", async ([a, b, c]) => {
       const queue = c.queue("work");
       await queue.push("data");
       const job = await a.queue("work").take({ visibilityTimeoutMs: 60_000 });
@@ -121,9 +121,10 @@ export const queues: Feature = {
       await whenWaiting(queue, 1);
       const waiting = b.queue("work").take();
       await whenWaiting(queue, 2);
-      await a.close();
+      const closing = a.close();
+      await job.extend();
+      await Promise.all([job.moveToDelayed({ delayMs: 0 }), closing]);
       assert.is(await closed, "CLOSED");
-      assert.ok(job.signal.aborted);
       const next = await waiting;
       assert.equal([next.data, next.attempt], ["data", 1]);
     });

@@ -40,7 +40,7 @@ test.slow(
     const urlOf = (name: string): string => bouncer.url.replace(/postgres$/, name);
     await using holder = await join({ storage: postgres(urlOf("shop_conclave")) });
     await using other = await join({ storage: postgres(urlOf("shop_conclave")) });
-    const unrelated = await other.client.lock("unrelated");
+    await using unrelated = await other.client.lock("unrelated");
     let begunCount = 0;
     const requests = Array.from({ length: POOL_SIZE + 5 }, async (_, i) => {
       const { client } = i % 2 === 0 ? holder : other;

@@ -43,7 +43,10 @@ async function startUnused(options: Omit<StorageOptions, "storage"> = {}, databa
   const storage = postgres(url, { schema });
   const node = await join({ storage, ...options });
   const pool = new pg.Pool({ connectionString: url });
-  closers.push(() => node.close().then(() => pool.end()));
+  closers.push(() => {
+    node.client.work.giveUp(); // A test can leave a lock or a job behind.
+    return node.close().then(() => pool.end());
+  });
   const sql = async (text: string) => (await pool.query(text.replaceAll("conclave.", `${schema}.`))).rows;
   async function transact<T>(use: (transaction: pg.PoolClient) => Promise<T>): Promise<T> {
     const transaction = await pool.connect();

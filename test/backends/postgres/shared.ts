@@ -35,6 +35,7 @@ async function open(url: string, { restore, ...program }: Setup): Promise<Store>
     async [Symbol.asyncDispose]() {
       // The node moves less often if its replica is the last one.
       const nodes = [a, b, c, first].toSorted((one, other) => Number(one.isLeader) - Number(other.isLeader));
+      for (const { client } of nodes) client.work.giveUp(); // A test can leave a lock or a job behind.
       for (const node of nodes) await node.close();
     },
   };

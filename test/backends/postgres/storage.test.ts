@@ -77,6 +77,7 @@ test.slow("replicas that start together share one node, and keep their locks and
   }
   assert.is(await last.client.tryLock("report"), null);
   assert.ok(lock.isHeld);
+  await lock.release();
   await last.close();
   await using again = await start();
   assert.is(await again.client.counter("calls").add(), 7);
@@ -93,7 +94,7 @@ test.slow("a holder that is cut off from the database neither writes, nor renews
   await next.client.put("owner", "next", LONG_TIMEOUT);
   assert.ok(next.isLeader && old.isLeader, "the old holder knows nothing yet");
   const [read, written] = [old.client.get("owner", LONG_TIMEOUT), old.client.increment("writes", 1, LONG_TIMEOUT)];
-  await next.client.lock("report");
+  await using _taken = await next.client.lock("report");
   assert.not(lock.isHeld);
   assert.is(await next.client.get("writes"), null);
   proxy.reset();
@@ -225,7 +226,7 @@ test.slow(
     await using recovered = await start({ ttlMs: 1_000 });
     await using other = await start();
     assert.is((await other.client.get("kept"))?.value, "yes");
-    assert.ok((await recovered.client.lock("report")).fencingToken > lock.fencingToken);
+    assert.ok(await recovered.client.withLock("report", ({ fencingToken }) => fencingToken > lock.fencingToken));
   },
 );
 

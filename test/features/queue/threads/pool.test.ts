@@ -255,8 +255,10 @@ test.slow("a push with `from` waits in a thread too, until the worker closes", a
   const worker = queue.work(MODULE, { onError() {} });
   const id = await queue.push(url, { name: "fanOut", attempts: 1 });
   await (await mails.take()).ack();
-  assert.is((await mails.take()).data, 2);
+  const second = await mails.take();
+  assert.is(second.data, 2);
   await worker.close();
+  await second.ack();
   assert.match((await queue.getJob(id))?.failedReason ?? "", 'no capacity for more jobs in the queue "mails"');
 });
 
