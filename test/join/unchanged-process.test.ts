@@ -74,7 +74,7 @@ async function useFeatures(client: Client, folder: string): Promise<void> {
   await Promise.all([
     client.transaction({ then: [{ get: "key" }] }),
     client.counter("count").add(),
-    client.lock("lock").then(({ signal, release }) => signal.aborted || release()),
+    client.lock("lock").then(({ signal, release }) => (signal.aborted ? undefined : release())),
     client.semaphore("semaphore", { permits: 1 }).then(({ release }) => release()),
     client.elect("election"),
     client.runSingleton("singleton", () => true),
