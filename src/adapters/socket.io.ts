@@ -32,8 +32,8 @@ export interface AdapterOptions {
  * `fetchSockets`, `socketsJoin`, `disconnectSockets` and so on reach the clients of all of them.
  *
  * Other servers receive an event at most once. `emit` throws `TOO_LARGE` for more than 64 MiB. Clients of this server
- * receive an event even if the cluster can't be reached. With the option `connectionStateRecovery` of Socket.IO, a client that loses
- * its connection gets the events that it has missed, from whichever server it connects to.
+ * receive an event even if the cluster can't be reached. With the option `connectionStateRecovery` of Socket.IO, a
+ * client that loses its connection gets the events that it has missed, from whichever server it connects to.
  *
  * @example
  * ```ts

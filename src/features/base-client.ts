@@ -203,9 +203,12 @@ export abstract class BaseClient extends KeyValueMethods {
    *
    * @example
    * ```ts
-   * await client.runSingleton("mailer", async ({ signal }) => {
+   * import type { LeaderContext } from "conclave/client";
+   *
+   * async function sendMails({ signal }: LeaderContext): Promise<void> {
    *   for await (const mail of unsentMails(signal)) await send(mail);
-   * });
+   * }
+   * client.runSingleton("mailer", sendMails).catch(console.error); // Not awaited, because it lasts until `close`.
    * ```
    *
    * @throws an error of the function before its signal has fired; ConclaveError `ABORTED`, `CLOSED`

@@ -248,7 +248,7 @@ const asProcessOne = (name: string, body: () => Promise<void>): void =>
   test.skipIf(NO_UNSHARE).slow(`as process 1, ${name}`, body, LONG);
 const STOPS = "NestJS finishes its job and ends at SIGTERM";
 const ONE_HOST = "join({ oneHost: true, dataDir: process.env.DATA_DIR })";
-const PEERS = 'join({ id: "a", peers: { a: url }, dataDir: ".conclave" })';
+const PEERS = 'join({ id: "a", peers: { a: url }, dataDir: process.env.DATA_DIR })';
 
 asProcessOne(`${STOPS}, on one host`, () => checkStop(`() => ${ONE_HOST}`));
 asProcessOne(`${STOPS}, with peers`, () => checkStop(`() => ${PEERS}`));

@@ -98,6 +98,12 @@ async function runGuideTest(checkout: string, name: string): Promise<void> {
   for (const file of globSync(path.join(checkout, "src/guides/tutorials/*.md"))) {
     writeFileSync(file, readFileSync(file, "utf8").replaceAll(`  ${versionOf(checkout)}\n`, `  ${VERSION}\n`));
   }
+  // This test starts a fixed host in production, so it needs the upgrade step for first starts.
+  const nestjs = path.join(checkout, "test/deployments/nestjs.test.ts");
+  writeFileSync(
+    nestjs,
+    readFileSync(nestjs, "utf8").replace('}, dataDir: ".conclave"', "}, dataDir: process.env.DATA_DIR"),
+  );
   const env = {
     CONCLAVE_TESTS: "real,virtual,slow,full",
     CONCLAVE_TEST_FOLDER: shared,
