@@ -238,8 +238,9 @@ fleetTest("replicas with the claim of the guide found one cluster without a comm
 fleetTest("fixed peers grow from 1 to 3, restart and lose their leader without a failed call", async (fleet) => {
   const peers = { a: "ws://a:7101", b: "ws://b:7101", c: "ws://c:7101" };
   const hosts = Object.keys(peers).map((id) => new Host(id));
+  const dataDir = path.join(project, "data-of-peers"); // Each node has a subfolder.
   const start = (place: Pick<Replica, "host">, known: object = peers): Promise<Replica> => {
-    const options = { discover: undefined, id: place.host.name, peers: known, dataDir: "data" };
+    const options = { discover: undefined, id: place.host.name, peers: known, dataDir };
     return fleet.serve(fleet.launch(app(options), place));
   };
   const first = await start({ host: hosts[0] as Host }, { a: peers.a });
