@@ -7,6 +7,7 @@ import { type ActorContext, defineActor } from "../../../../src/features/actors/
 import type { SaveRequest } from "../../../../src/features/actors/machine/machine.ts";
 import { type SavedActor, splitName } from "../../../../src/features/actors/machine/state.ts";
 import { Rejection } from "../../../../src/machine/typed/definition.ts";
+import { defineOpenActor } from "../../../support/open-actors.ts";
 import type { Worker } from "../../workload.ts";
 import { loadActor } from "./actor-log.ts";
 import { type FeatureContext, hasAllowedClock, isExpected } from "./feature.ts";
@@ -111,7 +112,7 @@ export class Wallets {
   /** Returns the actor type for the process of a worker. */
   define(worker: Worker) {
     const { prng, sleep } = worker;
-    return defineActor({
+    return defineOpenActor({
       name: TYPE,
       state: createState,
       // A `downgrade` that fails rejects a save, as a full quota does.

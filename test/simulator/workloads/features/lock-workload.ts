@@ -89,12 +89,13 @@ export const createLockWorkload: CreateFeatureWorkload = (context) => {
     context.report("mutual-exclusion", `withLock of ${worker.name} succeeds without the lock ${name}`);
   };
 
-  /** Checks that a singleton which has only started its work stays elected until it is stopped. */
+  /** Checks that a singleton which has only started its work stays elected until it is stopped, or its client closes. */
   const checkStartedSingleton = async (worker: Worker, ttlMs: number): Promise<void> => {
     const signal = abortAfter(worker, worker.prng.between(0, MAX_WAIT_MS));
     const start = (leader: LeaderContext): void => runInBackground(context, worker, lead(worker, leader));
     await worker.client.runSingleton(SINGLETON, start, { ttlMs, signal });
-    if (!signal.aborted) context.report("mutual-exclusion", `the singleton of ${worker.name} ends while it works`);
+    if (signal.aborted || worker.client.work.closing.aborted) return;
+    context.report("mutual-exclusion", `the singleton of ${worker.name} ends while it works`);
   };
 
   /** Takes a lock for a fixed time, as the redlock adapter does, and checks that the lock lasts for that time. */
