@@ -44,7 +44,7 @@ test("a transfer of leadership loses no event between two servers, and causes no
 
 const LARGE = "x".repeat(4 * 2 ** 20);
 
-/** Starts two servers. `received` has the lengths of the texts that the second server gets. */
+/** Starts two servers. `received` has the lengths of the strings that the second server gets. */
 async function startPair(cluster: TestCluster) {
   const clients = [cluster.client, await cluster.connect()];
   const [sender, receiver] = clients.map((one) => new Server({ adapter: createAdapter(one) })) as [Server, Server];

@@ -18,6 +18,6 @@ export function collectWarningsStartingWith(start: string): string[] {
 /** The warning of a program that takes a lock in an old etcd, such as that of Debian 12. */
 export const OLD_ETCD = /^.*etcd \S+ can end a lease too early .*\s+(?:\(Use `node .*\n)?/;
 
-/** The warning of a program whose node takes seconds to start, as it does on a busy host. */
+/** The warnings of a program whose node takes seconds to start, as it does on a busy host. */
 export const SLOW_START =
-  /^.*Calls wait for the node\. .* (?:is being started by this process|does not respond yet)\.\s+(?:\(Use `node .*\n)?/;
+  /^.*Calls wait for the node\. .* (?:is being started by this process|does not respond yet)\.\s+(?:\(Use `node .*\n)?/gm;
