@@ -32,8 +32,8 @@ type JobWarning =
       readonly steps: string;
     }
   /**
-   * The time of a schedule's next job has come, but its previous job has not finished, and is not paused. `schedule` and
-   * `state` describe the most recent case.
+   * The time of a schedule's next job has come, but its previous job has not finished, and is not paused. `schedule`,
+   * `state` and the option `missed` describe the most recent case.
    */
   | {
       readonly type: "schedule-blocked";
@@ -41,6 +41,7 @@ type JobWarning =
       readonly count: number;
       readonly schedule: string;
       readonly state: string;
+      readonly missed: string;
     }
   /** Failed jobs without the option `removeOnFail` were deleted early, because a quota had no space for them. */
   | { readonly type: "failed-jobs-evicted"; readonly queue: string; readonly count: number };
@@ -83,7 +84,10 @@ function describeJobWarning(warning: JobWarning): string {
         ? "Start more workers, or end the schedule with `unschedule`."
         : "Limit its jobs with `maxRunMs` and `attempts`, choose a longer interval, or pass `mayOverlap: true`.";
     const problem = `can't add its next job, because its previous job is still ${warning.state}`;
-    const missed = 'Only with `missed: "all"` does each missed time get a job.';
+    const missed =
+      warning.missed === "all"
+        ? "Each missed time gets its job later."
+        : 'Only with `missed: "all"` does each missed time get a job.';
     return `The schedule "${warning.schedule}" of ${queue} ${problem}.${more} ${remedy} ${missed}`;
   }
   const job = `"${warning.job}"`;

@@ -274,8 +274,8 @@ export interface ScheduleOptions extends JobOptions, CallOptions {
    * Chooses what happens to scheduled times that pass while no worker runs, the cluster is down, or the schedule's
    * previous job has not finished. Default: `last`.
    *
-   * - `last`: one late job runs in place of all missed jobs.
-   * - `all`: each missed time gets its job, in order.
+   * - `last`: one late job runs in place of all missed jobs. Its `scheduledAt` is the first missed time.
+   * - `all`: each missed time gets its job, in order, even if the schedule has got other times since.
    * - `skip`: a job is deleted if no worker has taken it within a minute of its time.
    */
   readonly missed?: MissedRuns;

@@ -170,10 +170,13 @@ export interface Queue<T> {
    * With the same `everyMs`, or the same `cron` and `timeZone`, the schedule keeps its times and its count.
    *
    * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` if the data has more than 64 KiB, `BUSY` if the queue has
-   * 1,000 schedules
+   * 1,000 schedules, or if the times have changed 100 times while missed times wait for their jobs
    */
   schedule(id: string, data: T, options: ScheduleOptions): Promise<void>;
-  /** Deletes a schedule. Jobs that it has added remain. Returns false if no schedule has this id. */
+  /**
+   * Deletes a schedule. Jobs that it has added remain, but its missed times get no further jobs. Returns false if no
+   * schedule has this id.
+   */
   unschedule(id: string, options?: CallOptions): Promise<boolean>;
   /** Lists the schedules of the queue. */
   getSchedules(options?: ReadOptions): Promise<readonly Schedule[]>;
@@ -195,7 +198,8 @@ export interface Queue<T> {
   /**
    * Calls `retry` for all blocked jobs, and for all jobs that have failed so far, in the order in which they failed. Returns the number of jobs
    * that were added again. Skips the jobs that were cancelled, and the jobs that `retry` would reject. Of the jobs of
-   * one schedule or deduplication id, retries only the newest, and none while another of them is unfinished.
+   * one schedule or deduplication id, retries only the newest, and none while another of them is unfinished. If a
+   * schedule has `missed: "all"`, retries each of its jobs.
    */
   retryAll(options?: RetryAllOptions): Promise<number>;
   /**

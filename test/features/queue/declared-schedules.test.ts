@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { NodeEvent } from "../../../src/index.ts";
+import { describeWarning } from "../../../src/machine/warnings.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { collectWarnings } from "../../support/warnings.ts";
@@ -69,6 +70,47 @@ test("a schedule whose limit is raised adds no jobs for the times at which it ha
     await cluster.advanceTime(5 * DAY_MS);
   }
   assert.equal(times, [startAt, startAt + 5 * DAY_MS]);
+});
+
+test('with missed: "all", the missed times get their jobs although releases change the times in turns', async () => {
+  await using scene = await start();
+  const { cluster, queue, times } = scene;
+  const midnightMs = Math.ceil(cluster.now() / DAY_MS) * DAY_MS;
+  const releases = [{ cron: "0 2 * * *" }, { cron: "0 9 * * *", timeZone: "Asia/Kolkata" }, { everyMs: 20 * HOUR_MS }];
+  await cluster.advanceTime(midnightMs - cluster.now());
+  for (const [release, days] of [
+    [0, 2],
+    [1, 0],
+    [0, 0],
+    [1, 2],
+    [2, 0],
+    [0, 1],
+  ] as const) {
+    await queue.schedule("nightly", null, { ...releases[release], missed: "all" });
+    await cluster.advanceTime(days * DAY_MS);
+    assert.is(await queue.drain({ states: ["waiting"] }), 0);
+  }
+  scene.work();
+  await cluster.advanceTime(DAY_MS);
+  assert.equal(
+    times.map((timeMs) => (Number(timeMs) - midnightMs) / HOUR_MS),
+    [2, 24 + 2, 48 + 3.5, 72 + 3.5, 96 + 2, 120 + 2],
+  );
+});
+
+test('the warning of a blocked schedule recommends missed: "all" only to a schedule without it', async () => {
+  const texts: string[] = [];
+  const onEvent = (_id: string, event: NodeEvent): void => {
+    if (event.type === "schedule-blocked") texts.push(describeWarning(event));
+  };
+  await using cluster = await testCluster({ nodes: 1, onEvent });
+  for (const missed of ["all", "last"] as const)
+    await cluster.client.queue(missed).schedule(missed, null, { everyMs: HOUR_MS, missed });
+  await cluster.advanceTime(3 * HOUR_MS);
+  assert.equal(
+    texts.sort().map((text) => text.includes('`missed: "all"`')),
+    [false, true],
+  );
 });
 
 test("a schedule warns once if no worker takes its job, and not while the late jobs catch up", async () => {

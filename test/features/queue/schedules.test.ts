@@ -12,6 +12,8 @@ const test = suite("queue: schedules");
 const START_MS = 1_700_000_000_000;
 const MINUTE_MS = 60_000;
 
+const idOfMinute = (minute: number): string => `schedule:s:${START_MS + minute * MINUTE_MS}`;
+
 test("a schedule adds one job for each time, which the client that takes the last job has computed", () => {
   const machine = new TestQueues();
   assert.is(machine.schedule(START_MS + MINUTE_MS), null);
@@ -98,6 +100,17 @@ test("retryAll repeats only the newest failed job of a schedule", () => {
   assert.equal(machine.ids("waiting"), [`schedule:s:${START_MS + 3 * MINUTE_MS}`]);
 });
 
+test('retryAll repeats each failed job of a schedule with missed: "all", in order', () => {
+  const machine = new TestQueues();
+  machine.schedule(START_MS + MINUTE_MS, { attempts: 1, missed: "all" });
+  for (let i = 0; i < 3; i++) {
+    machine.pass(MINUTE_MS, MINUTE_MS);
+    machine.nack(start(machine));
+  }
+  machine.retryAll();
+  assert.equal(machine.runAll(), [1, 2, 3].map(idOfMinute));
+});
+
 test("a schedule ends at its limit or its endAt, and only other times start it again", () => {
   for (const end of [{ limit: 2 }, { endAt: START_MS + 2 * MINUTE_MS }]) {
     const machine = new TestQueues();
@@ -140,6 +153,102 @@ test("a schedule can catch up on the times that have passed", () => {
   assert.equal(machine.query("schedules", { queue: "q" }), [
     { id: "s", cron: "* * * * *", timeZone: "UTC", count: 3, hasEnded: false, nextAt: START_MS + 4 * MINUTE_MS },
   ]);
+});
+
+/** Runs the jobs of a schedule whose times are a minute apart, until none is due. Returns their ids. */
+function catchUp(machine: TestQueues): string[] {
+  machine.advance(0);
+  if (machine.counts().waiting === 0) return [];
+  const job = start(machine);
+  machine.ack(job);
+  return [job.id, ...catchUp(machine)];
+}
+
+for (const [rule, old, changed, minutes] of [
+  ["get their jobs before the new times", {}, {}, [1, 2, 3, 3.5, 4.5]],
+  ["get their jobs within the old limit", { limit: 2 }, { limit: 1 }, [1, 2, 3.5]],
+  ["get their jobs up to the old endAt", { endAt: START_MS + 2 * MINUTE_MS }, {}, [1, 2, 3.5, 4.5]],
+  ["get their jobs up to the new endAt", {}, { endAt: START_MS + 2 * MINUTE_MS }, [1, 2]],
+  ['get no jobs if the schedule gives up missed: "all"', {}, { missed: "last" }, [1, 3.5]],
+  ['get no jobs if they have passed without missed: "all"', { missed: "last" }, {}, [1, 3.5, 4.5]],
+] as const) {
+  test(`the missed times of a replaced cron expression ${rule}`, async () => {
+    const machine = new TestQueues();
+    machine.schedule(START_MS + MINUTE_MS, { missed: "all", ...old });
+    machine.pass(3 * MINUTE_MS, MINUTE_MS);
+    for (const _process of [1, 2])
+      machine.schedule(START_MS + 3.5 * MINUTE_MS, { missed: "all", cron: "30 * * * * *", ...changed });
+    machine.pass(2 * MINUTE_MS, MINUTE_MS);
+    await machine.restart();
+    const [first] = machine.takeAll() as [AssignedJob];
+    machine.continueSchedule(START_MS + MINUTE_MS, START_MS + 2 * MINUTE_MS);
+    machine.ack(first);
+    assert.equal([first.id, ...catchUp(machine)], minutes.map(idOfMinute));
+  });
+}
+
+test("a schedule rejects a further change of its times while it owes the jobs of 100 earlier changes", () => {
+  const machine = new TestQueues();
+  const declare = (minute: number) =>
+    machine.schedule(START_MS + minute * MINUTE_MS, { missed: "all", cron: `release ${minute % 2}` });
+  for (let minute = 1; minute <= 101; minute++) {
+    declare(minute);
+    machine.pass(MINUTE_MS, MINUTE_MS);
+  }
+  assert.throws(() => declare(102), /BUSY/);
+  assert.is(declare(103), null, "a process with the current times can start");
+  assert.is(catchUp(machine).length, 101);
+  assert.is(declare(102), null);
+});
+
+test('with missed: "all", each time gets one job, whenever the times change and whenever workers run', () => {
+  const intervals = [20_000, 30_000, 70_000];
+  const nextOf = (everyMs: number, afterMs: number): number => (Math.floor(afterMs / everyMs) + 1) * everyMs;
+  const step = fc.record({ action: fc.nat(6), everyMs: fc.constantFrom(...intervals), seconds: fc.nat(90) });
+  fc.assert(
+    fc.property(fc.array(step, { minLength: 30, maxLength: 30 }), (script) => {
+      const machine = new TestQueues();
+      const expected: string[] = [];
+      let currentMs = 20_000;
+      let job: AssignedJob | null = null;
+      const declare = (everyMs: number, mayOverlap: boolean): void => {
+        const times = { cron: undefined, timeZone: undefined, everyMs, gapMs: everyMs };
+        machine.schedule(nextOf(everyMs, machine.timeMs), { ...times, missed: "all", mayOverlap });
+        currentMs = everyMs;
+      };
+      /** Takes a job, or finishes the job that it has taken. Returns false if it has nothing to do. */
+      const work = (): boolean => {
+        machine.advance(0);
+        if (job === null) {
+          job = machine.take("t");
+          return job !== null;
+        }
+        const { lastMs = 0, afterMs = 0, everyMs = 1 } = job.schedule ?? {};
+        machine.continueSchedule(lastMs, nextOf(everyMs, afterMs));
+        machine.ack(job);
+        job = null;
+        return true;
+      };
+      declare(currentMs, false);
+      for (const { action, everyMs, seconds } of script) {
+        if (action <= 1) declare(everyMs, seconds % 2 === 0);
+        else if (action <= 3) work();
+        else if (action === 4) machine.command("sweep", { queue: "q", action: "drain", states: ["waiting"] });
+        else {
+          const endMs = machine.timeMs + 1_000 * seconds;
+          for (let ms = nextOf(currentMs, machine.timeMs); ms <= endMs; ms += currentMs)
+            expected.push(`added schedule:s:${ms}`);
+          machine.pass(1_000 * seconds, 1_000 * seconds);
+        }
+      }
+      while (work());
+      assert.equal(
+        machine.events().filter((event) => event.startsWith("added")),
+        expected,
+      );
+    }),
+    { numRuns: runs(100) },
+  );
 });
 
 test("a schedule that skips missed runs deletes a job that is taken more than a minute late, and continues", () => {

@@ -126,6 +126,7 @@ export const QUEUE_SCRIPTS: Scripts = {
     openQueue(log, "bounded").take(); // The session stores this result with its payload.
     await log.snapshot();
     repeatJobs(log);
+    changeTimes(log);
     for (const ms of [3_600_000, DAY_MS, 7 * DAY_MS, 30 * DAY_MS]) log.tick(ms);
   },
 
@@ -588,4 +589,30 @@ function repeatJobs(log: ScriptedLog): void {
   }
   call("unschedule", { queue, id: "0" });
   declare(firstMs);
+}
+
+/** A schedule with `missed: "all"` gets other times while no worker runs, and its failed jobs are retried. */
+function changeTimes(log: ScriptedLog): void {
+  const { queue, call, take } = openQueue(log, "changed schedules");
+  const declare = (everyMs: number, options = {}) => {
+    const times = { everyMs, timeMs: log.timeMs + everyMs, gapMs: everyMs };
+    call("schedule", { queue, id: "s", data: "0", missed: "all", attempts: 1, ...times, ...options });
+  };
+  for (const everyMs of [40_000, 50_000, 40_000, 200_000, 50_000]) {
+    declare(everyMs);
+    log.tick(100_000);
+  }
+  declare(40_000, { timeMs: log.timeMs - 200_000 });
+  for (let i = 0; i < 5; i++) {
+    const consumer = `worker ${i}`;
+    const [job] = call("take", { ...TAKE, queue, consumer, count: 1 })?.jobs ?? [];
+    const { lastMs = 0, everyMs = 1 } = job?.schedule ?? {};
+    call("continueSchedule", { queue, id: "s", lastMs, nextMs: lastMs + everyMs, gapMs: everyMs });
+    for (const taken of take(1, consumer)) call("nack", { ...taken, delayMs: 0 });
+    log.tick(1);
+  }
+  call("sweep", { queue, action: "retry", states: ["failed"], isSelective: true });
+  declare(50_000, { endAt: log.timeMs - 150_000 });
+  declare(50_000, { missed: "last" });
+  call("unschedule", { queue, id: "s" });
 }

@@ -120,6 +120,9 @@ async function storeJobs(client, name, isUnreleased) {
   const reports = client.queue(`${name} reports`);
   const startAt = Date.now() + DAY_MS;
   await reports.schedule("weekly", VALUE, { cron: "30 9 * * 1", timeZone: "Asia/Kolkata", startAt });
+  const audits = client.queue(`${name} audits`);
+  await audits.schedule("audit", null, { everyMs: 200, limit: 3, missed: "all" });
+  await until(async () => (await audits.getJobCounts()).waiting === 1);
 }
 
 async function storeBullmq(name) {
@@ -217,6 +220,10 @@ export async function finish({ client, database }, { name, isRestored }) {
   const mails = (await takeAll("mails", 5)).map(({ id, attempt }) => `${id} ${attempt}`);
   assert.deepEqual(mails.sort(), ["child 1", "flaky 2", "later 1", "parent 1", "urgent 1"]);
   assert.deepEqual((await takeAll("reports", 1))[0].data, VALUE);
+  // The schedule has added one job, and still owes two when it gets other times.
+  await client.queue(`${name} audits`).schedule("audit", null, { cron: "0 2 * * *", missed: "all" });
+  const audits = (await takeAll("audits", 3)).map(({ scheduledAt }, i) => scheduledAt - 200 * i);
+  assert.equal(new Set(audits).size, 1);
   assert.deepEqual((await takeAll("running", 1))[0].data, LARGE);
   // The outbox is a table of its own, and no part of a backup.
   const invoices = isRestored && database !== undefined ? [1] : [1, 2];

@@ -179,6 +179,13 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "features/queue/machine/schedules.ts", find: "isSame ? current.count : 0", replace: "0" }],
   },
   {
+    name: "changed-schedule-drops-missed-times",
+    rule: 'With `missed: "all"`, the times that have passed get their jobs, also if the schedule gets other times.',
+    ...SCHEDULES,
+    caughtBy: ["schedule-exact"],
+    edits: [{ file: "features/queue/machine/schedules.ts", find: "[...owed, replaced]", replace: "owed" }],
+  },
+  {
     name: "each-result-has-a-watch",
     rule: "The calls of `result` for one queue share a watch.",
     ...JOBS,

@@ -44,6 +44,7 @@ function warnOfKeptStart({ environment }: QueueClientOptions, { queue, id }: OfJ
   const problem = `The schedule "${id}" already exists with another \`startAt\`, and keeps its times and its count.`;
   const accept =
     startAt === undefined ? "Leave `startAt` out" : `Pass \`startAt: ${startAt}\` (${formatTime(startAt)})`;
-  const move = "To move or restart the schedule, call `unschedule` once, and not at each start.";
+  const move =
+    "To move or restart the schedule, call `unschedule` once, and not at each start. That drops its missed times.";
   warnOfQueue(environment, "schedule-start-kept", queue, `${problem} ${accept} to agree with it. ${move}`);
 }

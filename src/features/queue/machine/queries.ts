@@ -36,7 +36,7 @@ import type { JobFilter } from "./operation-records.ts";
 import { patternOf } from "./reasons.ts";
 import { hasEnded } from "./schedules.ts";
 import { type Selection, select } from "./selection.ts";
-import type { Pause, QueueState, State } from "./state.ts";
+import { nextTimesOf, type Pause, type QueueState, type State } from "./state.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
 
@@ -190,9 +190,10 @@ export const queueQueries = {
   /** All schedules of a queue, without their data. */
   schedules: (state: State, { queue }: OfQueue) =>
     Array.from(state.schedules.valuesOf(queue), (schedule) => {
-      const { id, repetition, endAt, limit, count, timeMs, isAdded } = schedule;
+      const { id, repetition, endAt, limit, count, owed } = schedule;
+      const { timeMs, isAdded } = nextTimesOf(schedule);
       const end = { ...(Number.isFinite(endAt) && { endAt }), ...(Number.isFinite(limit) && { limit }) };
-      const isEnded = hasEnded(schedule);
+      const isEnded = owed === undefined && hasEnded(schedule);
       return { id, ...repetition, ...end, count, hasEnded: isEnded, nextAt: isAdded || isEnded ? null : timeMs };
     }),
 

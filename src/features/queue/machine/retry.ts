@@ -38,7 +38,7 @@ export function createRetrier(state: State, { resume, isSelective }: RetryOption
     check(visit) {
       const { queue, job, link } = visit;
       if (isBlocked(job)) return resume === undefined ? undefined : SKIPPED;
-      if (isSelective && !isUndoneInPart(job) && isUnwanted(state, queue, job)) return SKIPPED;
+      if (isSelective && !isUndoneInPart(job) && isUnwanted(state, queue, job, context)) return SKIPPED;
       return link === undefined ? refuseRetry(state, visit, resumptionOf(job)) : undefined;
     },
     checkMissing: ({ queue, id, ...link }) =>
@@ -60,8 +60,12 @@ const isUndoneInPart = ({ journal }: StoredJob): boolean =>
   journal?.failure !== undefined && Boolean(journal.undoCount);
 
 /** Returns true if `retryAll` skips a job. The child of `job.child` is retried only if its parent asks for it again. */
-const isUnwanted = (state: State, queue: string, job: StoredJob): boolean =>
-  wouldPileUp(state, queue, job) || isCancelledOrCalled(state, job);
+const isUnwanted = (state: State, queue: string, job: StoredJob, context: Context): boolean =>
+  (wouldPileUp(state, queue, job) && !needsOwnRun(state, queue, job, context)) || isCancelledOrCalled(state, job);
+
+/** Returns true if a job's schedule has `missed: "all"`, so that no later job does its work. Version 1 lacks this rule. */
+const needsOwnRun = ({ schedules }: State, queue: string, { options }: StoredJob, { version }: Context): boolean =>
+  version > 1 && options.schedule !== undefined && schedules.get(queue, options.schedule)?.missed === "all";
 
 function unblock(queue: QueueState, job: OpenJob & { readonly journal: Journal }, context: Context): number {
   queue.state.batch.visits += job.journal.steps.count;

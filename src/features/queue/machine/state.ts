@@ -99,12 +99,9 @@ export interface GroupRow extends Row {
   readonly wakeMs: number;
 }
 
-/** A schedule, which adds a job at each of its times. */
-export interface ScheduleRow extends Row {
+/** The times of one interval or cron expression of a schedule, and how far the schedule has added their jobs. */
+export interface ScheduleTimes {
   readonly repetition: Repetition;
-  readonly missed: MissedRuns;
-  readonly data: JobData;
-  readonly options: SentOptions;
   /** The schedule adds no job for a time after `endAt`, and at most `limit` jobs. Both can be Infinity. */
   readonly endAt: number;
   readonly limit: number;
@@ -117,6 +114,21 @@ export interface ScheduleRow extends Row {
   /** True if the job for `timeMs` was added, and no client has sent the following time yet. */
   readonly isAdded: boolean;
 }
+
+/** A schedule, which adds a job at each of its times. */
+export interface ScheduleRow extends Row, ScheduleTimes {
+  readonly missed: MissedRuns;
+  readonly data: JobData;
+  readonly options: SentOptions;
+  /**
+   * With `missed: "all"`, the earlier intervals or cron expressions whose times still need jobs, the oldest first. Each
+   * has the time at which it was replaced as its `endAt`. Left out if there are none.
+   */
+  readonly owed?: readonly ScheduleTimes[];
+}
+
+/** Returns the times to which the next job of a schedule belongs. */
+export const nextTimesOf = (schedule: ScheduleRow): ScheduleTimes => schedule.owed?.[0] ?? schedule;
 
 /** A sequence of jobs, in which clients add each next job. See `bullmq/job-schedulers.ts`. */
 export interface JobSchedulerRow extends Row {

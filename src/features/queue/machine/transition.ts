@@ -5,7 +5,7 @@ import { dueAtOf, groupOf, isFinished, type OpenJob, type StoredJob, stateOfAny 
 import { isAllowed, MAX_EVENT_VALUE_BYTES, type TransitionDetails, type TransitionType } from "../transitions.ts";
 import { countStart, groupRow, updateGroup } from "./groups.ts";
 import { matches } from "./selection.ts";
-import type { Context, QueueState } from "./state.ts";
+import { type Context, nextTimesOf, type QueueState } from "./state.ts";
 
 export const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
 export const scheduleTimer = (queue: string, id: string): string => `schedule ${joinNames(queue, id)}`;
@@ -124,8 +124,9 @@ function releaseLaterJobs(queue: QueueState, ended: OpenJob, context: Context): 
     updateGroup(queue, groupRow(queue, groupOf(next)), context);
   }
   const schedule = ended.options.schedule === undefined ? undefined : state.schedules.get(name, ended.options.schedule);
-  if (schedule === undefined || schedule.isAdded) return;
-  const { id, timeMs } = schedule;
+  if (schedule === undefined || nextTimesOf(schedule).isAdded) return;
+  const { id } = schedule;
+  const { timeMs } = nextTimesOf(schedule);
   state.batch.countOutput(name, id);
   context.setTimer(scheduleTimer(name, id), Math.max(0, timeMs - context.loggedAt), "scheduleDue", { queue: name, id });
 }

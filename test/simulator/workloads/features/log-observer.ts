@@ -63,6 +63,8 @@ export class LogObserver {
   /** The newest command or timer that any node has applied. */
   #last = { index: 0, position: 0, elapsedMs: 0 };
   #latestTimeMs = 0;
+  /** The leader's time of day in the most recent entry. */
+  loggedAt = 0;
   /** The quota of the node that has applied the newest command. */
   #quota = UNLIMITED;
   /** The ids that are attached to leases. They are kept apart from the timers, because a timer can have the same id. */
@@ -166,6 +168,7 @@ export class LogObserver {
     this.timers.advance(context);
     this.#quota = context.quota;
     this.#last = { index, position, elapsedMs };
+    this.loggedAt = timeMs;
     this.#latestTimeMs = Math.max(this.#latestTimeMs, timeMs);
     return true;
   }

@@ -56,7 +56,7 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = (context) => {
     acknowledged.add(getTimeMs(job));
   };
 
-  /** Checks that a schedule with `missed: "all"` leaves out no time. */
+  /** Checks that a schedule with `missed: "all"` leaves out no time. `checkSchedules` does so if the times change. */
   const catchUp = async (worker: Worker): Promise<void> => {
     const name = `catching up ${++created}`;
     const queue = worker.client.queue(name);
@@ -68,10 +68,16 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = (context) => {
     try {
       const times = worker.prng.chance(0.5) ? EVERY_TWO_SECONDS : { everyMs: INTERVAL_MS };
       await queue.schedule("tick", null, { ...times, missed: "all" });
+      const isChanged = worker.prng.chance(0.3);
+      if (isChanged) {
+        await worker.sleep(worker.prng.between(INTERVAL_MS, JOBS * INTERVAL_MS));
+        await queue.schedule("tick", null, { everyMs: 2 * INTERVAL_MS, missed: "all" });
+      }
       const getPassedMs = log.startStopwatch();
       for (let count = 0, lastMs = 0; count < JOBS; count++) {
         const job = await take(worker, queue);
-        if (count > 0 && getTimeMs(job) !== lastMs + INTERVAL_MS && getPassedMs() < MAX_ORDERED_MS) {
+        const isInOrder = !isChanged && getPassedMs() < MAX_ORDERED_MS;
+        if (count > 0 && getTimeMs(job) !== lastMs + INTERVAL_MS && isInOrder) {
           report("schedule-exact", `the job ${job.id} follows that of ${lastMs}`);
         }
         lastMs = getTimeMs(job);

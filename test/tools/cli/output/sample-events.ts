@@ -143,8 +143,8 @@ const SAMPLES: Samples = {
     },
   ],
   "schedule-blocked": [
-    { type: "schedule-blocked", queue: "reports", count: 1, schedule: "daily", state: "waiting" },
-    { type: "schedule-blocked", queue: "reports", count: 12, schedule: "often", state: "active" },
+    { type: "schedule-blocked", queue: "reports", count: 1, schedule: "daily", state: "waiting", missed: "last" },
+    { type: "schedule-blocked", queue: "reports", count: 12, schedule: "often", state: "active", missed: "all" },
   ],
   "steps-not-undone": [
     { type: "steps-not-undone", queue: "orders", count: 1, job: "order-7", steps: '"ship", "charge"' },

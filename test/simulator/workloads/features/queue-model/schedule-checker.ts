@@ -1,14 +1,23 @@
-/** Checks the jobs that schedules add: they stay within the schedule's bounds, and neither overlap nor pile up. */
+/**
+ * Checks the jobs that schedules add: they stay within the schedule's bounds, and neither overlap nor pile up. With
+ * `missed: "all"`, the times that have passed keep their jobs when the schedule gets other times.
+ */
 
 import type { ScheduleRequest } from "../../../../../src/features/queue/machine/schedules.ts";
 import type { FeatureContext } from "../feature.ts";
 
-/** Each queue must have at most one schedule, without `mayOverlap`. A schedule with a `limit` must never change. */
-export function checkSchedules({ transitions, report }: FeatureContext): void {
+/**
+ * Each queue must have at most one schedule, without `mayOverlap`. A schedule with a `limit` must never change. A
+ * schedule with `missed: "all"` must have evenly spaced times, and change them at most once.
+ */
+export function checkSchedules({ log, transitions, report }: FeatureContext): void {
   /** By the name of the queue. */
   const schedules = new Map<string, ScheduleRequest>();
   const added = new Map<string, number>();
   const unfinished = new Map<string, string>();
+  /** The time of the most recent job, and the times that were missed before a change. */
+  const lastMs = new Map<string, number>();
+  const owed = new Map<string, number[]>();
   transitions.on((event, emitted) => {
     if (event.type === "command" && event.name === "schedule" && event.result.type === "done") {
       const request = event.args as ScheduleRequest;
@@ -16,6 +25,14 @@ export function checkSchedules({ transitions, report }: FeatureContext): void {
       const hasMoved = old !== undefined && old.everyMs === request.everyMs && old.startAt !== request.startAt;
       if (event.result.value === null) {
         if (hasMoved) report("schedule-exact", `the schedule of ${request.queue} has got another startAt`);
+        if (old?.missed === "all" && request.missed === "all" && old.everyMs !== request.everyMs) {
+          const last = lastMs.get(request.queue);
+          const untilMs = Math.min(log.loggedAt, request.timeMs - 1);
+          const times: number[] = [];
+          for (let ms = last === undefined ? old.timeMs : last + old.gapMs; ms <= untilMs; ms += old.gapMs)
+            times.push(ms);
+          owed.set(request.queue, times);
+        }
         schedules.set(request.queue, request);
       }
     }
@@ -27,6 +44,9 @@ export function checkSchedules({ transitions, report }: FeatureContext): void {
       if (timeMs < startAt || timeMs > endAt || count > limit) {
         report("schedule-exact", `${id} is job ${count} of ${JSON.stringify(schedules.get(queue))}`);
       }
+      const owedMs = owed.get(queue)?.shift() ?? timeMs;
+      if (timeMs !== owedMs) report("schedule-exact", `${id} is added in place of the job for ${owedMs}`);
+      lastMs.set(queue, timeMs);
       if (unfinished.has(queue)) report("identity-exclusive", `${id} is added before ${unfinished.get(queue)} ends`);
       added.set(queue, count);
       unfinished.set(queue, id);
