@@ -728,6 +728,25 @@ test("an event has a result that is too large for the cluster's changes", async 
   assert.is((await completed)[0].returnvalue.length, 5_000);
 });
 
+test("an event has the large result of a job that was removed or cleaned before the listener read it", async () => {
+  await using system = await start();
+  const { queue, work, listen } = system;
+  const manual = work(null);
+  for (const remove of [(job: Job) => job.remove(), () => queue.clean(0, 0, "completed")]) {
+    await queue.add("a", {});
+    const job = await manual.getNextJob("token");
+    await job.moveToCompleted("x".repeat(5_000), "token", false);
+    await remove(job);
+    assert.is(await queue.getJob(`${job.id}`), undefined);
+  }
+  const lengths: unknown[] = [];
+  listen("0")
+    .on("completed", ({ returnvalue }) => lengths.push(returnvalue?.length))
+    .on("error", () => {});
+  await eventually("both events", () => lengths.length === 2);
+  assert.equal(lengths, [5_000, 5_000]);
+});
+
 test("a late listener gets the own values of a job that was retried and replaced, and learns of a missing one", async () => {
   await using system = await start();
   const { queue, work, listen } = system;

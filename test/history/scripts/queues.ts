@@ -127,6 +127,7 @@ export const QUEUE_SCRIPTS: Scripts = {
     await log.snapshot();
     repeatJobs(log);
     changeTimes(log);
+    removeResults(log);
     for (const ms of [3_600_000, DAY_MS, 7 * DAY_MS, 30 * DAY_MS]) log.tick(ms);
   },
 
@@ -615,4 +616,17 @@ function changeTimes(log: ScriptedLog): void {
   declare(50_000, { endAt: log.timeMs - 150_000 });
   declare(50_000, { missed: "last" });
   call("unschedule", { queue, id: "s" });
+}
+
+/** Completed jobs of both APIs are removed, with results that fit into an event, and with larger results. */
+function removeResults(log: ScriptedLog): void {
+  const { queue, call, push, take, ack } = openQueue(log, "removed results");
+  for (const ageMs of [59_000, 60_000]) {
+    for (const bytes of [1_024, 1_025]) {
+      push({ id: `own ${bytes}` }, { id: `BullMQ ${bytes}`, retention: undefined });
+      for (const job of take(2)) ack({ ...job, result: new Uint8Array(bytes) });
+    }
+    log.tick(ageMs);
+    call("sweep", { queue, action: "clean", states: ["completed"] });
+  }
 }

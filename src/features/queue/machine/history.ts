@@ -30,6 +30,7 @@ import {
   keepOf,
   type OfSerial,
 } from "../records.ts";
+import { MAX_EVENT_VALUE_BYTES } from "../transitions.ts";
 import { type Batch, MAX_PLAIN_EVENT_BYTES } from "./batch.ts";
 import type { ChildTables } from "./children.ts";
 import { type HistoryList, ListsBySize } from "./history-sizes.ts";
@@ -219,6 +220,16 @@ export class JobHistory {
       this.#kept.delete(queue, id);
       this.#kept.put(queue, earlier);
     }
+  }
+
+  /**
+   * Deletes a finished job that a client removes. From cluster version 2, a recent result of BullMQ stays in the list
+   * `removed` if it was too large for its event, because `QueueEvents` might not have read it yet.
+   */
+  remove(queue: string, job: FinishedJob, context: Context): void {
+    this.delete(queue, job, context);
+    const isAwaited = job.options.retention === undefined && (job.result?.byteLength ?? 0) > MAX_EVENT_VALUE_BYTES;
+    if (isAwaited && isRecent(job, context) && context.version > 1) this.#keepOutcome(queue, job, context);
   }
 
   /** Deletes a finished job entirely, without keeping its result in the list `removed`. */

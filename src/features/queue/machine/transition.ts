@@ -100,7 +100,7 @@ function store(queue: QueueState, before: StoredJob | null, after: StoredJob | n
     if (after !== null) state.history.add(name, after, context);
     else if (before.journal !== undefined) state.journals.discard(name, before.journal, context);
   } else if (after !== null) state.history.replace(name, after);
-  else if (before !== null) state.history.delete(name, before, context);
+  else if (before !== null) state.history.remove(name, before, context);
 }
 
 /** Stores a job that might have moved in its lists. Each drain that has to remove the job makes another pass. */
