@@ -132,7 +132,10 @@ export interface Queue<T> {
    * can mix earlier and later states.
    */
   getFlow(id: string | number, options?: GetFlowOptions): Promise<FlowNode | null>;
-  /** Lists the groups that have jobs, limits or a pause, in the order of their ids. */
+  /**
+   * Lists the groups that have jobs, limits or a pause, in the order of their ids. Completed and failed jobs count while
+   * they are kept, so the list has each group in which `getJobs` finds a job.
+   */
   getGroups(options?: GetGroupsOptions): Promise<GroupInfo[]>;
   /** Returns the number of jobs in each state. */
   getJobCounts(options?: ReadOptions): Promise<JobCounts>;

@@ -187,6 +187,24 @@ test("debouncing does not move a job in front of an ordered job that runs", () =
   assert.equal([machine.takeReady("2").group, machine.job("b2")], ["a", null]);
 });
 
+test("a group is listed for as long as a job of it is kept, also after a restart", async () => {
+  const machine = new Groups();
+  const listed = (prefix = "", after = "") =>
+    machine.query("groups", { queue: "q", prefix, after, limit: 9 }).map(({ id }) => id);
+  for (const id of ["a1", "a2", "c1"]) machine.add(id);
+  machine.add("d1", { removeOnComplete: { count: 0 } });
+  machine.runAll();
+  machine.add("b1", { attempts: 1 });
+  machine.nack(machine.takeReady("1"));
+  await machine.restart();
+  assert.equal([listed(), listed("b"), listed("", "a")], [["a", "b", "c"], ["b"], ["b", "c"]]);
+  machine.add("c2");
+  machine.remove("a1");
+  assert.equal([listed(), machine.query("summary", { queue: "q" }).groups], [["a", "b", "c"], 3]);
+  for (const id of ["a2", "b1", "c1"]) machine.remove(id);
+  assert.equal(listed(), ["c"]);
+});
+
 test.virtual("groups and their jobs are listed in pages, and drain removes only what was asked for", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const queue = cluster.client.queue<number>("q");

@@ -24,6 +24,7 @@ import { joinNames } from "../../shared/checks.ts";
 import {
   earlierIdOf,
   type FinishedJob,
+  groupOf,
   isDependency,
   isKeptAsData,
   type KeepJobs,
@@ -37,6 +38,7 @@ import { type HistoryList, ListsBySize } from "./history-sizes.ts";
 import { hasIdentity, type JobIdentity, JobList, ORDERS } from "./job-list.ts";
 import { newJobFormat, payloadBytesOfJob, SharedOptions, sizeOfFinished, sizeOfOptions } from "./job-rows.ts";
 import type { JournalTables } from "./journal-tables.ts";
+import type { KnownGroups } from "./known-groups.ts";
 
 type Context = CommandContext<never>;
 type EndState = FinishedJob["state"];
@@ -112,6 +114,7 @@ export class JobHistory {
   readonly #children: ChildTables;
   readonly #journals: JournalTables;
   readonly #batch: Batch;
+  readonly #groups: KnownGroups;
   /** The number of jobs that the running command may still delete. Each job that it adds allows more. */
   #deletionsLeft = MAX_DELETIONS;
   readonly #queues = new Map<string, QueueHistory>();
@@ -121,7 +124,7 @@ export class JobHistory {
   readonly #byMemory = new ListsBySize("bytes");
   readonly #byPayloads = new ListsBySize("payloadBytes");
 
-  constructor(tables: Tables, children: ChildTables, journals: JournalTables, batch: Batch) {
+  constructor(tables: Tables, children: ChildTables, journals: JournalTables, batch: Batch, groups: KnownGroups) {
     const onChange = (queue: string, before: FinishedJob | undefined, after: FinishedJob | undefined): number =>
       (before === undefined ? 0 : this.#index(queue, before, -1)) +
       (after === undefined ? 0 : this.#index(queue, after, 1));
@@ -140,6 +143,7 @@ export class JobHistory {
     this.#children = children;
     this.#journals = journals;
     this.#batch = batch;
+    this.#groups = groups;
   }
 
   get sizes(): Sizes {
@@ -391,6 +395,7 @@ export class JobHistory {
     list.jobs.update(job, sign);
     if (job.data !== undefined) {
       history[job.state].update(job, sign);
+      this.#groups.update(queue, groupOf(job), sign);
       if (job.state === "failed" && hasIdentity(job)) history.identified.update(job, sign);
     }
     let optionsGrowth = 0;

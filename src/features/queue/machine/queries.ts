@@ -36,7 +36,7 @@ import type { JobFilter } from "./operation-records.ts";
 import { patternOf } from "./reasons.ts";
 import { hasEnded } from "./schedules.ts";
 import { type Selection, select } from "./selection.ts";
-import { nextTimesOf, type Pause, type QueueState, type State } from "./state.ts";
+import { NO_JOBS, nextTimesOf, type Pause, type QueueState, type State } from "./state.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
 
@@ -97,7 +97,7 @@ export interface JobResponse {
   readonly revision: number;
 }
 
-/** A group that has jobs, a pause, limits of its own, or recent starts that count for its rate limit. */
+/** A group that has jobs in any state, a pause, limits of its own, or recent starts that count for its rate limit. */
 export interface GroupInfo extends PauseStatus {
   readonly id: string;
   /** The number of the group's unfinished jobs in each state. */
@@ -166,25 +166,9 @@ export const queueQueries = {
   },
 
   /** The groups whose ids start with `prefix` and follow `after`, in order. */
-  groups({ queues }: State, { queue: name, prefix = "", after, limit }: GroupsRequest): GroupInfo[] {
-    const queue = queues.get(name);
-    if (queue === undefined) return [];
-    const groups: GroupInfo[] = [];
-    let id = after < prefix ? queue.groupIds.getPairOrNextHigher(prefix)?.[0] : queue.groupIds.nextHigherKey(after);
-    for (; id?.startsWith(prefix) && groups.length < limit; id = queue.groupIds.nextHigherKey(id)) {
-      const { all, behind, ...counts } = queue.countsOf(id);
-      const row = groupRow(queue, id);
-      const { concurrency = null, rateLimit = null } = limitsOf(queue, row);
-      groups.push({
-        id,
-        counts,
-        limits: { concurrency, rateLimit },
-        ownLimits: row.limits ?? {},
-        limitedBy: limitOfGroup(queue, row),
-        ...toPauseStatus(row.pause),
-      });
-    }
-    return groups;
+  groups({ queues, knownGroups }: State, { queue, prefix = "", after, limit }: GroupsRequest): GroupInfo[] {
+    const ids = knownGroups.idsOf(queue, prefix, after).take(limit);
+    return Array.from(ids, (id) => groupInfoOf(queues.get(queue), id));
   },
 
   /** All schedules of a queue, without their data. */
@@ -265,6 +249,21 @@ export const queueQueries = {
     return { reasons, others, sampled, failed: countsOf(state, filter.queue).failed };
   },
 };
+
+/** @param queue undefined if the queue has only finished jobs */
+function groupInfoOf(queue: QueueState | undefined, id: string): GroupInfo {
+  const { all, behind, ...counts } = queue?.countsOf(id) ?? NO_JOBS;
+  const row = queue && groupRow(queue, id);
+  const { concurrency = null, rateLimit = null } = row ? limitsOf(queue, row) : {};
+  return {
+    id,
+    counts,
+    limits: { concurrency, rateLimit },
+    ownLimits: row?.limits ?? {},
+    limitedBy: row ? limitOfGroup(queue, row) : null,
+    ...toPauseStatus(row?.pause ?? null),
+  };
+}
 
 function findJob(state: State, request: JobRequest, { revision, quota }: QueryContext): JobResponse {
   const { queue, id, serial, isBrief } = request;
@@ -363,7 +362,7 @@ export const summaryOf = (state: State, name: string, context: QueryContext): Qu
   ...statusOf(state, name, context),
   counts: countsOf(state, name),
   limits: limitsOfQueue(state.queues.get(name)),
-  groups: state.groups.countOf(name) - Number(state.groups.get(name, "") !== undefined),
+  groups: state.knownGroups.countOf(name),
   blocked: state.queues.get(name)?.blocked ?? 0,
   schedules: state.schedules.countOf(name),
   oldestWaitingAt: oldestWaitingAt(state.queues.get(name)),

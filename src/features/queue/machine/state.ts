@@ -38,6 +38,7 @@ import {
   toOptionsText,
 } from "./job-rows.ts";
 import { JournalTables } from "./journal-tables.ts";
+import { KnownGroups } from "./known-groups.ts";
 import type { Starts } from "./limits.ts";
 import type { QueueOperation } from "./operation-records.ts";
 import { Statistics } from "./statistics.ts";
@@ -153,7 +154,7 @@ interface DeduplicationRow extends Row {
 export type GroupCounts = Record<OpenState | "behind" | "all", number>;
 
 const newCounts = (): GroupCounts => ({ all: 0, waiting: 0, behind: 0, delayed: 0, "waiting-children": 0, active: 0 });
-const NO_JOBS: Readonly<GroupCounts> = newCounts();
+export const NO_JOBS: Readonly<GroupCounts> = newCounts();
 
 /**
  * Fixed memory estimates of rows and their indexes, without strings. These rows change too often to measure each time.
@@ -174,6 +175,7 @@ const holdsJobs = ({ action, sweep }: QueueOperation): boolean =>
 export class State extends Tables {
   readonly batch = new Batch(this);
   readonly begun = new BegunWork();
+  readonly knownGroups = new KnownGroups();
   /** The queues that have a `QueueRow`. */
   readonly queues = new Map<string, QueueState>();
   /** The queues that the running command has opened, see `settle.ts`. */
@@ -211,7 +213,7 @@ export class State extends Tables {
   readonly garbage = new Garbage(this, this.batch);
   readonly children = new ChildTables(this.garbage);
   readonly journals = new JournalTables(this.garbage);
-  readonly history = new JobHistory(this, this.children, this.journals, this.batch);
+  readonly history = new JobHistory(this, this.children, this.journals, this.batch, this.knownGroups);
   readonly statistics = new Statistics(this);
   /**
    * The time of each schedule's most recent job. It outlasts the schedule, so that recreating a schedule repeats no
@@ -380,6 +382,7 @@ export class QueueState {
     if (before === undefined && after !== undefined) this.groupIds.set(after.id, undefined);
     if (before !== undefined && after === undefined) this.groupIds.delete(before.id);
     const { id } = (after ?? before) as GroupRow;
+    if (before === undefined || after === undefined) this.state.knownGroups.update(this.name, id, after ? 1 : -1);
     const from = before?.turn ?? null;
     const to = after?.turn ?? null;
     if (from !== to && from !== null) this.turns.delete(from);

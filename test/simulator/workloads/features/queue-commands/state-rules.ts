@@ -3,6 +3,7 @@
 import { payloadBytesOf } from "../../../../../src/base/codec/payload.ts";
 import { rowIdOf } from "../../../../../src/features/queue/machine/garbage.ts";
 import type { JobList } from "../../../../../src/features/queue/machine/job-list.ts";
+import { queueQueries } from "../../../../../src/features/queue/machine/queries.ts";
 import type { QueueState, State } from "../../../../../src/features/queue/machine/state.ts";
 import {
   type ChildLink,
@@ -38,6 +39,7 @@ export function brokenRules(state: State, { queue: name }: { readonly queue: str
       twice.map(({ id }) => `job ${id} is both finished and unfinished`),
     ),
     ...toRules("queue-exact", queue === undefined ? [] : findWrongIndexes(queue, open)),
+    ...toRules("queue-exact", findWrongGroups(state, name, [...open, ...finished])),
     ...toRules("flows-exact", findWrongLinks(state, name, [...open, ...finished])),
     ...toRules("queue-exact", findWrongJournals(state, name, [...open, ...finished])),
   ];
@@ -52,6 +54,14 @@ function jobsOf<Job extends StoredJob>(list: JobList<Job> | undefined): Job[] {
 function* compare(what: string, actual: readonly unknown[], expected: readonly unknown[]): Generator<string> {
   const [is, should] = [actual, expected].map((values) => values.map(String).sort().join(", "));
   if (is !== should) yield `${what} is [${is}] instead of [${should}]`;
+}
+
+/** Checks that `getGroups` lists the group of each job, and each group that has a row. */
+function findWrongGroups(state: State, queue: string, jobs: readonly StoredJob[]): Generator<string> {
+  const ids = new Set([...jobs.map(groupOf), ...Array.from(state.groups.valuesOf(queue), ({ id }) => id)]);
+  ids.delete("");
+  const listed = queueQueries.groups(state, { queue, after: "", limit: ids.size + 1 }).map(({ id }) => id);
+  return compare("the list of groups", listed, [...ids]);
 }
 
 /** Computes each index from the rows. */
