@@ -41,6 +41,7 @@ async function fill(client: Client): Promise<void> {
   const mails = client.queue<string>("mails");
   await client.put("users/ANN/address", "ANN key.");
   await client.put("users/bob/address", "kept");
+  await client.publish("rooms/ANN", "ANN message.");
   await client.actor(cart, "ANN").set("ANN actor.");
   for (const name of ["completed", "failed"]) await mails.push(`ANN ${name}.`, { group: "ANN", attempts: 1 });
   const worker = mails.work(({ data }) =>
@@ -98,6 +99,26 @@ for (const ids of [["a"], ["a", "b", "c"]]) {
     { timeoutMs: 10 * MINUTE },
   );
 }
+
+test("a message of a topic is in the files only from a stop to the next start, also if the stop was interrupted", () =>
+  withNodes({}, async (hosts) => {
+    const findInFiles = () => findMarkers(...hosts.disks.values());
+    await hosts.start("a", { peers: peersOf("a") });
+    for (const isInterrupted of [false, true]) {
+      await hosts.node("a").client.publish("rooms/ANN", "ANN message.");
+      await hosts.stop("a");
+      assert.equal(findInFiles(), ["ANN", "ANN message."]);
+      const disk = hosts.disks.get("a") as MemoryDisk;
+      const file = disk.paths().find((path) => path.endsWith("/handover")) as string;
+      if (isInterrupted) await disk.rename(file, `${file}.new`);
+      await hosts.restart("a");
+      assert.equal(findInFiles(), []);
+    }
+    await hosts.node("a").client.publish("rooms/ANN", "ANN message.");
+    await sleep(MINUTE);
+    await hosts.stop("a");
+    assert.equal(findInFiles(), []);
+  }));
 
 /** Returns the key of the oldest change, or the code of the error. */
 async function readOldest(client: Client): Promise<string> {

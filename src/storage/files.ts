@@ -137,7 +137,7 @@ export async function readFile(disk: Disk, path: string): Promise<Uint8Array> {
 
 /** Replaces a file atomically and durably: after a crash it has its old content or the new one. */
 export async function replaceFile(disk: Disk, path: string, content: Uint8Array): Promise<void> {
-  const draft = `${path}.new`;
+  const draft = draftOf(path);
   await removeIfExists(disk, draft);
   try {
     const file = await disk.open(draft, "create");
@@ -154,6 +154,9 @@ export async function replaceFile(disk: Disk, path: string, content: Uint8Array)
     throw error;
   }
 }
+
+/** Returns the name under which `replaceFile` writes a file. A crash can leave that draft behind. */
+export const draftOf = (path: string): string => `${path}.new`;
 
 export async function removeIfExists(disk: Disk, path: string): Promise<void> {
   await disk.remove(path).catch((error: unknown) => {

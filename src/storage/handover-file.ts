@@ -9,18 +9,23 @@
 
 import { ByteReader, ByteWriter } from "../base/codec/bytes.ts";
 import { crc32 } from "../base/codec/crc32.ts";
-import { checkVersion, type DataFolder, readFile, replaceFile } from "./files.ts";
+import { checkVersion, type DataFolder, draftOf, readFile, replaceFile } from "./files.ts";
 
 const FILE = "handover";
 const VERSION = 1;
 
-/** Returns the soft states by name, and deletes the file. Never rejects. */
+/**
+ * Returns the soft states by name. Deletes the file, and the draft of an interrupted write, because both can have the
+ * data of users. Never rejects.
+ */
 export async function takeHandover({ disk, folder, salt }: DataFolder): Promise<Map<string, Uint8Array>> {
   const states = new Map<string, Uint8Array>();
+  const path = `${folder}/${FILE}`;
   try {
-    if (!(await disk.list(folder)).includes(FILE)) return states;
-    const bytes = await readFile(disk, `${folder}/${FILE}`);
-    await disk.remove(`${folder}/${FILE}`);
+    const names = await disk.list(folder);
+    if (names.includes(draftOf(FILE))) await disk.remove(draftOf(path));
+    if (!names.includes(FILE)) return states;
+    const bytes = await readFile(disk, path).finally(() => disk.remove(path));
     const reader = new ByteReader(bytes);
     if (reader.u32() !== crc32(bytes.subarray(4), salt)) return states;
     checkVersion(reader.u8(), VERSION);
