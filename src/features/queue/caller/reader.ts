@@ -17,7 +17,7 @@ import type { JobCursor } from "../machine/job-list.ts";
 import type { GroupInfo, JobRequest, JobResponse, JobView } from "../machine/queries.ts";
 import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSelectedGroup } from "../options.ts";
 import type { Child, FailureCause, JobState, OfJob, UndoState, WaitingFor } from "../records.ts";
-import { sumOfBytes } from "../records.ts";
+import { sumOfBytes, toMaxAttempts } from "../records.ts";
 import type { Transition } from "../transitions.ts";
 import { waitForPayloads } from "../unavailable.ts";
 import { type StepInfo, toTimeline } from "./timeline.ts";
@@ -320,7 +320,7 @@ function toJobInfo<T>(job: JobView): JobInfo<T> {
     ...errors,
     stacktrace,
     attemptsMade,
-    maxAttempts,
+    maxAttempts: maxAttempts && toMaxAttempts(maxAttempts),
     ...times,
   };
 }

@@ -112,6 +112,7 @@ const CAUSES: Readonly<Record<FailureCause, string>> = {
 /** Returns the attempts that have started, such as "2 of 5". The limit is not known while only a worker has it. */
 function attemptsText({ state, attemptsMade, maxAttempts }: JobInfo<unknown>): string {
   const started = attemptsMade + Number(state === "active");
+  if (maxAttempts === Number.POSITIVE_INFINITY) return `${started}, no limit`;
   return maxAttempts === null ? `${started}` : `${started} of ${maxAttempts}`;
 }
 

@@ -27,6 +27,16 @@ async function fail(queue: Queue<unknown>, ids: readonly string[], name = "welco
   await Promise.all(ids.map(async () => (await queue.take()).nack({ reason: "no mailbox" })));
 }
 
+test("a job with unlimited attempts is shown without a number as its limit", () =>
+  withRepl(async ({ client, run }) => {
+    const mails = client.queue("mails");
+    await mails.push(null, { id: "ann", attempts: Number.POSITIVE_INFINITY });
+    await mails.take();
+    assert.ok((await run("job mails ann")).includes("attempts | 1, no limit"));
+    assert.match((await run("jobs mails active")).join(), "| 1, no limit |");
+    assert.is((await mails.getJob("ann"))?.maxAttempts, Number.POSITIVE_INFINITY);
+  }));
+
 test("queues and jobs show the jobs in each state, and job shows one of them", () =>
   withRepl(async ({ client, run, json }) => {
     assert.equal(await run("queues"), ["No queues."]);
