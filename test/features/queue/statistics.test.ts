@@ -2,8 +2,10 @@
 
 import * as assert from "uvu/assert";
 import { sumOf } from "../../../src/features/queue/machine/overview.ts";
+import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
 import { patternOf } from "../../../src/features/queue/machine/reasons.ts";
-import { JOB_STATES } from "../../../src/features/queue/records.ts";
+import type { AssignedJob } from "../../../src/features/queue/protocol.ts";
+import { JOB_STATES, type JobLimits } from "../../../src/features/queue/records.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";
 import { quotaForHistory } from "../test-machine.ts";
@@ -137,6 +139,103 @@ test("a delayed job does not count as waiting, and its wait starts when its dela
   machine.timeMs = HOUR_MS;
   machine.advance(HOUR_MS);
   assert.equal(metricsOf(machine, "oldest"), [HOUR_MS / 1_000]);
+});
+
+const OF_GROUP = { queue: "q", group: "g" };
+const limitGroup = (machine: TestQueues, limits: JobLimits) =>
+  machine.command("setGroupLimits", { ...OF_GROUP, limits });
+
+/** Each function keeps the second of two jobs from starting, and returns a function that lets it start. */
+const OBSTACLES: Record<
+  string,
+  readonly [Partial<NewJob>, (machine: TestQueues, first: AssignedJob) => () => unknown]
+> = {
+  "an earlier ordered job": [{ ordered: true }, (machine, first) => () => machine.ack(first)],
+  "a pause of its queue": [
+    {},
+    (machine) => {
+      machine.command("pause", { queue: "q", durationMs: 2 * HOUR_MS });
+      return () => machine.advance(HOUR_MS);
+    },
+  ],
+  "a concurrency of 0 for its queue": [
+    {},
+    (machine) => {
+      machine.command("setLimits", { queue: "q", limits: { concurrency: 0 } });
+      return () => machine.command("setLimits", { queue: "q", limits: { concurrency: 5 } });
+    },
+  ],
+  "a pause of its group": [
+    {},
+    (machine) => {
+      machine.command("pause", OF_GROUP);
+      return () => machine.command("resume", OF_GROUP);
+    },
+  ],
+  "the concurrency of its group": [
+    {},
+    (machine, first) => {
+      limitGroup(machine, { concurrency: 1 });
+      return () => machine.ack(first);
+    },
+  ],
+  "the rate limit of its group": [
+    {},
+    (machine) => {
+      limitGroup(machine, { rateLimit: { limit: 1, windowMs: 1.5 * HOUR_MS } });
+      machine.pushWith("next", { group: "g" });
+      machine.ack(machine.takeReady("2"));
+      return () => machine.advance(HOUR_MS);
+    },
+  ],
+};
+
+/** Adds two jobs of a group at the time 0, and takes the first for a long time. */
+function startFirstOfTwo(machine: TestQueues, options: Partial<NewJob>): AssignedJob {
+  machine.timeMs = 0;
+  for (const id of ["first", "second"]) machine.pushWith(id, { group: "g", ...options });
+  const first = machine.takeReady("1");
+  machine.command("extend", { ...machine.taken(first), durationMs: 24 * HOUR_MS });
+  return first;
+}
+
+for (const [obstacle, [options, block]] of Object.entries(OBSTACLES)) {
+  test(`the longest wait leaves out the time in which a job is held up by ${obstacle}`, async () => {
+    const machine = new TestQueues();
+    const release = block(machine, startFirstOfTwo(machine, options));
+    machine.pass(HOUR_MS, HOUR_MS);
+    assert.equal(metricsOf(machine, "oldest"), []);
+    release();
+    machine.pass(HOUR_MS, HOUR_MS);
+    machine.pushWith("third", { group: "g" });
+    await machine.restart();
+    assert.equal(metricsOf(machine, "oldest"), [HOUR_MS / 1_000]);
+  });
+}
+
+test("a job that was behind an ordered job waits from its release, although other jobs of its group could start", () => {
+  const machine = new TestQueues();
+  const first = startFirstOfTwo(machine, { ordered: true });
+  machine.timeMs = 1_000;
+  machine.pushWith("unordered", { group: "g" });
+  machine.timeMs = 2_000;
+  machine.pushWith("urgent", { group: "g", priority: 1 });
+  assert.equal(metricsOf(machine, "oldest"), [1]);
+  machine.timeMs = 3_000;
+  machine.remove("unordered");
+  machine.ack(first);
+  assert.equal(metricsOf(machine, "oldest"), [2]);
+});
+
+test("the longest wait counts a backlog behind the queue's own limit, and is not hidden by many paused groups", () => {
+  const machine = new TestQueues();
+  for (let i = 0; i < 1_100; i++) {
+    machine.command("pause", { queue: "q", group: `${i}` });
+    machine.pushWith(`${i}`, { group: `${i}`, maxJobs: 2_000 });
+  }
+  machine.command("setLimits", { queue: "q", limits: { concurrency: 1 } });
+  startFirstOfTwo(machine, { maxJobs: 2_000 } as Partial<NewJob>);
+  assert.equal(metricsOf(machine, "oldest"), [0]);
 });
 
 test("the pattern of a reason has neither ids nor numbers, but keeps a status of HTTP and the name of a property", () => {

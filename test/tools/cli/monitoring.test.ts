@@ -92,7 +92,6 @@ const FAILED = 'conclave_queue_failed_jobs_total{queue="mails",cause="error",';
 const EVICTED = 'conclave_queue_evicted_jobs_total{queue="mails",';
 const BLOCKED = 'conclave_queue_blocked_jobs{queue="mails",';
 const OLDEST = 'conclave_queue_oldest_waiting_job_timestamp_seconds{queue="mails",';
-const PAUSED = 'conclave_queue_paused{queue="mails",';
 const both = (values: string): readonly [string, string] => [values, values];
 
 /** The time of Prometheus starts at 0. */
@@ -194,23 +193,12 @@ const SITUATIONS: readonly Situation[] = [
   { name: "jobs that are blocked only during a deployment", series: { [BLOCKED]: both("0x12 9x3 0x5") }, at: "15m" },
   {
     name: "a job that no worker takes",
-    series: { [OLDEST]: both("60x20"), [PAUSED]: both("0x20") },
+    series: { [OLDEST]: both("60x20") },
     at: "18m",
     firing: '{alertname="ConclaveJobsWaitingTooLong",queue="mails"}',
   },
   { name: "a busy queue whose jobs wait for a minute", series: { [OLDEST]: both("-60+60x20") }, at: "18m" },
-  {
-    name: "a job that waits in a paused queue",
-    series: { [OLDEST]: both("60x20"), [PAUSED]: both("1x20") },
-    at: "18m",
-  },
   { name: "a job that waits only on a node that lags", series: { [OLDEST]: ["60x2", "60x20"] }, at: "18m" },
-  {
-    name: "a job that waits in one of the queues without a label, of which another is paused",
-    series: { [OLDEST.replace("mails", "(other)")]: both("60x20"), [PAUSED.replace("mails", "(other)")]: both("1x20") },
-    at: "18m",
-    firing: '{alertname="ConclaveJobsWaitingTooLong",queue="(other)"}',
-  },
   {
     name: "failed jobs that are evicted",
     series: { [EVICTED]: both("0x9 703x10") },

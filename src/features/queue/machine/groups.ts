@@ -48,7 +48,13 @@ export function updateGroup(queue: QueueState, group: GroupRow, context: Context
   const turn = ready === 0 ? null : (group.turn ?? context.fencingToken());
   const expiryMs = all === 0 ? lastExpiryMs(limits, starts) : rateLimitEndMs(limits, starts);
   const wakeMs = pause === null ? expiryMs : Math.min(expiryMs, pause.untilMs);
-  queue.state.groups.put(queue.name, { id, limits: group.limits, pause, starts, ready, turn, wakeMs });
+  const readyAt = group.ready === 0 && context.version > 1 ? context.loggedAt : group.readyAt;
+  // Each row is one object literal, because adding a field later takes more time and memory.
+  const row: GroupRow =
+    ready === 0 || readyAt === undefined
+      ? { id, limits: group.limits, pause, starts, ready, turn, wakeMs }
+      : { id, limits: group.limits, pause, starts, ready, turn, wakeMs, readyAt };
+  queue.state.groups.put(queue.name, row);
 }
 
 /**

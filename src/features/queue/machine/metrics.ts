@@ -2,7 +2,8 @@
 
 import type { Metric } from "../../../base/codec/prometheus.ts";
 import { FAILURE_CAUSES, JOB_STATES } from "../records.ts";
-import { countsOf, namesOf, oldestWaitingAt } from "./queries.ts";
+import { oldestWaitingAt } from "./longest-wait.ts";
+import { countsOf, namesOf } from "./queries.ts";
 import type { State } from "./state.ts";
 import { OTHER_QUEUES } from "./statistics.ts";
 
@@ -49,7 +50,7 @@ export function metricsOf(state: State): Metric[] {
     {
       name: "conclave_queue_oldest_waiting_job_timestamp_seconds",
       type: "gauge",
-      help: "The time at which the oldest waiting job of a queue became due, in seconds since 1970.",
+      help: "The start of the longest wait among the jobs of a queue that could start, in seconds since 1970.",
       samples: gauges.flatMap(([queue, { oldestAt }]) =>
         Number.isFinite(oldestAt) ? [{ labels: { queue }, value: oldestAt / 1_000 }] : [],
       ),

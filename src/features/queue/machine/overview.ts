@@ -37,8 +37,8 @@ export const sumOf = (series: readonly Ends[]): Ends =>
   series.reduce<Ends>((sum, ends) => [sum[0] + ends[0], sum[1] + ends[1], sum[2] + ends[2]], [0, 0, 0]);
 
 /** Returns true if jobs of a queue could start, but no worker takes jobs from it. */
-export const lacksWorker = ({ counts, idleWorkers, isPaused }: QueueSummary): boolean =>
-  counts.waiting > 0 && counts.active === 0 && idleWorkers === 0 && !isPaused;
+export const lacksWorker = ({ counts, idleWorkers, oldestWaitingAt }: QueueSummary): boolean =>
+  oldestWaitingAt !== null && counts.active === 0 && idleWorkers === 0;
 
 export function overview(state: State, { limit }: { readonly limit: number }, context: QueryContext): QueuesOverview {
   const { nowMs } = context;
@@ -90,7 +90,7 @@ function rankOf(state: State, name: string, ends: Ends | undefined, { nowMs, quo
   if (retried > 0) return 3;
   const waiting = queue?.lists.waiting.size ?? 0;
   const active = queue?.lists.active.size ?? 0;
-  if (waiting > 0 && completed === 0 && active === 0) return 4;
+  if (queue?.ready && completed === 0 && active === 0) return 4;
   return waiting + active + completed > 0 || hasFailure ? 5 : 6;
 }
 

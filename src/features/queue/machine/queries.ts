@@ -32,6 +32,7 @@ import { ITEM_BYTES } from "./batch.ts";
 import { holderOf } from "./deduplication.ts";
 import { groupRow, limitOfGroup, limitsOf } from "./groups.ts";
 import { cursorOf, type JobCursor } from "./job-list.ts";
+import { oldestWaitingAt } from "./longest-wait.ts";
 import type { JobFilter } from "./operation-records.ts";
 import { patternOf } from "./reasons.ts";
 import { hasEnded } from "./schedules.ts";
@@ -77,7 +78,7 @@ export interface QueueSummary extends QueueStatus {
   readonly blocked: number;
   /** The number of its schedules. */
   readonly schedules: number;
-  /** The time since which the oldest waiting job has been due, in milliseconds since 1970. Null if no job waits. */
+  /** The start of the longest wait for a worker, in milliseconds since 1970. Null if no waiting job could start. */
   readonly oldestWaitingAt: number | null;
 }
 
@@ -138,11 +139,8 @@ export interface ReasonCount {
 
 const MAX_BRIEF_BYTES = 2 * 1024;
 export const MAX_PAGE_BYTES = 1024 * 1024;
-/**
- * The maximum number of jobs that are scanned for one page, and for one metric in each queue. This keeps queries short.
- */
+/** The maximum number of jobs that are scanned for one page. This keeps queries short. */
 export const MAX_PAGE_VISITS = 5_000;
-const MAX_METRIC_VISITS = 1_000;
 /** A query that reads the reasons of jobs visits fewer jobs, because each takes longer. */
 const MAX_REASON_VISITS = 1_000;
 const MAX_REASONS = 10;
@@ -380,23 +378,4 @@ export function countsOf({ queues, history }: State, name: string): JobCounts {
     completed: history.listOf(name, "completed")?.size ?? 0,
     failed: history.listOf(name, "failed")?.size ?? 0,
   };
-}
-
-/**
- * Returns the time since which the oldest waiting job of a queue has been due. Only the first job of each priority in
- * each group can be the oldest. The search is bounded, so it starts with the groups that have had jobs the longest.
- */
-export function oldestWaitingAt(queue: QueueState | undefined): number | null {
-  if (queue === undefined || queue.lists.waiting.size === 0) return null;
-  const { waiting } = queue.lists;
-  let oldestAt = Number.POSITIVE_INFINITY;
-  let visits = 0;
-  for (const [group, { waiting: count }] of queue.counts) {
-    for (let job = count > 0 ? waiting.firstOf(group) : undefined; job !== undefined;) {
-      oldestAt = Math.min(oldestAt, dueAtOf(job));
-      if (++visits === MAX_METRIC_VISITS) return oldestAt;
-      job = waiting.firstOf(group, cursorOf(job).rank + 1);
-    }
-  }
-  return oldestAt;
 }

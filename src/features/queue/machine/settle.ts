@@ -8,6 +8,7 @@
 import type { Notice, Transition } from "../transitions.ts";
 import { workerReportsOf } from "../waits/idle-workers.ts";
 import { NO_STARTS, rateLimitEndMs } from "./limits.ts";
+import { recordResumption } from "./longest-wait.ts";
 import type { Context, QueueRow, QueueState, State } from "./state.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
@@ -101,6 +102,7 @@ function settle(queue: QueueState, context: Context): void {
   emitTransitions(queue, isDrained(queue), context);
   warnOfFailures(queue, context);
   workerReportsOf(context)?.handleChange(name);
+  recordResumption(queue, context);
   const timerMs = nextWakeMs(queue);
   if (timerMs !== queue.row.timerMs) {
     queue.update({ timerMs });

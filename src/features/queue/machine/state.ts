@@ -72,6 +72,11 @@ export interface QueueRow {
    */
   readonly waking: { readonly untilMs: number; readonly position: number } | null;
   readonly throttle: Throttle | null;
+  /**
+   * The time since 1970 at which the queue was last resumed, for the longest wait. Infinity while the queue is paused or
+   * has a concurrency of 0. Left out before that has happened, and in cluster version 1.
+   */
+  readonly resumedAt?: number;
 }
 
 /** The current period of a rate limit that workers bring with them, see `bullmq/throttle.ts`. */
@@ -98,6 +103,8 @@ export interface GroupRow extends Row {
    * no update is needed.
    */
   readonly wakeMs: number;
+  /** The time since 1970 from which `ready` has been above 0, for the longest wait. Cluster version 1 leaves it out. */
+  readonly readyAt?: number;
 }
 
 /** The times of one interval or cron expression of a schedule, and how far the schedule has added their jobs. */

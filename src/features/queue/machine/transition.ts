@@ -1,7 +1,7 @@
 /** The only function that changes the state of a job. `../transitions.ts` has the table that it follows. */
 
 import { joinNames } from "../../shared/checks.ts";
-import { dueAtOf, groupOf, isFinished, type OpenJob, type StoredJob, stateOfAny } from "../records.ts";
+import { createdAtOf, dueAtOf, groupOf, isFinished, type OpenJob, type StoredJob, stateOfAny } from "../records.ts";
 import { isAllowed, MAX_EVENT_VALUE_BYTES, type TransitionDetails, type TransitionType } from "../transitions.ts";
 import { countStart, groupRow, updateGroup } from "./groups.ts";
 import { matches } from "./selection.ts";
@@ -120,7 +120,10 @@ function releaseLaterJobs(queue: QueueState, ended: OpenJob, context: Context): 
   const { name, state } = queue;
   for (const next of queue.firstJobsOf(ended)) {
     if (next.isBehind === undefined || queue.hasEarlierJob(next)) continue;
-    putOpenJob(queue, { ...next, isBehind: undefined });
+    // From cluster version 2, the time behind the earlier job does not count for the longest wait.
+    const isDue = context.version > 1 && stateOfAny(next) === "waiting";
+    const wait = isDue && { dueAfterMs: context.loggedAt - createdAtOf(next) };
+    putOpenJob(queue, { ...next, isBehind: undefined, ...wait });
     updateGroup(queue, groupRow(queue, groupOf(next)), context);
   }
   const schedule = ended.options.schedule === undefined ? undefined : state.schedules.get(name, ended.options.schedule);

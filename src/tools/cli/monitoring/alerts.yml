@@ -206,21 +206,20 @@ groups:
           runbook: >-
             The memory quota or the disk quota is short. To keep failed jobs, add them with `removeOnFail: false`.
 
-      # The wait of a delayed job starts when its delay ends. Only the leader is asked, because another node can lag.
-      # A paused queue among those that share the label "(other)" must not hide the rest of them.
+      # A job's wait starts when its delay, a pause, its group's limits and earlier ordered jobs no longer hold it up.
+      # Only the leader is asked, because another node can lag.
       - alert: ConclaveJobsWaitingTooLong
         expr: |
           time() - max by (job, queue) (
             conclave_queue_oldest_waiting_job_timestamp_seconds and on (job, instance) conclave_server_is_leader == 1
           ) > 10 * 60
-            unless on (job, queue) conclave_queue_paused{queue!="(other)"} == 1
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "A job of the queue {{ $labels.queue }} has waited {{ $value | humanizeDuration }} to start"
           runbook: >-
-            In `npx --no-install conclave client`, `jobs QUEUE` shows why jobs wait, and how long they run. Start workers, raise a
-            limit, or resume a paused group. If the queue has a backlog on purpose, leave it out of this rule.
+            In `npx --no-install conclave client`, `jobs QUEUE` shows why jobs wait, and how long they run. Start workers, or raise a
+            limit of the queue. If the queue has a backlog on purpose, leave it out of this rule.
 
       # During a deployment, an old worker can block a job until a new worker starts.
       - alert: ConclaveJobsBlocked

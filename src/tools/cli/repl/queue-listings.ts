@@ -174,7 +174,7 @@ const pauseCell = ({ isPaused, resumesAt }: PauseStatus, otherwise: string, cont
     ? { text: resumesAt === null ? "yes" : `resumes ${agoText(resumesAt, context)}`, isBad: true }
     : { text: otherwise };
 
-/** Returns how long the oldest waiting job has been due, by the clock of this host. */
+/** Returns the longest wait among the jobs that could start, by the clock of this host. */
 export function longestWaitText({ oldestWaitingAt }: QueueSummary, { clock }: ReplContext): string {
   if (oldestWaitingAt === null) return NOTHING;
   const ms = clock.timeMs() - oldestWaitingAt;
