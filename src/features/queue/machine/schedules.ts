@@ -76,7 +76,7 @@ export interface Continuation extends OfJob, Pick<ScheduleRow, "gapMs"> {
  *
  * @param findOwed differs in cluster version 1
  */
-export function declareSchedule(
+export function putSchedule(
   state: State,
   { queue: name, id, ...request }: ScheduleRequest,
   context: Context,
@@ -108,7 +108,7 @@ export function declareSchedule(
 }
 
 export const scheduleCommands = {
-  schedule: (state: State, request: ScheduleRequest, context: Context) => declareSchedule(state, request, context),
+  schedule: (state: State, request: ScheduleRequest, context: Context) => putSchedule(state, request, context),
 
   /**
    * Sets the next time of a schedule. The client that has taken the job for `lastMs` computes that time. Returns false

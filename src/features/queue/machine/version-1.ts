@@ -3,14 +3,14 @@
 import type { EarlierRules } from "../../../machine/typed/definition.ts";
 import type { QueueChange } from "../transitions.ts";
 import { releaseWaitingParents } from "./bullmq/dependencies.ts";
-import { declareSchedule, type ScheduleRequest } from "./schedules.ts";
+import { putSchedule, type ScheduleRequest } from "./schedules.ts";
 import { settling } from "./settle.ts";
 import type { Context, State } from "./state.ts";
 import { checkPart, checkStoredCommand } from "./unreleased-data.ts";
 
 /** A new interval or cron expression drops the missed times of the old one, also with `missed: "all"`. */
 const schedule = (state: State, request: ScheduleRequest, context: Context) =>
-  declareSchedule(state, request, context, () => []);
+  putSchedule(state, request, context, () => []);
 
 export const queuesVersion1: EarlierRules<State, QueueChange> = {
   commands: settling({ schedule }, releaseWaitingParents),
