@@ -140,6 +140,7 @@ async function createLateCalls(cluster: TestCluster): Promise<Record<string, () 
     "Client.watchElection": () => firstOf(client.watchElection("a")),
     "ClusterAdmin.backup": () => firstOf(client.cluster.backup()),
     "ActorsStatus.list": () => firstOf(client.actors.list(cart)),
+    "ActorsStatus.listFailing": () => firstOf(client.actors.listFailing()),
     "ActorsStatus.listSetAside": () => firstOf(client.actors.listSetAside()),
     "Queue.watchJob": () => firstOf(queue.watchJob("a")),
     "Job.getChildren": () => job.getChildren(),

@@ -85,6 +85,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     returnCalls: { executor: "h", ...actor, ids: ["t"] },
     resumeSetAside: { id: "t", isDiscarded: false },
     setAside: { skip: 0 },
+    failing: { after: { ...actor, id: "t" } },
     revocations: { afterIndex: 0 },
     list: { ...actor, slot: 0 },
     executors: undefined,

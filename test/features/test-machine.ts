@@ -36,6 +36,8 @@ export class TestMachine<C extends Functions, Q extends Functions> {
   /** Called for each queue that a command reports to the idle workers. */
   protected onQueueChange: (queue: string) => void = () => {};
   #index = 1;
+  /** The active cluster version. */
+  version: number = CLUSTER_VERSIONS.highest;
   nowMs = 0;
   quota = UNLIMITED;
   /** The leader's wall clock. `advance` does not change it. */
@@ -165,7 +167,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     };
     return {
       caller: null,
-      version: CLUSTER_VERSIONS.highest,
+      version: this.version,
       index: ++this.#index,
       position: 0,
       loggedAt: this.timeMs,

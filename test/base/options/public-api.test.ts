@@ -158,6 +158,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Rows.list(options)": (o) => client.actor(relay, "a").list(o),
     "ActorsStatus.abort(options)": (o) => client.actors.abort(relay, "a", o),
     "ActorsStatus.list(options)": (o) => client.actors.list(relay, o).next(),
+    "ActorsStatus.listFailing(options)": (o) => client.actors.listFailing(o).next(),
     "ActorsStatus.listSetAside(options)": (o) => client.actors.listSetAside(o).next(),
     "ActorsStatus.retry(options)": (o) => client.actors.retry("a", o),
     "ActorsStatus.remove(options)": (o) => client.actors.remove("a", o),

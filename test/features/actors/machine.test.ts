@@ -7,8 +7,8 @@ import { dueTopic, MAX_TAKEN_ACTORS } from "../../../src/features/actors/machine
 import { actors, type SaveRequest } from "../../../src/features/actors/machine/machine.ts";
 import { createPatch } from "../../../src/features/actors/machine/patch.ts";
 import { type CallAttempt, GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
-import { MAX_FAILURES } from "../../../src/features/actors/machine/sent-calls.ts";
 import { decodeSlots, SLOTS, type SlotOwner, slotOf } from "../../../src/features/actors/machine/state.ts";
+import { MAX_FAILURES } from "../../../src/features/actors/machine/version-1.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
 
@@ -372,21 +372,35 @@ test("a list continues after the last id of the previous page", () => {
   assert.equal(machine.query("list", { name: "room/", slot: 0, after }), { ids: rest, more: false });
 });
 
-test("a one-way call is received once, and is set aside when it has failed too often", () => {
+/** Lets the one-way calls that are due fail, and waits until they are due again. Returns their ids. */
+function failDue(machine: Machine): string[] {
+  const calls = machine.command("takeCalls", { executor: "a", maxActors: 256 }).actors.flat();
+  const receipts = calls.map(({ id, failures }) => ({ id, failures, repeatMs: 1_000 }));
+  save(machine, [], { receipts });
+  if (calls.length > 0) assert.throws(() => save(machine, [], { receipts }), /REPEATED/);
+  machine.advance(1_000);
+  return calls.map(({ id }) => id);
+}
+
+const failingOf = (machine: Machine) => machine.query("failing", { after: null }).calls.map(({ id }) => id);
+
+test("version 2 repeats a one-way call that was failing in version 1, but none that version 1 has set aside", async () => {
   const machine = newMachine();
-  save(machine, [], { sent: [[name, "say", Uint8Array.of(1)]] });
-  const take = () => machine.command("takeCalls", { executor: "a", maxActors: 256 }).actors.flat();
-  for (let failures = 0; failures < MAX_FAILURES; failures++) {
-    const receipts = take().map(({ id }) => ({ id, failures, repeatMs: 1_000 }));
-    save(machine, [], { receipts });
-    assert.throws(() => save(machine, [], { receipts }), /REPEATED/);
-    machine.advance(1_000);
-  }
-  const [{ id = "", method = "" } = {}] = machine.query("setAside", { skip: 0 }).calls;
-  assert.equal([take(), method], [[], "say"]);
-  machine.command("resumeSetAside", { id, isDiscarded: false });
-  save(machine, [], { receipts: take().map(({ failures }) => ({ id, failures, repeatMs: null })) });
-  assert.equal([machine.query("sentCounts", undefined), machine.query("setAside", { skip: 0 }).calls], [[], []]);
+  machine.version = 1;
+  const send = () => save(machine, [], { sent: [[name, "say", Uint8Array.of(1)]] });
+  send();
+  const [old = ""] = failDue(machine);
+  send();
+  for (let failures = 2; failures < MAX_FAILURES; failures++) failDue(machine);
+  const young = failDue(machine).find((id) => id !== old);
+  assert.equal([setAsideOf(machine), failingOf(machine)], [[old], [young]]);
+  machine.version = 2;
+  await machine.restart();
+  for (let i = 0; i < 3; i++) assert.equal(failDue(machine), [young]);
+  assert.equal([setAsideOf(machine), failingOf(machine)], [[old], [young]]);
+  machine.command("resumeSetAside", { id: old, isDiscarded: false });
+  for (let i = 0; i < 3; i++) assert.equal(failDue(machine), [young, old]);
+  assert.equal([setAsideOf(machine), machine.metrics["conclave_actor_calls_failing"]], [[], 2]);
 });
 
 test("the slots with due calls take turns, also after a rejected save and after a snapshot", async () => {

@@ -4,7 +4,6 @@ import { describeChange } from "../../../src/features/actors/machine/changes.ts"
 import { actors, type SaveRequest } from "../../../src/features/actors/machine/machine.ts";
 import { DELETED, packRows, sortChanges } from "../../../src/features/actors/machine/row-pages.ts";
 import type { CallAttempt } from "../../../src/features/actors/machine/saved-calls.ts";
-import { MAX_FAILURES } from "../../../src/features/actors/machine/sent-calls.ts";
 import {
   type ActorContent,
   decodeSlots,
@@ -13,6 +12,7 @@ import {
   slotOf,
 } from "../../../src/features/actors/machine/state.ts";
 import { MAX_DELETED_PAGES } from "../../../src/features/actors/machine/stored-rows.ts";
+import { MAX_FAILURES } from "../../../src/features/actors/machine/version-1.ts";
 import { MAX_TTL_MS } from "../../../src/transport/protocol/leases.ts";
 import type { Prng } from "../../simulator/engine/prng.ts";
 import { type ScriptedLog, type Scripts, some, times } from "./scripted-log.ts";
@@ -96,7 +96,7 @@ export const ACTOR_SCRIPTS: Scripts = {
     join("unused");
     end("unused");
 
-    // A call is returned, and fails, until it is set aside.
+    // A call is returned, and keeps failing.
     join("p", { pages: { forViewers: ["read"], volatile: true } });
     save("a", { sent: [["room/b", "method", BYTES, "ann"]] });
     for (let i = -9; i < MAX_FAILURES; i++) {
@@ -106,6 +106,22 @@ export const ACTOR_SCRIPTS: Scripts = {
       }
       log.tick(i < 0 ? 61_000 : 200);
     }
+
+    // The call is retried, and then removed while it runs.
+    const { id: failing = "" } = call("failing", { after: null })?.calls[0] ?? {};
+    for (const isDiscarded of [false, true]) {
+      const taken = take("p");
+      if (isDiscarded) call("resumeSetAside", { id: failing, isDiscarded });
+      for (const { id, failures } of taken) save("b", { receipts: [{ id, failures, repeatMs: 60_000 }] });
+      call("resumeSetAside", { id: failing, isDiscarded });
+    }
+    for (const { id, failures } of take("p")) save("b", { receipts: [{ id, failures, repeatMs: null }] });
+
+    // A scheduled call that keeps failing is removed.
+    save("d", {}, { timers: [{ id: "t", atMs: log.timeMs + 60_000, method: "method", args: BYTES, failures: 10 }] });
+    call("resumeSetAside", { id: "t", isDiscarded: true });
+    take("p");
+    save("d", {}, { timers: [] });
 
     // A save without a base replaces the rows.
     save("a", { rows: packRows([["key", BYTES]]) });

@@ -192,6 +192,18 @@ const SITUATIONS: readonly Situation[] = [
   },
   { name: "jobs that are blocked only during a deployment", series: { [BLOCKED]: both("0x12 9x3 0x5") }, at: "15m" },
   {
+    name: "a call of an actor that keeps failing",
+    series: { conclave_actor_calls_failing: both("0x5 1x15"), conclave_actor_calls_set_aside: both("0x20") },
+    at: "15m",
+    firing: '{alertname="ConclaveActorCallsFailing"}',
+  },
+  {
+    name: "a call of an actor that is set aside",
+    series: { conclave_actor_calls_failing: both("0x20"), conclave_actor_calls_set_aside: both("0x5 1x15") },
+    at: "15m",
+    firing: '{alertname="ConclaveActorCallsFailing"}',
+  },
+  {
     name: "a job that no worker takes",
     series: { [OLDEST]: both("60x20") },
     at: "18m",

@@ -41,10 +41,7 @@ export const order = defineActor({
       send(order, id).ship(); // Saved together with the status, or not at all.
     },
 
-    /**
-     * The cluster repeats this call while the carrier fails. After a day, the cluster sets the call aside, so alert on
-     * the metric `conclave_actor_calls_set_aside`.
-     */
+    /** The cluster repeats this call while the carrier fails. The alert `ConclaveActorCallsFailing` reports that. */
     async ship({ id, state, signal }) {
       state.trackingNumber = await createShipment(id, state.items, signal);
       state.status = "shipped";

@@ -1,6 +1,6 @@
 /**
- * Implements `client.actors`: lists saved actors and calls that are set aside, and asks the processes that run actors
- * what their actors are doing.
+ * Implements `client.actors`: lists saved actors, and the calls that keep failing or are set aside. Also asks the
+ * processes that run actors what their actors are doing.
  */
 
 import { checkOptions } from "../../../base/api/options.ts";
@@ -10,6 +10,7 @@ import type { ClientEnvironment } from "../../../base/environment.ts";
 import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../../client/options.ts";
 import { RESPONSES } from "../../topics/protocol.ts";
 import type { AnyActor } from "../definition.ts";
+import type { CallKey } from "../machine/failing-calls.ts";
 import type { ExecutorRequest } from "../machine/machine.ts";
 import { SLOTS } from "../machine/state.ts";
 import {
@@ -38,18 +39,21 @@ export interface ActorProcess {
   readonly busiest: readonly AwakeActorStatus[];
 }
 
-/**
- * A call that is kept, but no longer runs. It is a scheduled or one-way call that has crashed its process repeatedly,
- * or a one-way call whose method has thrown for a day.
- */
-export interface SetAsideCall {
+/** A scheduled or one-way call that has failed at least 10 times, which takes over 8 minutes. It is still repeated. */
+export interface FailingCall {
   /** For a scheduled call, the id that `schedule` has returned. */
   readonly id: string;
   /** The type and the id of its actor, such as `order/7`. */
   readonly actor: string;
   readonly method: string;
   readonly args: readonly unknown[];
-  /** At least this many processes have ended while it ran. */
+  /** How many times its method has failed. */
+  readonly failures: number;
+}
+
+/** A scheduled or one-way call that is kept, but no longer runs, because it crashed its process repeatedly. */
+export interface SetAsideCall extends Omit<FailingCall, "failures"> {
+  /** At least this many processes have ended while it ran. It is 0 if release 0.1.0 set the call aside for failing. */
   readonly crashes: number;
   /** When it was set aside, in milliseconds since 1970. */
   readonly setAsideAt: number;
@@ -61,14 +65,19 @@ export interface ActorsStatus {
   list(definition: AnyActor, options?: ReadOptions): AsyncGenerator<string, void, undefined>;
   /** Returns the processes that run actors, with the actors that are awake. */
   status(options?: ReadOptions): Promise<readonly ActorProcess[]>;
+  /** Yields the calls that keep failing and are not set aside, in no particular order. */
+  listFailing(options?: ReadOptions): AsyncGenerator<FailingCall, void, undefined>;
   /** Yields the calls that are set aside, oldest first. */
   listSetAside(options?: ReadOptions): AsyncGenerator<SetAsideCall, void, undefined>;
   /**
-   * Runs a call that is set aside again. If it fails in the same way, it is set aside again. Returns false if no call
-   * with this id is set aside.
+   * Runs a call that keeps failing or is set aside, without further delay. If the call crashes its process, it is set
+   * aside again. Returns false if neither list has a call with this id.
    */
   retry(id: string, options?: CallOptions): Promise<boolean>;
-  /** Deletes a call that is set aside, without running it. Returns false if no call with this id is set aside. */
+  /**
+   * Deletes a call that keeps failing or is set aside. A repetition that its process has already fetched can still take
+   * effect. Returns false if neither list has a call with this id.
+   */
   remove(id: string, options?: CallOptions): Promise<boolean>;
   /**
    * Aborts the methods that an actor runs now, and returns their number. Their calls fail, and a scheduled call is
@@ -114,12 +123,31 @@ export const actorsStatus = ({ environment, messenger, machine, abort }: ActorsS
     });
   },
 
+  async *listFailing(options = {}) {
+    checkOptions("actors.listFailing", options, READ_OPTIONS);
+    let after = null as CallKey | null;
+    for (let more = true; more;) {
+      const page = await machine().failing({ after }, options);
+      for (const call of page.calls) {
+        after = { name: call.actor, id: call.id };
+        yield { ...call, args: decodeArgs(call.args) };
+      }
+      more = page.more;
+    }
+  },
+
   async *listSetAside(options = {}) {
     checkOptions("actors.listSetAside", options, READ_OPTIONS);
+    const listed = new Set<string>();
     for (let skip = 0, more = true; more;) {
       const page = await machine().setAside({ skip }, options);
-      for (const call of page.calls) yield { ...call, args: decodeArgs(call.args) };
-      skip += page.calls.length;
+      const calls = page.calls.filter(({ id }) => !listed.has(id));
+      for (const call of calls) {
+        listed.add(call.id);
+        yield { ...call, args: decodeArgs(call.args) };
+      }
+      // Reads a page until it has no new calls, because later calls move up if the program retries or removes calls.
+      if (calls.length === 0) skip += page.calls.length;
       more = page.more;
     }
   },

@@ -139,6 +139,7 @@ export const ACTOR_ARGS = {
   returnCalls: args({ executor: NAME, name: ACTOR, ids: list(NAME, MAX_TAKEN_CALLS) }),
   resumeSetAside: args({ id: NAME, isDiscarded: BOOLEAN }),
   setAside: args({ skip: COUNT }),
+  failing: args({ after: v.nullable(fields({ name: ACTOR, id: NAME })) }),
   revocations: args({ afterIndex: COUNT }),
   list: args({ name: ACTOR, slot: SLOT, after: v.optional(text(MAX_ACTOR_NAME_LENGTH)) }),
   executors: NO_ARGUMENTS,

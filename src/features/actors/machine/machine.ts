@@ -25,6 +25,7 @@ import {
   takeDueCalls,
   updateActor,
 } from "./due-actors.ts";
+import type { CallKey } from "./failing-calls.ts";
 import {
   type CallAttempt,
   type CallStatus,
@@ -38,7 +39,15 @@ import {
   saveOvertaken,
   statusOf,
 } from "./saved-calls.ts";
-import { listSetAside, setFailedAside, updateTimers } from "./scheduled-calls.ts";
+import {
+  findDiscarded,
+  listFailing,
+  listSetAside,
+  makeDue,
+  resumeFailing,
+  setFailedAside,
+  updateTimers,
+} from "./scheduled-calls.ts";
 import { addSentCalls, type Receipt, saveReceipts } from "./sent-calls.ts";
 import { addType, deleteUnusedTypes, placeSlots, releaseKept, releaseSlot } from "./slots.ts";
 import {
@@ -235,6 +244,7 @@ export const actors = defineMachine({
         if (status !== "new") throw new Rejection("REPEATED", call.conversation, `A call of "${name}" is ${status}.`);
         saveCall(state, name, call, limitResult(state, call, result, context.quotaBytes));
       }
+      const discarded = findDiscarded(state, name, [...(receipts ?? []), ...(before?.timers ?? [])], context);
       if (receipts !== undefined) saveReceipts(state, name, receipts, context);
       const { rowsId, addedRows } = saveRows(state, request, context);
       if (sent !== undefined) addSentCalls(state, name, sent, context);
@@ -249,6 +259,7 @@ export const actors = defineMachine({
         state.deleted.put(type, id, save);
       } else state.actors.put(type, { id, ...toSaved(actor, save), rowCount: actor.rowCount + addedRows, rowsId });
       for (const call of request.setAside ?? []) setFailedAside(state, { ...call, name }, context);
+      for (const call of discarded) makeDue(state, call, true, context);
       if (actor !== null && raiseNeededVersion(state, type, actor)) placeSlots(state, context);
       return save.revision;
     },
@@ -285,9 +296,9 @@ export const actors = defineMachine({
       updateActor(state, name, context);
     },
 
-    /** Retries or discards a call that is set aside. Returns false if no such call has this id. */
+    /** Retries or discards a call that is set aside, or that keeps failing. Returns false if no such call has this id. */
     resumeSetAside(state, { id, isDiscarded }: Pick<DueCall, "id" | "isDiscarded">, context): boolean {
-      return resumeSetAside(state, id, isDiscarded, context);
+      return resumeSetAside(state, id, isDiscarded, context) || resumeFailing(state, id, isDiscarded, context);
     },
 
     /**
@@ -395,6 +406,9 @@ export const actors = defineMachine({
     /** Returns a page of the calls that are set aside. */
     setAside: (state, { skip }: { readonly skip: number }) => listSetAside(state, skip),
 
+    /** Returns a page of the calls that keep failing. */
+    failing: (state, { after }: { readonly after: CallKey | null }) => listFailing(state, after ?? undefined),
+
     /** Returns the number of one-way calls that have not taken effect, by the type of the sender. */
     sentCounts: (state) => countSent(state),
 
@@ -455,9 +469,15 @@ export const actors = defineMachine({
       samples: countSent(state).map(({ type, count }) => ({ labels: { type }, value: count })),
     },
     {
+      name: "conclave_actor_calls_failing",
+      type: "gauge",
+      help: "Scheduled and one-way calls that keep failing, and are still repeated.",
+      samples: [{ value: state.failing.size }],
+    },
+    {
       name: "conclave_actor_calls_set_aside",
       type: "gauge",
-      help: "Scheduled and one-way calls that no longer run, because they have crashed or failed too often.",
+      help: "Scheduled and one-way calls that no longer run, because they crashed their processes.",
       samples: [{ value: state.setAside.countOf(NO_NAME) }],
     },
   ],

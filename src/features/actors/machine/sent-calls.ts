@@ -3,8 +3,7 @@
  * removes it, so the call takes effect once.
  *
  * A one-way call is due at once, and is then handled like a scheduled call of the receiver: see `due-actors.ts`. If its
- * method fails, a timer makes it due again. After too many failures it is set aside, because no method can cancel a
- * one-way call.
+ * method fails, a timer makes it due again, until the method returns or an operator removes the call.
  *
  * A call counts in the quota for the sender's type. A flood of calls therefore stops the sender, and not the receiver.
  */
@@ -14,6 +13,7 @@ import { addDueCall, removeDueCalls, setCallAside } from "./due-actors.ts";
 import { releaseTimerCalls } from "./saved-calls.ts";
 import { timerOf } from "./scheduled-calls.ts";
 import { type DueNotice, findSentCall, type PendingCall, type SentCall, type State, splitName } from "./state.ts";
+import { hasFailedTooOften } from "./version-1.ts";
 
 /** The outcome of a one-way call, in the save of its receiver. */
 export interface Receipt extends Pick<PendingCall, "failures"> {
@@ -21,9 +21,6 @@ export interface Receipt extends Pick<PendingCall, "failures"> {
   /** The delay until the method runs again; null if it has returned. */
   readonly repeatMs: number | null;
 }
-
-/** A one-way call is set aside after this many failures. The delays between them add up to about a day. */
-export const MAX_FAILURES = 36;
 
 /** Stores one-way calls, and makes them due for their receivers. */
 export function addSentCalls(
@@ -62,7 +59,8 @@ export function saveReceipts(
     }
     const next = { name, id, failures: failures + 1 };
     state.sentCalls.put(senderType, { ...call, failures: next.failures });
-    if (next.failures < MAX_FAILURES) context.setTimer(timerOf(name, id), repeatMs, "callDue", next);
-    else setCallAside(state, { ...next, crashes: 0, returns: 0, isDiscarded: false }, context);
+    if (hasFailedTooOften(next, context)) {
+      setCallAside(state, { ...next, crashes: 0, returns: 0, isDiscarded: false }, context);
+    } else context.setTimer(timerOf(name, id), repeatMs, "callDue", next);
   }
 }

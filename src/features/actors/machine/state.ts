@@ -11,6 +11,7 @@ import { encodeValue } from "../../../base/codec/value-codec.ts";
 import { emptyTree, type Tree } from "../../../base/collections/tree.ts";
 import { NO_NAME, sizeOfRow, type Table, Tables } from "../../../machine/typed/tables.ts";
 import { CausedMemory } from "./caused-memory.ts";
+import { type CallKey, FailingCalls, keepsFailing } from "./failing-calls.ts";
 import { type Generations, RecentTable } from "./generations.ts";
 import { StoredRows } from "./stored-rows.ts";
 
@@ -183,7 +184,13 @@ export class State extends Tables {
   /** The saved actors, by type and id. `stored-rows.ts` explains `rowsId`. */
   readonly actors: Table<WithId<SavedActor & { readonly rowsId: number }>> = this.addTable("actors", {
     sizeOf: (actor) => sizeOfRow(actor) + TREE_ENTRY_BYTES,
-    onChange: (type, before, after) => this.#indexActor(type, before, after),
+    onChange: (type, before, after) => {
+      for (const actor of [before, after]) {
+        for (const timer of actor?.timers ?? [])
+          if (keepsFailing(timer)) this.failing.update({ name: `${type}/${actor?.id}`, id: timer.id });
+      }
+      return this.#indexActor(type, before, after);
+    },
   });
   /** An index: the sorted ids of the saved actors, by `type/slot`. */
   readonly idsBySlot = new Map<string, Tree<string, undefined>>();
@@ -221,14 +228,22 @@ export class State extends Tables {
   /**
    * The one-way calls that have not taken effect, by the sender's type and id. An id is that type, "/" and a number.
    */
-  readonly sentCalls = this.addTable<PendingCall>("sentCalls", {
-    onChange: (_, before, after) => this.causedMemory.update(before, after),
+  readonly sentCalls: Table<PendingCall> = this.addTable("sentCalls", {
+    onChange: (_, before, after) => {
+      this.causedMemory.update(before, after);
+      if (keepsFailing(before) || keepsFailing(after)) this.failing.update(before, after);
+    },
   });
   /** An index of `calls`, `timerCalls` and `sentCalls`. */
   readonly causedMemory = new CausedMemory();
 
   /** The due calls, by the name of the actor and id, in the order in which they fell due. */
-  readonly due = this.addTable<DueCall>("due", EXEMPT);
+  readonly due: Table<DueCall> = this.addTable("due", {
+    isExempt: true,
+    onChange: (_, before, after) => {
+      if (before?.isDiscarded || after?.isDiscarded) this.failing.update(before ?? after);
+    },
+  });
   /** The actors whose due calls wait for their executor, by `type/slot` and the name of the actor. */
   readonly ready = this.addTable<WithId>("ready", EXEMPT);
   /** The position in a queue of each `type/slot` that `ready` has. */
@@ -249,7 +264,12 @@ export class State extends Tables {
   /** The ids of the due calls that are running, by executor and the name of the actor. */
   readonly taken = this.addTable<WithId<{ readonly callIds: readonly string[] }>>("taken", EXEMPT);
   /** The calls that are set aside, by id, oldest first. A scheduled call also stays among the timers of its actor. */
-  readonly setAside = this.addTable<DueCall & { readonly setAsideAt: number }>("setAside", EXEMPT);
+  readonly setAside: Table<DueCall & { readonly setAsideAt: number }> = this.addTable("setAside", {
+    isExempt: true,
+    onChange: (_, before, after) => this.failing.update(before, after),
+  });
+  /** An index of `actors`, `sentCalls`, `due` and `setAside`. */
+  readonly failing: FailingCalls = new FailingCalls((call) => this.#isFailing(call));
 
   /** The saved joins, by the name of the actor and the user. See `executor/user-hooks.ts`. */
   readonly joins: Table<WithId> = this.addTable("joins", {
@@ -274,6 +294,12 @@ export class State extends Tables {
   /** Makes the young generation the old one. */
   beginGeneration(nowMs: number): void {
     this.#generations.put(NO_NAME, { id: "", youngMs: nowMs, oldMs: this.generations.youngMs });
+  }
+
+  #isFailing({ name, id }: CallKey): boolean {
+    if (isSentCall(id) && findSentCall(this, id)?.name !== name) return false;
+    if (this.setAside.get(NO_NAME, id)?.name === name || this.due.get(name, id)?.isDiscarded) return false;
+    return keepsFailing(findCall(this, { name, id }));
   }
 
   /** Updates `idsBySlot`, and returns the growth of the memory of its trees. */
@@ -377,7 +403,7 @@ export const findSentCall = ({ sentCalls }: State, id: string): PendingCall | un
   isSentCall(id) ? sentCalls.get(splitName(id)[0], id) : undefined;
 
 /** Returns a one-way call, or a scheduled call of an actor. */
-export const findCall = (state: State, { name, id }: Pick<DueCall, "name" | "id">) =>
+export const findCall = (state: State, { name, id }: CallKey): PendingCall | ActorTimer | undefined =>
   findSentCall(state, id) ?? findActor(state, name)?.timers.find((timer) => timer.id === id);
 
 /**

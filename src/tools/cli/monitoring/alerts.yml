@@ -232,6 +232,18 @@ groups:
             In `npx --no-install conclave client`, `jobs QUEUE --blocked` shows the errors. Deploy corrected code, or roll back:
             the jobs then continue by themselves. If a step has no stored result, also type `retry-job QUEUE ID`.
 
+      # A call counts as failing from its tenth failure on, which is more than 8 minutes after the first.
+      - alert: ConclaveActorCallsFailing
+        expr: max by (job) (conclave_actor_calls_failing + conclave_actor_calls_set_aside) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanize }} scheduled or one-way calls of actors keep failing, or are set aside"
+          runbook: >-
+            In `npx --no-install conclave client`, `actors` lists the calls, and the logs of your processes have their errors. Fix the
+            cause: failing calls then continue by themselves, and a call that is set aside needs `retry-call ID`. `remove-call ID`
+            deletes a call that can never succeed.
+
       - alert: ConclaveMachineFailed
         expr: increase(conclave_machine_failures_total[15m]) > 0
         labels: { severity: warning }

@@ -1,13 +1,13 @@
 /**
- * Commands that show actors, their rows and their processes, abort methods, and handle calls that were set aside
- * because they crashed their processes.
+ * Commands that show actors, their rows and their processes, abort methods, and retry or remove calls that keep
+ * failing or are set aside.
  */
 
 import { inspect } from "node:util";
 import { onOneLine } from "../../../base/codec/escape.ts";
 import { decodeState } from "../../../base/codec/value-codec.ts";
-import { invalidArgument } from "../../../base/errors.ts";
-import type { ActorProcess, SetAsideCall } from "../../../features/actors/caller/status.ts";
+import { hasCode, invalidArgument } from "../../../base/errors.ts";
+import type { ActorProcess, FailingCall, SetAsideCall } from "../../../features/actors/caller/status.ts";
 import type { AnyActor } from "../../../features/actors/definition.ts";
 import { unpackState } from "../../../features/actors/executor/state-fields.ts";
 import { actors, type ExecutorRequest } from "../../../features/actors/machine/machine.ts";
@@ -107,10 +107,25 @@ function rowTable({ items, more }: Page<SavedRow>, next: CommandWords, title = "
   return { title, columns: ["key", "value"], rows, note, next: more ? next : undefined };
 }
 
-/** Returns the oldest calls that are set aside, of the actors whose names start with `prefix`. */
-async function readSetAside(prefix: string, limit: number, context: ReplContext): Promise<Page<SetAsideCall>> {
-  const items: SetAsideCall[] = [];
-  for await (const call of context.client.actors.listSetAside({ signal: context.signal })) {
+/** Returns the first calls that are set aside, and those that keep failing, of the actors whose names start with `prefix`. */
+async function readCalls(prefix: string, limit: number, { client, signal }: ReplContext) {
+  const [setAside, failing] = await Promise.all([
+    takeCalls(client.actors.listSetAside({ signal }), prefix, limit),
+    takeCalls(client.actors.listFailing({ signal }), prefix, limit).catch((error): Page<FailingCall> => {
+      if (hasCode(error, "MACHINE_INACTIVE")) return { items: [], more: false }; // The node runs release 0.1.0.
+      throw error;
+    }),
+  ]);
+  return { setAside, failing };
+}
+
+async function takeCalls<Call extends FailingCall | SetAsideCall>(
+  calls: AsyncIterable<Call>,
+  prefix: string,
+  limit: number,
+): Promise<Page<Call>> {
+  const items: Call[] = [];
+  for await (const call of calls) {
     if (!call.actor.startsWith(prefix)) continue;
     if (items.length === limit) return { items, more: true };
     items.push(call);
@@ -118,28 +133,39 @@ async function readSetAside(prefix: string, limit: number, context: ReplContext)
   return { items, more: false };
 }
 
+/** @param onRetry the consequence of a retry, which the live page shows before it asks for confirmation */
+function callRow({ id, actor, method, args }: FailingCall | SetAsideCall, cells: (string | number)[], onRetry: string) {
+  const button = (label: string, name: string, consequence: string): Button => {
+    return { label, question: `${label} ${method} of ${actor}?`, consequence, command: commandOf(name, [id]) };
+  };
+  const call = `${textOf(method)}(${args.length === 0 ? "" : textOf(args).replace(/^\[ | \]$/g, "")})`;
+  return row(
+    [id, actor, { text: call, isBad: true }, ...cells],
+    [
+      button("Retry", "retry-call", onRetry),
+      button("Discard", "remove-call", "It is deleted, and is not repeated. This can't be undone."),
+    ],
+  );
+}
+
 function setAsideTable({ items, more }: Page<SetAsideCall>, context: ReplContext): ViewTable {
-  const rows = items.map(({ id, actor, method, args, crashes, setAsideAt }) => {
-    const button = (label: string, name: string, consequence: string): Button => {
-      return { label, question: `${label} ${method} of ${actor}?`, consequence, command: commandOf(name, [id]) };
-    };
-    const call = `${textOf(method)}(${args.length === 0 ? "" : textOf(args).replace(/^\[ | \]$/g, "")})`;
-    return row(
-      [id, actor, { text: call, isBad: true }, crashes, agoText(setAsideAt, context)],
-      [
-        button("Retry", "retry-call", "It may end its process again. Then it is set aside again."),
-        button("Discard", "remove-call", "It is deleted, and never runs. This can't be undone."),
-      ],
-    );
-  });
-  const title = "Calls that are set aside, because they have ended their processes";
-  const note = more ? "There are more." : undefined;
+  const onRetry = "It may end its process again. Then it is set aside again.";
   return {
-    title,
+    title: "Calls that are set aside, and no longer run",
     columns: ["id", "actor", "call", "crashes", "since"],
     minorColumns: ["since", "crashes"],
-    rows,
-    note,
+    rows: items.map((call) => callRow(call, [call.crashes, agoText(call.setAsideAt, context)], onRetry)),
+    note: more ? "There are more." : undefined,
+  };
+}
+
+function failingTable({ items, more }: Page<FailingCall>): ViewTable {
+  return {
+    title: "Calls that keep failing, and are repeated",
+    columns: ["id", "actor", "call", "failures"],
+    minorColumns: ["failures"],
+    rows: items.map((call) => callRow(call, [call.failures], "It runs now, instead of after its delay.")),
+    note: more ? "There are more." : undefined,
   };
 }
 
@@ -182,7 +208,7 @@ const list = listingCommand({
   usage: "actors [TYPE[/PREFIX]]",
   help: "show the types, processes and busiest actors",
   details:
-    "It also shows the calls that are set aside, because they have crashed their processes. With TYPE, it lists the ids of the saved actors.",
+    "It also shows the scheduled and one-way calls that keep failing, or are set aside because they crashed their processes. With TYPE, it lists the ids of the saved actors.",
   example: "actors cart",
   words: [0, 1],
   options: LIMIT_OPTION,
@@ -193,11 +219,11 @@ const list = listingCommand({
     const [type = ""] = text.split("/");
     const prefix = text === "" || text.includes("/") ? text : `${text}/`;
     const limit = limitOf(args);
-    const [allTypes, allProcesses, executors, setAside] = await Promise.all([
+    const [allTypes, allProcesses, executors, { setAside, failing }] = await Promise.all([
       readTypes(context),
       client.actors.status({ signal }),
       client.machine(actors).executors(undefined, { signal }),
-      readSetAside(prefix, limit, context),
+      readCalls(prefix, limit, context),
     ]);
     const types = allTypes.filter((one) => text === "" || one.type === type);
     if (text !== "" && types.length === 0) throw invalidArgument(`There is no type "${type}". "actors" lists them.`);
@@ -213,12 +239,13 @@ const list = listingCommand({
     const note = rows.length === 0 ? "No types of actors." : undefined;
     const tables: ViewTable[] = [
       ...(setAside.items.length > 0 ? [setAsideTable(setAside, context)] : []),
+      ...(failing.items.length > 0 ? [failingTable(failing)] : []),
       { title: "Types", columns: ["type", "saved actors", "processes"], rows, note },
       processTable(processes, executors),
       busiestTable(processes, prefix, limit),
     ];
     const search = { label: "Type, or type/start of the id", text, command: ["actors", "--", null] };
-    const result = { types, processes, setAside: setAside.items };
+    const result = { types, processes, setAside: setAside.items, failing: failing.items };
     if (text === "") return { tables, search, result };
     const { items: ids, more } = await readSaved(prefix, limit, context);
     tables.push({
@@ -315,11 +342,14 @@ const callCommand = (method: "retry" | "remove", done: string, help: string): Re
   details: '"actors" lists these calls with their ids.',
   example: `${method}-call 12`,
   words: [1, 1],
-  complete: async (words, context) =>
-    words.length > 1 ? [] : (await readSetAside("", MAX_COMPLETIONS, context)).items.map(({ id }) => id),
+  complete: async (words, context) => {
+    if (words.length > 1) return [];
+    const { setAside, failing } = await readCalls("", MAX_COMPLETIONS, context);
+    return [...setAside.items, ...failing.items].map(({ id }) => id);
+  },
   run: async ({ words: [id = ""] }, { client, signal, print }) => {
     if (!(await client.actors[method](id, { signal }))) {
-      throw invalidArgument(`No call "${id}" is set aside. "actors" lists those that are.`);
+      throw invalidArgument(`No call "${id}" keeps failing or is set aside. "actors" lists such calls.`);
     }
     print(onOneLine(`${done} call ${id}`));
     return { id };
@@ -329,6 +359,6 @@ const callCommand = (method: "retry" | "remove", done: string, help: string): Re
 export const ACTOR_LISTINGS: readonly ListingCommand[] = [list, show, listRows];
 export const ACTOR_COMMANDS: readonly ReplCommand[] = [
   abort,
-  callCommand("retry", "retried", "run a call that is set aside again"),
-  callCommand("remove", "removed", "delete a call that is set aside"),
+  callCommand("retry", "retried", "run a failing or set-aside call now"),
+  callCommand("remove", "removed", "delete a failing or set-aside call"),
 ];

@@ -1,7 +1,9 @@
 /** The commands of the REPL that show locks and actors. */
 
 import * as assert from "uvu/assert";
+import { encodeValue } from "../../../../src/base/codec/value-codec.ts";
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
+import { decodeSlots, slotOf } from "../../../../src/features/actors/machine/state.ts";
 import { defineActor, Rejection } from "../../../../src/index.ts";
 import { codeOf } from "../../../support/network.ts";
 import { outcomeOf, secretFor } from "../../../support/secrets.ts";
@@ -179,6 +181,22 @@ test("actors shows the calls that are set aside, which can be retried and remove
     await connect({ actors: [room] });
     await sleep(2_000);
     assert.equal(await Promise.all(["a", "b"].map((id) => client.actor(room, id).add())), [2, 1]);
+  }));
+
+test("actors shows the calls that keep failing, which can be removed", () =>
+  withRepl(async ({ client, run, complete }) => {
+    const machine = client.machine(actors);
+    await using lease = await client.lease();
+    await machine.join({ executor: "a", types: [{ name: "till", version: 1, prefer: null }], zone: null }, { lease });
+    const { token = 0 } = decodeSlots(await machine.placement({ name: "till/" }))[slotOf("a")] ?? {};
+    const id = "t";
+    const timers = [{ id, atMs: 3_600_000, method: "charge", args: encodeValue([5]), failures: 10 }];
+    const actor = { version: 1, state: encodeValue({}), timers };
+    await machine.save({ name: "till/a", token, revision: 0, saveId: 1, actor, timeMs: 0, results: [] });
+    const [, ...table] = (await run("actors")).slice(0, 3);
+    assert.equal(table, ["id | actor | call | failures", `${id} | till/a | charge(5) | 10`]);
+    assert.equal(await run(`remove-call -- ${id}`), [`removed call ${id}`]);
+    assert.equal(await complete("remove-call "), []);
   }));
 
 test("the Tab key completes commands, options and names, but no name with control characters", () =>
