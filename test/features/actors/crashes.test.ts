@@ -7,7 +7,6 @@ import { type TestCluster, testCluster } from "../../../src/tools/testing/index.
 import { codeOf } from "../../os/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep, virtualHost } from "../../support/virtual-time.ts";
-import { collectWarningsStartingWith } from "../../support/warnings.ts";
 
 const test = virtualSuite("actors: crashes");
 
@@ -140,7 +139,7 @@ test("scheduled calls that compute after a wait do not cost the lease either", a
   assert.is(runs, 120);
 });
 
-test("neither a context that is used late nor a failed call that is not awaited throws in the process", async () => {
+test("a context that is used late throws nothing in the process, not even if its call of another actor fails", async () => {
   const late: (() => unknown)[] = [];
   const other = defineActor({
     name: "other",
@@ -152,8 +151,8 @@ test("neither a context that is used late nor a failed call that is not awaited 
     state: () => ({}),
     methods: {
       run({ actor, send, broadcast, schedule, cancel, destroy }) {
-        void actor(other, "a").fail();
         late.push(() => [
+          actor(other, "a").fail(),
           broadcast(1),
           schedule({ delayMs: 0 }, "run"),
           cancel("a"),
@@ -168,35 +167,6 @@ test("neither a context that is used late nor a failed call that is not awaited 
   late[0]?.();
   await sleep(1_000);
   assert.is(late.length, 1);
-});
-
-test("a method that returns without awaiting its call of another actor causes a warning", async () => {
-  const warnings = collectWarningsStartingWith("sender.");
-  const receiver = defineActor({
-    name: "receiver",
-    state: () => ({}),
-    methods: {
-      get: () => 1,
-      async *count() {
-        for (;;) yield 1;
-      },
-    },
-  });
-  const sender = defineActor({
-    name: "sender",
-    state: () => ({}),
-    methods: {
-      wait: ({ actor }) => actor(receiver, "a").get(),
-      async readOne({ actor }) {
-        for await (const _ of actor(receiver, "a").count()) break;
-      },
-      forget: ({ actor }) => void actor(receiver, "a").get(),
-    },
-  });
-  await using cluster = await testCluster({ nodes: 1, actors: [sender, receiver] });
-  for (const method of ["wait", "readOne", "forget"] as const) await cluster.client.actor(sender, "a")[method]();
-  assert.is(warnings.length, 1);
-  assert.match(String(warnings[0]), /^sender\.forget has returned before .* `send`/);
 });
 
 test.run();

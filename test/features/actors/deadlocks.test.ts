@@ -41,7 +41,7 @@ const account = defineActor({
       await (rest.length === 0 ? actor(account, next).add(0) : actor(account, next)[method](method, rest));
     },
     forwardBeside: ({ actor }, _: string, [next = ""]: readonly string[]): Promise<void> => actor(account, next).add(0),
-    addWithoutWaiting: ({ actor, id }): void => void actor(account, id).add(0),
+    addWithoutWaiting: ({ actor, id }): Promise<void> => Promise.race([actor(account, id).add(0), Promise.resolve()]),
     async failAfterCall({ actor }, to: string): Promise<void> {
       void actor(account, to).add(0);
       await sleep(100);

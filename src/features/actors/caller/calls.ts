@@ -93,9 +93,10 @@ export class ActorCalls implements CallOwner {
     const { name, method, from, canStream } = called;
     const trace: TraceContexts["conclave.actor"] = { phase: "call", name, method, traceparent: null };
     const result = tracing.actor.trace(trace, () => this.#call({ ...called, ...trace }, args, options));
-    // An unhandled rejection would crash the process. A method might not await its call, and the `for await` that gets
-    // the error of a stream might start later.
-    return asIterable(from === null && canStream !== true ? withAsyncStack(result) : withAsyncStackIfAwaited(result));
+    if (from !== null) return asIterable(from.addInnerCall(`${name}.${method}`, result));
+    // An unhandled rejection would crash the process, and the `for await` that gets the error of a stream might start
+    // later.
+    return asIterable(canStream === true ? withAsyncStackIfAwaited(result) : withAsyncStack(result));
   }
 
   async #call(

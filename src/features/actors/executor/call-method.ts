@@ -15,7 +15,7 @@ import { isSentCall } from "../machine/state.ts";
 import { type ActorCall, type CallUsage, InvalidCall } from "../messages.ts";
 import type { CallContext, CallEffects } from "./call-context.ts";
 import { encodeWithinLimit } from "./encode.ts";
-import type { MethodRun } from "./method-run.ts";
+import { isThenable, type MethodRun } from "./method-run.ts";
 import type { Hook } from "./user-hooks.ts";
 
 /** The outcome of a method that has returned. */
@@ -52,21 +52,23 @@ export async function callMethod(
   }
   const found = hookUser === undefined ? definition.methods[method] : (definition[method as Hook] ?? (() => {}));
   const body = found as (context: unknown, ...args: readonly unknown[]) => unknown;
+  const checkReturned = (value: unknown): unknown => {
+    if (!isAsyncIterable(value)) from.checkInnerCalls();
+    return value;
+  };
   const run = async (): Promise<unknown> => {
-    const value = await from.waitFor(body(context, ...args));
+    const returned = body(context, ...args);
+    const checked = isThenable(returned) ? Promise.resolve(returned).then(checkReturned) : checkReturned(returned);
+    const value = await from.waitFor(checked);
     if (hookUser !== undefined) return undefined;
     if (!isAsyncIterable(value)) return value;
-    return produce === null ? from.waitFor(dropItems(value, from)) : produce(value);
+    await (produce === null ? from.waitFor(dropItems(value, from)) : produce(value));
+    return from.checkInnerCalls();
   };
   const trace: TraceContexts["conclave.actor"] = { phase: "run", name, method, traceparent };
   try {
     const runTraced = () => withoutContext(() => tracing.actor.trace(trace, () => trace.around?.(run) ?? run()));
     const value = await (environment.wrapHandler?.(runTraced) ?? runTraced)();
-    if (from.openCalls?.size) {
-      const what = `${definition.name}.${method} has returned before its call of another actor has ended`;
-      const remedy = "Await the call, or use `send` if you need no result.";
-      (environment.warn ?? warn)("call-not-awaited", `${what}, so that call or its error can get lost. ${remedy}`);
-    }
     const result = encodeWithinLimit("result", value, MAX_RESPONSE_BYTES);
     usage?.addBytes(result.byteLength);
     return { result, state: context.state, effects: context.takeFinalEffects() };

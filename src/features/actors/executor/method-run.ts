@@ -7,10 +7,11 @@ import { exposeSignal } from "../../../base/async/abort.ts";
 import { sha256 } from "../../../base/codec/sha256.ts";
 import { encodeValue } from "../../../base/codec/value-codec.ts";
 import type { Clock, Timer } from "../../../base/environment.ts";
-import { ConclaveError } from "../../../base/errors.ts";
+import { ConclaveError, invalidArgument } from "../../../base/errors.ts";
 import type { AnyActor } from "../definition.ts";
 import type { CallAttempt, CallingTimer } from "../machine/saved-calls.ts";
 import { type ActorCall, type ActorResponse, DEFAULT_ACTOR_TIMEOUT_MS, InvalidCall, idOf } from "../messages.ts";
+import { InnerCalls } from "./inner-calls.ts";
 
 /** 40 hex digits are 160 bits, so that a user can't find two calls with the same hash. */
 const HASH_LENGTH = 40;
@@ -78,6 +79,8 @@ export class MethodRun {
    * call.
    */
   openCalls: Map<string, string> | null = null;
+  /** Null until the method makes its first call. */
+  #innerCalls: InnerCalls | null = null;
   /** Whether the method has begun to stream. */
   isStreaming = false;
   hasCalled = false;
@@ -154,6 +157,27 @@ export class MethodRun {
     const count = (this.#counts.get(hash) ?? 0) + 1;
     this.#counts.set(hash, count);
     return { conversation: `${hash}-${count}`, number: 0 };
+  }
+
+  /** See `InnerCalls.add`. */
+  addInnerCall(title: string, result: Promise<unknown>): Promise<unknown> {
+    this.#innerCalls ??= new InnerCalls();
+    return this.#innerCalls.add(title, result);
+  }
+
+  /**
+   * Has to be called as soon as the method has returned.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT` if the method has not awaited a call that could get lost
+   */
+  checkInnerCalls(): void {
+    const title = this.#innerCalls?.findLeftBehind();
+    if (title === undefined) return;
+    throw invalidArgument(
+      `${this.call.name}.${this.call.method} returned without awaiting its call of ${title}, which could get lost. ` +
+        "So its own changes are not saved. Write `await actor(type, id).method()`, or `send(type, id).method()` if " +
+        "you need no result.",
+    );
   }
 
   restartDeadline(): void {
@@ -243,4 +267,5 @@ export class MethodRun {
   }
 }
 
-const isThenable = (value: unknown): boolean => typeof (value as PromiseLike<unknown> | null)?.then === "function";
+export const isThenable = (value: unknown): boolean =>
+  typeof (value as PromiseLike<unknown> | null)?.then === "function";
