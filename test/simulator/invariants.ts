@@ -174,7 +174,7 @@ export const INVARIANTS = {
   "users-exact":
     "After the faults, an actor lists exactly the users of its subscribed pages. Without faults, a reload, a new token or a deployment causes no leave.",
   "hooks-paired":
-    "A join whose hook has saved a change is not repeated, and gets exactly one saved leave, even if nothing calls the actor.",
+    "A join whose hook has saved a change is not repeated, and gets exactly one saved leave, even if nothing calls the actor. No hook of an earlier join brings back a destroyed actor.",
   "loads-exact":
     "A subscription with `load` gets no broadcast that its data already contains, and ends with the data of the actor.",
   "log-protected": "No entry in the log comes from a token, or from a process without the right to write.",

@@ -123,6 +123,11 @@ export const ACTOR_SCRIPTS: Scripts = {
     take("p");
     save("d", {}, { timers: [] });
 
+    // An actor sends itself a call, and is destroyed while a user is there.
+    save("d", { sent: [["room/d", "method", BYTES]], ownCalls: [0] });
+    save("d", { actor: null, joins: [["ann", true]], formerJoins: [0] });
+    for (const { id } of take("p")) save("d", { actor: null, receipts: [{ id, failures: 0, repeatMs: null }] });
+
     // A save without a base replaces the rows.
     save("a", { rows: packRows([["key", BYTES]]) });
     save("a", { actor: { version: 1, state: BYTES, timers: [] } });

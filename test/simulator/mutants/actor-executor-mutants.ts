@@ -51,6 +51,14 @@ export const ACTOR_EXECUTOR_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "failing-call-set-aside",
+    rule: "A one-way call is repeated however often its method has failed.",
+    profile: "calm",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [{ file: "features/actors/machine/version-1.ts", find: "version === 1 && failures", replace: "failures" }],
+  },
+  {
     name: "method-aborted-by-move",
     rule: "A method is not aborted because its slot moves.",
     profile: "calm",

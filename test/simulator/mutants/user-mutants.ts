@@ -53,6 +53,15 @@ export const USER_MUTANTS: readonly Mutant[] = [
     edits: [{ file: USER_HOOKS, find: "{ isListed: true, hasJoined: true }", replace: "{ isListed: true }" }],
   },
   {
+    name: "leave-brings-back-destroyed-actor",
+    rule: "The hooks of a user who was there at `destroy` can't create the actor again.",
+    ...USERS,
+    caughtBy: ["hooks-paired"],
+    edits: [
+      { file: "features/actors/executor/method-runner.ts", find: "canCreate: !isFormer && ", replace: "canCreate: " },
+    ],
+  },
+  {
     name: "abandoned-actor-sleeps",
     rule: "A new owner wakes the actors that have saved joins, even if nothing calls them.",
     ...USERS,

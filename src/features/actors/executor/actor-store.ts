@@ -18,6 +18,7 @@ import { checkSize, hasCode } from "../../../base/errors.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { translateRejection } from "../../shared/rejections.ts";
 import { describeChange } from "../machine/changes.ts";
+import type { SaveRequest } from "../machine/machine.ts";
 import { packRows, sortChanges } from "../machine/row-pages.ts";
 import { type CallAttempt, type EncodedOvertakenCall, OMITTED_RESULT } from "../machine/saved-calls.ts";
 import type { Receipt } from "../machine/sent-calls.ts";
@@ -37,7 +38,7 @@ import { type CallEffects, overtakenError } from "./call-context.ts";
 import type { MethodOutcome } from "./call-method.ts";
 import type { AcceptedCalls } from "./call-sequencer.ts";
 import { RowSet } from "./row-set.ts";
-import { encodeState, type LoadOptions, loadActor, writeState } from "./saved-state.ts";
+import { encodeState, type LoadOptions, loadActor, type SavedJoins, writeState } from "./saved-state.ts";
 import { type EncodedState, findDeletedFields } from "./state-fields.ts";
 
 export interface ActorStoreOptions extends LoadOptions {
@@ -61,6 +62,8 @@ interface StoreOwner {
   onRejected(): void;
   /** Whether the actor owes a user a leave hook. */
   hasJoined(user: string): boolean;
+  /** Whether a user was there when the actor was destroyed. */
+  isFormer(user: string): boolean;
 }
 
 /**
@@ -130,8 +133,9 @@ export class ActorStore {
   /** True if the actor has no state, because no call has changed it yet, or the most recent change was `destroy`. */
   #isDestroyed = true;
   #pendingResponses: PositionedResponse[] = [];
-  /** This list and the next three collect the content of the next save. See their fields in `SaveRequest`. */
+  /** This list and the next four collect the content of the next save. See their fields in `SaveRequest`. */
   readonly #sent: SentCall[] = [];
+  readonly #ownCalls: number[] = [];
   readonly #receipts: Receipt[] = [];
   readonly #overtaken: EncodedOvertakenCall[] = [];
   readonly #setAside: Pick<ActorTimer, "id" | "failures">[] = [];
@@ -165,11 +169,10 @@ export class ActorStore {
     return this.#unsavedBytes > MAX_UNSAVED_BYTES;
   }
 
-  /** Returns the users whose joins are saved. */
-  async load(): Promise<readonly string[]> {
+  async load(): Promise<SavedJoins> {
     try {
       const { actor, state, revision, rows, joins } = await loadActor(this.#options);
-      for (const user of joins) this.#joins.set(user, true);
+      for (const user of joins.users) this.#joins.set(user, true);
       this.savedRows = rows;
       this.#revision = revision;
       this.#savedState = state;
@@ -197,7 +200,7 @@ export class ActorStore {
     this.#unsavedBytes = 0;
     this.phase = "ready";
     this.#secretIds.clear();
-    for (const list of [this.#sent, this.#receipts, this.#overtaken, this.#setAside]) list.length = 0;
+    for (const list of [this.#sent, this.#ownCalls, this.#receipts, this.#overtaken, this.#setAside]) list.length = 0;
   }
 
   /** Returns the state for the next method. Its changes are dropped, unless `commit` follows. */
@@ -211,13 +214,18 @@ export class ActorStore {
   /**
    * Keeps the changes of a method that has returned, for the next save. Returns whether its call will be saved.
    *
+   * @param options `canCreate` is false for work that might be left from before `destroy`. If the actor does not exist,
+   * only the one-way calls of such a method are kept
    * @throws ConclaveError `TOO_LARGE`
    */
-  commit({ result, state, effects }: MethodOutcome, mustSave: boolean, call: ActorCall): boolean {
+  commit(outcome: MethodOutcome, mustSave: boolean, call: ActorCall, { canCreate = true } = {}): boolean {
+    const isLeftOver = this.#isDestroyed && !canCreate;
+    const { result, state, effects } = isLeftOver ? this.#withoutChanges(outcome) : outcome;
     const bytes = effects.isDestroyed ? new Uint8Array() : this.#encodeState(state);
-    const hasEffects =
-      effects.hasTimers || effects.isDestroyed || effects.rowChanges !== null || effects.sent.length > 0;
-    const hasChanged = mustSave || hasEffects || !isSameBytes(bytes, this.#bytes);
+    // A method that destroys its actor can send it a call that starts again.
+    const isOwn = ([receiver]: SentCall): boolean => receiver === call.name && !effects.isDestroyed;
+    const hasContent = effects.hasTimers || effects.rowChanges !== null || !isSameBytes(bytes, this.#bytes);
+    const hasChanged = mustSave || hasContent || effects.isDestroyed || effects.sent.length > 0;
     if (hasChanged && call.isOvertaken) throw overtakenError();
     if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, MAX_RESULT_BYTES);
     if (effects.isDestroyed) this.#deletedFields = [];
@@ -225,15 +233,24 @@ export class ActorStore {
     this.#bytes = bytes;
     this.timers = effects.timers;
     this.#commitRows(effects);
-    if (hasChanged) this.#isDestroyed = effects.isDestroyed;
+    if (effects.isDestroyed) this.#isDestroyed = true;
+    else if (hasContent || (!isLeftOver && effects.sent.some(isOwn))) this.#isDestroyed = false;
     if (!this.#isDestroyed) this.#state = copyOfPlain(state) as object;
     this.#hasChanged ||= hasChanged;
     if (hasChanged) this.#unsavedBytes += sizeOfAttempt(call) + result.byteLength + effects.sentBytes;
     if (hasChanged) this.#addSecretIds(call);
-    for (const sent of effects.sent) this.#sent.push(sent);
+    for (const sent of effects.sent) {
+      if (isOwn(sent)) this.#ownCalls.push(this.#sent.length);
+      this.#sent.push(sent);
+    }
     // The leave hook often deletes what the user's calls have stored, so a crash must not lose it either.
     if (hasChanged && call.user !== null && this.#owner.hasJoined(call.user)) this.addJoin(call.user, true);
     return hasChanged;
+  }
+
+  #withoutChanges({ result, effects }: MethodOutcome): MethodOutcome {
+    const unchanged = { ...effects, timers: [], hasTimers: false, rowChanges: null, isDestroyed: false };
+    return { result, state: decodeState(this.#bytes) as object, effects: unchanged };
   }
 
   /** Adds a join or a leave to the next save. Returns false if the cluster needs no such change. */
@@ -244,6 +261,17 @@ export class ActorStore {
     this.#unsavedBytes += utf8Length(user);
     this.#hasChanged = true;
     return true;
+  }
+
+  /**
+   * Adds the joins of users who have become former users to the next save. Those that do not fit into it are saved when
+   * the actor moves.
+   */
+  saveJoinsAgain(users: readonly string[]): void {
+    for (const user of users) {
+      this.#joins.set(user, false);
+      if (!this.isFull) this.addJoin(user, true);
+    }
   }
 
   /** Saves as many of these joins as fit into one save. Returns null if all are saved, or if the previous save has failed. */
@@ -390,7 +418,7 @@ export class ActorStore {
   }
 
   async #save(ended: readonly PositionedResponse[]): Promise<void> {
-    const { definition, name, token, environment, machine } = this.#options;
+    const { definition, name, token, environment } = this.#options;
     const state = { bytes: this.#bytes, deletedFields: this.#deletedFields };
     const { rows } = this;
     const results = ended.flatMap(({ call, response }) => {
@@ -418,6 +446,11 @@ export class ActorStore {
       ...(this.#setAside.length > 0 && { setAside: this.#setAside.splice(0) }),
       ...(joins.length > 0 && { joins }),
     };
+    const formerJoins = joins.flatMap(([user, isJoin], i) => (isJoin && this.#owner.isFormer(user) ? i : []));
+    const marks = {
+      ...(this.#ownCalls.length > 0 && { ownCalls: this.#ownCalls.splice(0) }),
+      ...(formerJoins.length > 0 && { formerJoins }),
+    };
     this.#joinChanges.clear();
     this.#secretIds.clear();
     this.#writtenRows.clear();
@@ -425,7 +458,7 @@ export class ActorStore {
     const backoff = new RetryBackoff(environment);
     for (let unknown: unknown = null; ;) {
       try {
-        this.#revision = await machine().save(request);
+        this.#revision = await this.#sendSave(request, marks);
         this.#savedState = actor === null ? null : state;
         this.savedRows = rows;
         this.savedSequence = ended.at(-1)?.sequence ?? this.savedSequence;
@@ -442,6 +475,16 @@ export class ActorStore {
         await backoff.wait(error);
       }
     }
+  }
+
+  /** Sends a save again without its marks if the cluster rejects them, as it does until version 2 is active. */
+  #sendSave(request: SaveRequest, marks: Pick<SaveRequest, "ownCalls" | "formerJoins">): Promise<number> {
+    const { machine } = this.#options;
+    if (Object.keys(marks).length === 0) return machine().save(request);
+    const saving = machine().save({ ...request, ...marks });
+    return saving.catch((error) =>
+      hasCode(error, "INVALID_ARGUMENT") ? machine().save(request) : Promise.reject(error),
+    );
   }
 
   /** @throws ConclaveError `TOO_LARGE` */

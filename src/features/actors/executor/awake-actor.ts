@@ -6,7 +6,7 @@
 import { waitAtMost } from "../../../base/async/wait.ts";
 import { ConclaveError, messageOf } from "../../../base/errors.ts";
 import { warn } from "../../../base/warning.ts";
-import type { ActorTimer, TakenCall } from "../machine/state.ts";
+import type { TakenCall } from "../machine/state.ts";
 import {
   type ActorCall,
   type ActorResponse,
@@ -23,7 +23,7 @@ import type { AcceptedCalls, CallSequencer } from "./call-sequencer.ts";
 import { DeadlockDetector, type DetectorOwner } from "./deadlocks.ts";
 import { IdleTimer } from "./idle-timer.ts";
 import { givenUpError, type MethodRun } from "./method-run.ts";
-import { MethodRunner, type MethodRunnerOptions } from "./method-runner.ts";
+import { type DueTimer, MethodRunner, type MethodRunnerOptions } from "./method-runner.ts";
 import type { PresentUsers } from "./present-users.ts";
 import { hasHooks, UserHooks } from "./user-hooks.ts";
 
@@ -105,16 +105,20 @@ export class AwakeActor {
       stop: () => this.stop(true),
       onRejected: () => this.#dropUnsaved(),
       hasJoined: (user) => definition.onLeave !== undefined && this.#hooks?.hasJoined(user) === true,
+      isFormer: (user) => this.#hooks?.isFormer(user) === true,
     });
     this.#runner = new MethodRunner(options, this.#store, {
       isLost: () => this.#isLost,
       stop: () => this.stop(),
       getUsers: () => this.#hooks?.users ?? options.presentUsers.usersOf(options.id),
+      getHooks: () => this.#hooks,
       hasOtherCallers: (user) => this.#hasOtherCallers(user),
       onInterleavedEnd: () => this.#onInterleavedEnd?.(),
     });
     // A type that has lost its hooks in a deployment still has to delete its saved joins.
-    this.loading = this.#store.load().then((joins) => (joins.length > 0 ? this.#getHooks().restore(joins) : undefined));
+    this.loading = this.#store
+      .load()
+      .then((joins) => (joins.users.length > 0 ? this.#getHooks().restore(joins) : undefined));
     this.loading.catch(() => {}); // If loading fails, the waiting calls get the error.
     const isBusy = (): boolean => this.#store.phase === "loading" || this.#hasWork || this.#hooks?.isEmpty === false;
     this.#idleTimer = new IdleTimer(environment.clock, definition.idleAfterMs, { isBusy, stop: () => this.stop() });
@@ -398,7 +402,7 @@ export class AwakeActor {
   async #runDue({ due: [first, ...due] }: QueuedDue, resolve: PendingResponse["resolve"]): Promise<void> {
     if (first === undefined) return resolve(MOVED);
     const { id, failures, sent, isDiscarded } = first;
-    const find = (): ActorTimer | undefined =>
+    const find = (): DueTimer | undefined =>
       sent === null
         ? this.#store.timers.find((timer) => timer.id === id && timer.failures === failures)
         : { ...sent, id, failures, atMs: 0 };

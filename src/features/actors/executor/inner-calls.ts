@@ -2,7 +2,7 @@
  * Finds the calls of other actors that a method has left behind. Such a call is cancelled when its actor sleeps or moves,
  * and no code learns of that, or of its error.
  *
- * An open call alone is no mistake, because it might have lost a `Promise.race`, or belong to a `Promise.all` that has
+ * An open call alone is not a mistake, because it might have lost a `Promise.race`, or belong to a `Promise.all` that has
  * rejected. So a call counts only if its promise has no handler, or if the method has returned without any wait after it.
  */
 

@@ -8,7 +8,7 @@ import { sizeOf } from "../../../machine/size.ts";
 import { linkExpiringSignal } from "../../shared/expiring-signal.ts";
 import type { Turns } from "../../shared/turns.ts";
 import type { ActorClient, AnyActor } from "../definition.ts";
-import { type ActorTimer, isSentCall } from "../machine/state.ts";
+import { type ActorTimer, isSentCall, type PendingCall } from "../machine/state.ts";
 import {
   type ActorCall,
   type ActorResponse,
@@ -25,7 +25,7 @@ import type { AcceptedCalls } from "./call-sequencer.ts";
 import { MethodRun, type RunOwner } from "./method-run.ts";
 import type { Revocations } from "./revocations.ts";
 import { ActorStreams, type Streams } from "./streams.ts";
-import type { Hook } from "./user-hooks.ts";
+import type { Hook, UserHooks } from "./user-hooks.ts";
 
 export interface MethodRunnerOptions extends ActorStoreOptions {
   readonly id: string;
@@ -38,11 +38,15 @@ export interface MethodRunnerOptions extends ActorStoreOptions {
   getActor<A extends AnyActor>(definition: A, id: string, options: CallOptions, from: MethodRun): ActorClient<A>;
 }
 
+/** A scheduled or one-way call. */
+export type DueTimer = ActorTimer & Pick<PendingCall, "isOwn">;
+
 /** The parts of `AwakeActor` that its methods need. */
 interface RunnerOwner {
   isLost(): boolean;
   stop(): void;
   getUsers(): string[];
+  getHooks(): UserHooks | null;
   /** See `ActorStreamsOptions`. */
   hasOtherCallers(user: string | undefined): boolean;
   /** Called when a stream or a method that interleaves has ended. */
@@ -140,12 +144,12 @@ export class MethodRunner {
     return this.#runOwn(call, null, resolve);
   }
 
-  runTimer(timer: ActorTimer, resolve: PendingResponse["resolve"]): Promise<void> {
+  runTimer(timer: DueTimer, resolve: PendingResponse["resolve"]): Promise<void> {
     return this.#runOwn(callOfTimer(this.#options, timer), timer, resolve);
   }
 
   /** Runs a method that has no caller. */
-  #runOwn(call: ActorCall, timer: ActorTimer | null, resolve: PendingResponse["resolve"]): Promise<void> {
+  #runOwn(call: ActorCall, timer: DueTimer | null, resolve: PendingResponse["resolve"]): Promise<void> {
     const usage = this.#options.usageOf(call);
     usage?.addBytes(this.#store.byteLength);
     return this.run({ ...call, usage }, Number.POSITIVE_INFINITY, timer, resolve);
@@ -155,7 +159,7 @@ export class MethodRunner {
   async run(
     call: ActorCall,
     deadlineMs: number,
-    timer: ActorTimer | null,
+    timer: DueTimer | null,
     resolve: (response: ActorResponse) => void,
     accepted?: AcceptedCalls,
   ): Promise<void> {
@@ -167,6 +171,7 @@ export class MethodRunner {
     this.runs.add(from);
     let response: ActorResponse;
     let broadcasts: PendingResponse["broadcasts"] = [];
+    let isDestroyed = false;
     try {
       const timers = this.#store.timers.filter((other) => other !== timer);
       const { rows } = this.#store;
@@ -179,14 +184,15 @@ export class MethodRunner {
       // token is saved if its method has called other actors. Otherwise the user could repeat it, and only some of the
       // method's calls would take effect again.
       const mustSave = timer !== null || (call.user !== null && from.hasCalled && from.stream === null);
-      let isSaved = this.#store.commit(outcome, mustSave, call);
+      const isFormer = hookUser !== undefined && this.#owner.getHooks()?.isFormer(hookUser) === true;
+      let isSaved = this.#store.commit(outcome, mustSave, call, { canCreate: !isFormer && timer?.isOwn !== true });
       // A join is saved if its hook has had a lasting effect, in this actor or in another.
       const isJoin = call.method === "onJoin";
-      if (hookUser !== undefined && (!isJoin || isSaved || from.hasCalled)) {
+      if (hookUser !== undefined && (!isJoin || isSaved || from.hasCalled || isFormer)) {
         isSaved = this.#store.addJoin(hookUser, isJoin) || isSaved;
       }
       response = { type: "done", result: outcome.result, isSaved };
-      broadcasts = outcome.effects.broadcasts;
+      ({ broadcasts, isDestroyed } = outcome.effects);
     } catch (error) {
       if (this.isStale) return (from.stream?.end ?? resolve)(MOVED);
       const text = shorten(`${call.method}: ${messageOf(error)}`, MAX_ERROR_LENGTH);
@@ -204,8 +210,20 @@ export class MethodRunner {
     }
     if (timer !== null && isSentCall(timer.id)) this.#store.addReceipt(timer, response.type === "failed");
     const { stream } = from;
-    const ended = { call: stream === null ? sent : null, response, broadcasts, resolve: stream?.end ?? resolve };
-    this.#store.respond(ended, accepted);
+    const end = isDestroyed ? this.#addFormerUsers(stream?.end ?? resolve) : (stream?.end ?? resolve);
+    this.#store.respond({ call: stream === null ? sent : null, response, broadcasts, resolve: end }, accepted);
+  }
+
+  /** Marks the users of an actor that a method has destroyed. Returns a `resolve` that undoes this if the save fails. */
+  #addFormerUsers(resolve: PendingResponse["resolve"]): PendingResponse["resolve"] {
+    const hooks = this.#owner.getHooks();
+    if (hooks === null) return resolve;
+    const users = hooks.addFormerUsers();
+    this.#store.saveJoinsAgain(users.filter((user) => hooks.hasJoined(user)));
+    return (response) => {
+      if (response.type !== "done") hooks.removeFormerUsers(users);
+      resolve(response);
+    };
   }
 
   #contextOf(

@@ -35,8 +35,14 @@ export interface LoadedActor {
   readonly state: EncodedState | null;
   readonly revision: number;
   readonly rows: RowSet;
+  readonly joins: SavedJoins;
+}
+
+export interface SavedJoins {
   /** The users whose joins are saved. */
-  readonly joins: readonly string[];
+  readonly users: readonly string[];
+  /** The users among them who were there when the actor was destroyed. */
+  readonly formerUsers: readonly string[];
 }
 
 /**
@@ -46,19 +52,27 @@ export interface LoadedActor {
 export async function loadActor(options: LoadOptions): Promise<LoadedActor> {
   const { name, machine } = options;
   for (;;) {
-    const { actor, revision, joinCount } = await read(options, (call) => machine().load({ name }, call));
+    const {
+      actor,
+      revision,
+      joinCount,
+      formerCount = 0,
+    } = await read(options, (call) => machine().load({ name }, call));
     // Comes first, so that an actor that this process can't read does not load its rows again for each call.
     const state = actor && readSavedState(options.definition, name, actor, options.environment.warn);
     const rows = actor === null || actor.rowCount === 0 ? RowSet.EMPTY : await loadRows(options, actor);
-    if (rows !== null) return { actor, state, revision, rows, joins: await loadJoins(options, joinCount) };
+    if (rows === null) continue;
+    const users = await loadJoins(options, joinCount);
+    const formerUsers = await loadJoins(options, formerCount, { isFormer: true });
+    return { actor, state, revision, rows, joins: { users, formerUsers } };
   }
 }
 
-async function loadJoins(options: LoadOptions, count: number): Promise<string[]> {
+async function loadJoins(options: LoadOptions, count: number, filter?: { isFormer: true }): Promise<string[]> {
   const { name, machine } = options;
   const users: string[] = [];
   while (users.length < count) {
-    const page = await read(options, (call) => machine().joins({ name, skip: users.length }, call));
+    const page = await read(options, (call) => machine().joins({ name, skip: users.length, ...filter }, call));
     if (page.length === 0) break;
     users.push(...page);
   }

@@ -6,6 +6,9 @@
  * with the changes of its hook, and deleted together with the changes of its leave hook. So each saved join gets exactly
  * one leave, in whichever process. A hook that changes nothing costs no log entry. Its join is saved only if the user
  * changes the actor later, or if the actor moves. After a crash, such a hook can therefore run again.
+ *
+ * A user who is there when the actor is destroyed is a *former user* until the leave. The hooks of such a user still run,
+ * but can't create the actor again. `destroy` saves these joins with a mark, so that this also holds in the next process.
  */
 
 import { Alarm } from "../../../base/async/alarm.ts";
@@ -15,6 +18,7 @@ import type { ClientEnvironment } from "../../../base/environment.ts";
 import type { AnyActor } from "../definition.ts";
 import { GAP } from "../messages.ts";
 import type { PresentUsers } from "./present-users.ts";
+import type { SavedJoins } from "./saved-state.ts";
 
 export type Hook = "onJoin" | "onLeave";
 
@@ -33,6 +37,7 @@ interface UserState {
   hasJoined: boolean;
   /** Whether a hook runs, or waits for its save. */
   isRunning: boolean;
+  isFormer: boolean;
 }
 
 /** Failed hooks are repeated after this delay, which doubles up to the maximum. */
@@ -98,20 +103,41 @@ export class UserHooks {
     return state?.isRunning === true && !state.isListed && this.#isHere(state);
   }
 
-  /** Whether `onJoin` has returned for a user, and `onLeave` has not begun. Must not be called while a hook runs. */
+  /** Whether `onJoin` has returned for a user, and `onLeave` has not. Must not be called while a hook runs. */
   hasJoined(user: string): boolean {
     const state = this.#states.get(user);
-    return state?.isListed === true && (state.hasJoined || state.isRunning);
+    return state?.isRunning === true ? state.isListed : state?.hasJoined === true;
+  }
+
+  isFormer(user: string): boolean {
+    return this.#states.get(user)?.isFormer === true;
+  }
+
+  /** Makes former users of those who are listed, or whose `onLeave` has yet to succeed. Returns the new former users. */
+  addFormerUsers(): string[] {
+    const users: string[] = [];
+    for (const state of this.#states.values()) {
+      if (state.isFormer || !(state.isListed || this.hasJoined(state.user))) continue;
+      state.isFormer = true;
+      users.push(state.user);
+    }
+    return users;
+  }
+
+  /** Undoes `addFormerUsers`, because the deletion could not be saved. */
+  removeFormerUsers(users: readonly string[]): void {
+    for (const state of users.map((user) => this.#states.get(user))) if (state !== undefined) state.isFormer = false;
   }
 
   /**
    * Adds the saved joins. Their users get time to return, because their browsers might be waiting for this very
    * process.
    */
-  restore(joins: readonly string[]): void {
+  restore({ users, formerUsers }: SavedJoins): void {
     if (this.#hasStopped) return;
-    for (const user of joins) Object.assign(this.#stateOf(user), { isListed: true, hasJoined: true });
-    this.#options.presentUsers.expect(this.#options.id, joins);
+    for (const user of users) Object.assign(this.#stateOf(user), { isListed: true, hasJoined: true });
+    for (const user of formerUsers) this.#stateOf(user).isFormer = true;
+    this.#options.presentUsers.expect(this.#options.id, users);
   }
 
   /** Called when a user joins or leaves. */
@@ -167,7 +193,13 @@ export class UserHooks {
   }
 
   #stateOf(user: string): UserState {
-    const state = this.#states.get(user) ?? { user, isListed: false, hasJoined: false, isRunning: false };
+    const state = this.#states.get(user) ?? {
+      user,
+      isListed: false,
+      hasJoined: false,
+      isRunning: false,
+      isFormer: false,
+    };
     this.#states.set(user, state);
     return state;
   }

@@ -81,6 +81,35 @@ export const SENT_CALL = v.strictTuple(
 const JOIN_CHANGE = v.strictTuple([USER, BOOLEAN], "must be a user, and whether the user has joined");
 const RECEIPT = fields({ id: NAME, failures: COUNT, repeatMs: v.nullable(TIME) });
 
+/** The fields of a save that all cluster versions have. */
+export const SAVE_FIELDS = {
+  name: ACTOR,
+  token: COUNT,
+  revision: integer(0, Number.MAX_SAFE_INTEGER - 1),
+  saveId: COUNT,
+  actor: v.nullable(
+    fields({
+      version: VERSION,
+      baseId: v.optional(COUNT),
+      state: BYTES,
+      previous: v.optional(BYTES),
+      timers: list(
+        v.lazy((timer) => (typeof timer === "number" ? COUNT : TIMER)) as v.GenericSchema<ActorTimer | number>,
+        MAX_TIMERS,
+      ),
+    }),
+  ),
+  rows: v.optional(BYTES),
+  timeMs: TIME,
+  results: list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT),
+  overtaken: v.optional(list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT)),
+  secretIds: v.optional(list(TEXT)),
+  sent: v.optional(list<SentCall>(SENT_CALL)),
+  setAside: v.optional(list(fields({ id: NAME, failures: COUNT }))),
+  receipts: v.optional(list(RECEIPT)),
+  joins: v.optional(list<JoinChange>(JOIN_CHANGE)),
+};
+
 export const ACTOR_ARGS = {
   join: args({
     executor: NAME,
@@ -98,39 +127,13 @@ export const ACTOR_ARGS = {
     process: PROCESS,
   }),
   release: args({ executor: NAME, slots: list(RELEASED_SLOT, MAX_TYPES * SLOTS) }),
-  save: args({
-    name: ACTOR,
-    token: COUNT,
-    revision: integer(0, Number.MAX_SAFE_INTEGER - 1),
-    saveId: COUNT,
-    actor: v.nullable(
-      fields({
-        version: VERSION,
-        baseId: v.optional(COUNT),
-        state: BYTES,
-        previous: v.optional(BYTES),
-        timers: list(
-          v.lazy((timer) => (typeof timer === "number" ? COUNT : TIMER)) as v.GenericSchema<ActorTimer | number>,
-          MAX_TIMERS,
-        ),
-      }),
-    ),
-    rows: v.optional(BYTES),
-    timeMs: TIME,
-    results: list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT),
-    overtaken: v.optional(list<Readonly<v.InferOutput<typeof RESULT>>>(RESULT)),
-    secretIds: v.optional(list(TEXT)),
-    sent: v.optional(list<SentCall>(SENT_CALL)),
-    setAside: v.optional(list(fields({ id: NAME, failures: COUNT }))),
-    receipts: v.optional(list(RECEIPT)),
-    joins: v.optional(list<JoinChange>(JOIN_CHANGE)),
-  }),
+  save: args({ ...SAVE_FIELDS, ownCalls: v.optional(list(COUNT)), formerJoins: v.optional(list(COUNT)) }),
   keepCall: args({ name: ACTOR, call: CALL }),
   closeCall: args({ name: ACTOR, call: CALL }),
   placement: args({ name: ACTOR }),
   load: args({ name: ACTOR }),
   pages: args({ name: ACTOR, start: text(MAX_ROW_KEY_LENGTH), maxBytes: integer(1, MAX_LOADED_BYTES) }),
-  joins: args({ name: ACTOR, skip: COUNT }),
+  joins: args({ name: ACTOR, skip: COUNT, isFormer: v.optional(BOOLEAN) }),
   actorsWithJoins: args({ name: ACTOR }),
   generation: NO_ARGUMENTS,
   status: args({ name: ACTOR, call: CALL, user: v.optional(USER) }),

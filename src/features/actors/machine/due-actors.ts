@@ -120,13 +120,9 @@ export function takeDueCalls(state: State, executor: string, maxActors: number):
 
 function toTakenCall(state: State, { name, id, failures, isDiscarded }: DueCall): TakenCall {
   const sent = findSentCall(state, id);
-  return {
-    name,
-    id,
-    failures,
-    isDiscarded,
-    sent: sent === undefined ? null : { method: sent.method, args: sent.args, causedBy: sent.causedBy },
-  };
+  if (sent === undefined) return { name, id, failures, isDiscarded, sent: null };
+  const { method, args, causedBy, isOwn } = sent;
+  return { name, id, failures, isDiscarded, sent: { method, args, causedBy, ...(isOwn && { isOwn }) } };
 }
 
 /**

@@ -103,16 +103,37 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly overtaken?: readonly EncodedOvertakenCall[] | undefined;
   /** The one-way calls that the methods have sent, in order. */
   readonly sent?: readonly SentCall[] | undefined;
+  /**
+   * The positions in `sent` of the calls with which the actor continues its own work. They can't create the actor again
+   * after it is destroyed.
+   */
+  readonly ownCalls?: readonly number[] | undefined;
   /** The one-way calls that the actor has run. */
   readonly receipts?: readonly Receipt[] | undefined;
   /** The scheduled and one-way calls to set aside, because the calls that they make to other actors crash processes. */
   readonly setAside?: readonly Pick<DueCall, "id" | "failures">[] | undefined;
   /** The users who have joined or left. Their joins do not belong to `actor`, and so outlive its deletion. */
   readonly joins?: readonly JoinChange[] | undefined;
+  /** The positions in `joins` of the users who were there when the actor was destroyed. */
+  readonly formerJoins?: readonly number[] | undefined;
+}
+
+interface JoinsRequest extends Pick<SaveRequest, "name"> {
+  readonly skip: number;
+  /** If true, the other users are left out. */
+  readonly isFormer?: boolean | undefined;
 }
 
 interface CallRequest extends Pick<SaveRequest, "name"> {
   readonly call: CallAttempt;
+}
+
+interface LoadedSave {
+  readonly actor: SavedActor | null;
+  readonly revision: number;
+  readonly joinCount: number;
+  /** The number of those joins that are of former users, if there are any. */
+  readonly formerCount?: number;
 }
 
 interface PagesRequest extends Pick<SaveRequest, "name"> {
@@ -247,11 +268,8 @@ export const actors = defineMachine({
       const discarded = findDiscarded(state, name, [...(receipts ?? []), ...(before?.timers ?? [])], context);
       if (receipts !== undefined) saveReceipts(state, name, receipts, context);
       const { rowsId, addedRows } = saveRows(state, request, context);
-      if (sent !== undefined) addSentCalls(state, name, sent, context);
-      for (const [user, isJoin] of request.joins ?? []) {
-        if (isJoin) state.joins.put(name, { id: user });
-        else state.joins.delete(name, user);
-      }
+      if (sent !== undefined) addSentCalls(state, name, sent, new Set(request.ownCalls), context);
+      if (request.joins !== undefined) saveJoins(state, name, request.joins, new Set(request.formerJoins));
       updateTimers(state, request, before?.timers ?? [], actor?.timers ?? [], context);
       const save = { revision: revision + 1, saveId };
       if (actor === null) {
@@ -342,19 +360,18 @@ export const actors = defineMachine({
     },
 
     /** Returns the most recent save of an actor. If it has saved nothing, `actor` is null. */
-    load(
-      state,
-      { name }: Pick<SaveRequest, "name">,
-    ): { readonly actor: SavedActor | null; readonly revision: number; readonly joinCount: number } {
+    load(state, { name }: Pick<SaveRequest, "name">): LoadedSave {
       const record = findActor(state, name);
       const last = record ?? state.deleted.get(...splitName(name));
       const actor = record === undefined ? null : toSaved(record, record);
-      return { actor, revision: last?.revision ?? 0, joinCount: state.joins.countOf(name) };
+      const formerCount = listJoins(state, name, true).toArray().length;
+      const counts = { joinCount: state.joins.countOf(name), ...(formerCount > 0 && { formerCount }) };
+      return { actor, revision: last?.revision ?? 0, ...counts };
     },
 
     /** Returns a page of the users whose joins an actor has saved. */
-    joins: (state, { name, skip }: Pick<SaveRequest, "name"> & { readonly skip: number }): readonly string[] =>
-      [...state.joins.valuesOf(name)].slice(skip, skip + MAX_PAGE_SIZE).map(({ id }) => id),
+    joins: (state, { name, skip, isFormer = false }: JoinsRequest): readonly string[] =>
+      listJoins(state, name, isFormer).drop(skip).take(MAX_PAGE_SIZE).toArray(),
 
     /** Returns a page of the actors that have saved joins, have the type of `name`, and are sorted after `name`. */
     actorsWithJoins(state, { name }: Pick<SaveRequest, "name">): readonly string[] {
@@ -489,12 +506,14 @@ function kindOfCall(_: State, { call }: CallRequest): WorkKind {
 }
 
 /** A save is new work if a user has caused it, or if it adds more than the results of its calls. */
-function kindOfSave(state: State, { results, sent, rows }: SaveRequest): WorkKind {
+function kindOfSave(state: State, { results, sent, rows, formerJoins }: SaveRequest): WorkKind {
   if (sent !== undefined || results.some(([call]) => isCausedByUser(call))) return "new";
   // A deletion never counts as growth, although it can give a page a longer first key.
   const isDeletion = rows !== undefined && readChanges(rows).every(([, value]) => value.length === 0);
   const rowBytes = isDeletion ? Math.min(0, state.rows.growthIn(state)) : state.rows.growthIn(state);
-  return state.growthOf([state.actors, state.joins]).bytes + rowBytes > 0 ? "new" : "accepted";
+  // `destroy` has to work in a full cluster, although it saves the joins of its users.
+  const tables = formerJoins === undefined ? [state.actors, state.joins] : [state.actors];
+  return state.growthOf(tables).bytes + rowBytes > 0 ? "new" : "accepted";
 }
 
 /** Makes the running command count towards the share of the quota that the type of an actor has. */
@@ -521,5 +540,18 @@ function saveRows(state: State, { name, actor, rows }: SaveRequest, context: Com
   if (changes.length > 0 && rowsId === NO_ROWS) rowsId = context.fencingToken();
   return { rowsId, addedRows: state.rows.change(type, rowsId, changes) };
 }
+
+function saveJoins({ joins }: State, name: string, changes: readonly JoinChange[], former: ReadonlySet<number>): void {
+  for (const [i, [id, isJoin]] of changes.entries()) {
+    if (isJoin) joins.put(name, former.has(i) ? { id, isFormer: true } : { id });
+    else joins.delete(name, id);
+  }
+}
+
+const listJoins = ({ joins }: State, name: string, isOnlyFormer: boolean): IteratorObject<string> =>
+  joins
+    .valuesOf(name)
+    .filter(({ isFormer }) => isFormer || !isOnlyFormer)
+    .map(({ id }) => id);
 
 const deleteRowsLater = (context: CommandContext<never>): void => context.setTimer("delete rows", 0, "deleteRows");

@@ -22,17 +22,19 @@ export interface Receipt extends Pick<PendingCall, "failures"> {
   readonly repeatMs: number | null;
 }
 
-/** Stores one-way calls, and makes them due for their receivers. */
+/** Stores one-way calls, and makes them due for their receivers. @param ownCalls see `SaveRequest` */
 export function addSentCalls(
   state: State,
   sender: string,
   calls: readonly SentCall[],
+  ownCalls: ReadonlySet<number>,
   context: CommandContext<DueNotice>,
 ): void {
   const [type] = splitName(sender);
-  for (const [name, method, args, causedBy] of calls) {
+  for (const [i, [name, method, args, causedBy]] of calls.entries()) {
     const id = `${type}/${context.fencingToken()}`;
-    state.sentCalls.put(type, { id, name, method, args, failures: 0, ...(causedBy !== undefined && { causedBy }) });
+    const call = { id, name, method, args, failures: 0, ...(causedBy !== undefined && { causedBy }) };
+    state.sentCalls.put(type, ownCalls.has(i) ? { ...call, isOwn: true } : call);
     addDueCall(state, { name, id, failures: 0 }, context);
   }
 }

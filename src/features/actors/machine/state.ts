@@ -75,7 +75,7 @@ export interface TakenCall extends Pick<DueCall, "name" | "id" | "failures" | "i
    * The method and arguments of a one-way call. Null for a scheduled call, which the executor finds among the actor's
    * timers.
    */
-  readonly sent: Pick<ActorTimer, "method" | "args" | "causedBy"> | null;
+  readonly sent: Pick<PendingCall, "method" | "args" | "causedBy" | "isOwn"> | null;
 }
 
 /** Tells an executor that it can take due calls. */
@@ -90,6 +90,8 @@ export type SentCall = readonly [name: string, method: string, args: Uint8Array,
 export interface PendingCall extends Omit<ActorTimer, "atMs"> {
   /** The type and the id of the receiver. */
   readonly name: string;
+  /** See `SaveRequest.ownCalls`. */
+  readonly isOwn?: true;
 }
 
 /** A join to save, or the leave that deletes it. */
@@ -271,8 +273,8 @@ export class State extends Tables {
   /** An index of `actors`, `sentCalls`, `due` and `setAside`. */
   readonly failing: FailingCalls = new FailingCalls((call) => this.#isFailing(call));
 
-  /** The saved joins, by the name of the actor and the user. See `executor/user-hooks.ts`. */
-  readonly joins: Table<WithId> = this.addTable("joins", {
+  /** The saved joins, by the name of the actor and the user. `executor/user-hooks.ts` explains them, and former users. */
+  readonly joins: Table<WithId<{ readonly isFormer?: true }>> = this.addTable("joins", {
     isExempt: true,
     onChange: (name, before, after) => {
       const count = this.joins.countOf(name) + Number(after !== undefined) - Number(before !== undefined);

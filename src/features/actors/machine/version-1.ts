@@ -1,6 +1,8 @@
 /** The rules of actors in cluster version 1, where they differ from the current rules. */
 
 import type { CommandContext, EarlierRules } from "../../../machine/typed/definition.ts";
+import { args } from "../../shared/arguments.ts";
+import { SAVE_FIELDS } from "./arguments.ts";
 import { resumeSetAside } from "./due-actors.ts";
 import type { DueCall, DueNotice, State } from "./state.ts";
 
@@ -13,6 +15,7 @@ export const hasFailedTooOften = (
 ): boolean => version === 1 && failures >= MAX_FAILURES;
 
 export const actorsVersion1: EarlierRules<State, DueNotice> = {
+  args: { save: args(SAVE_FIELDS) },
   commands: {
     /** Ignores the calls that keep failing. */
     resumeSetAside: (state, { id, isDiscarded }: Pick<DueCall, "id" | "isDiscarded">, context): boolean =>

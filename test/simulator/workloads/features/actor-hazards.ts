@@ -1,14 +1,20 @@
 /**
  * Actors that behave badly. Their methods crash their executor (the process that runs them), still run after their slot
- * has moved, or never return. A page also sends the same call twice.
+ * has moved, never return, always fail, or do not await their calls. A page also sends the same call twice.
  */
 
 import type { Network } from "../../../../src/base/environment.ts";
 import { hasCode } from "../../../../src/base/errors.ts";
 import { BrowserClient } from "../../../../src/browser/client.ts";
 import type { LeaseHandle } from "../../../../src/client/lease.ts";
+import type { ClientOf } from "../../../../src/client/machine-client.ts";
 import type { Actors } from "../../../../src/features/actors/client.ts";
 import type { TakenCalls } from "../../../../src/features/actors/machine/due-actors.ts";
+import type { actors } from "../../../../src/features/actors/machine/machine.ts";
+import type { listSetAside } from "../../../../src/features/actors/machine/scheduled-calls.ts";
+import type { DueCall } from "../../../../src/features/actors/machine/state.ts";
+import { MAX_FAILURES } from "../../../../src/features/actors/machine/version-1.ts";
+import { Rejection } from "../../../../src/machine/typed/definition.ts";
 import { defineOpenActor } from "../../../support/open-actors.ts";
 import { createToken } from "../../cluster/secrets.ts";
 import type { Worker } from "../../workload.ts";
@@ -35,8 +41,10 @@ const STUCK_ID = "stuck";
 /** A user's token allows only the actor `USER_ID`. A method of that actor calls `SHARED_ID`. */
 const USER_ID = "user";
 const SHARED_ID = "shared";
+/** The one-way call of `FAILING_ID` always fails. */
+const FAILING_ID = "failing";
 const ITEMS = 3;
-export const HAZARD_NAMES = [POISON_ID, STUCK_ID, USER_ID, SHARED_ID, ...INNOCENT_IDS, ...SLOW_IDS].map(
+export const HAZARD_NAMES = [POISON_ID, FAILING_ID, STUCK_ID, USER_ID, SHARED_ID, ...INNOCENT_IDS, ...SLOW_IDS].map(
   (id) => `${TYPE}/${id}`,
 );
 const TIMEOUT_MS = 3_000;
@@ -44,6 +52,21 @@ const MAX_DURATION_MS = 1_000;
 const REPLAY_MS = 100;
 const MIN_CRASHES = 3;
 const MAX_CRASHES = 4;
+
+type Machine = ClientOf<typeof actors>;
+
+/** Lets the call of `FAILING_ID` fail within moments as often as other calls do in more than a day. */
+export function withShortDelays(machine: Machine): Machine {
+  const save: Machine["save"] = (request, options) => {
+    if (request.name !== `${TYPE}/${FAILING_ID}` || request.receipts === undefined)
+      return machine.save(request, options);
+    const receipts = request.receipts.map((receipt) =>
+      receipt.repeatMs === null || receipt.failures > MAX_FAILURES ? receipt : { ...receipt, repeatMs: 0 },
+    );
+    return machine.save({ ...request, receipts }, options);
+  };
+  return { ...machine, save };
+}
 
 export class Hazards {
   readonly #context: FeatureContext;
@@ -56,6 +79,8 @@ export class Hazards {
   readonly #crashedExecutors = new Set<string>();
   /** The highest fencing token with which each slow actor has run, by its id. */
   readonly #tokens = new Map<string, number>();
+  /** The ids of the calls that an operator has removed. */
+  readonly #removed = new Set<string>();
   #lastVisit = 0;
   /** The fencing token with which each visit was saved, once its user has the response. */
   readonly #savedVisits = new Map<number, number>();
@@ -69,7 +94,7 @@ export class Hazards {
     const { sleep } = worker;
     const definition = defineOpenActor({
       name: TYPE,
-      state: () => ({ hasPoison: false, isStuck: false, visits: 0 }),
+      state: () => ({ hasPoison: false, isStuck: false, visits: 0, hasFailingCall: false, hasForgotten: false }),
       interleave: ["count", "visit"],
       methods: {
         poison({ state, schedule }): void {
@@ -82,6 +107,16 @@ export class Hazards {
           if (this.#crashedExecutors.size > MAX_CRASHES)
             this.#report(`one call ends ${this.#crashedExecutors.size} executors`);
           void executor.lease?.release();
+        },
+        sendFailing({ id, state, send }): void {
+          if (!state.hasFailingCall) send(definition, id).fail();
+          state.hasFailingCall = true;
+        },
+        fail: (): Promise<void> => Promise.reject(new Rejection("REFUSED")),
+        forget: ({ state, actor }): void => {
+          if (state.hasForgotten) this.#report("a method that has not awaited its call has changed the state");
+          state.hasForgotten = true;
+          void actor(definition, SHARED_ID).work(0);
         },
         hang: async ({ state }): Promise<void> => {
           if (state.isStuck) this.#report("a method that was aborted has changed the state");
@@ -122,6 +157,7 @@ export class Hazards {
     const get = (id: string) => actors.get(this.define(worker), id, { timeoutMs: TIMEOUT_MS });
     if (hasSecrets(worker) && prng.chance(0.3)) return this.#repeatVisit(worker);
     if (prng.chance(0.3)) return this.#abortStuck(worker, actors);
+    if (prng.chance(0.3)) return this.#fail(worker, actors);
     const durationMs = prng.between(0, MAX_DURATION_MS);
     // Starts slow methods that might outlast a move of their slots. Slots move when `crash` has ended an executor, and
     // when that executor has joined again.
@@ -171,6 +207,20 @@ export class Hazards {
     socket.terminate();
   }
 
+  /** Makes calls that fail, and retries or removes those that keep failing, as an operator would. */
+  async #fail(worker: Worker, actors: Pick<Actors, "get">): Promise<void> {
+    const { client, prng } = worker;
+    const failing = actors.get(this.define(worker), FAILING_ID, { timeoutMs: TIMEOUT_MS });
+    await failing.sendFailing();
+    // A page gets `ACTOR_FAILED` instead of the reason.
+    await failing
+      .forget()
+      .catch((error) => hasCode(error, "INVALID_ARGUMENT", "ACTOR_FAILED") || Promise.reject(error));
+    for await (const { id, actor } of client.actors.listFailing()) {
+      if (HAZARD_NAMES.includes(actor)) await client.actors[prng.chance(0.3) ? "remove" : "retry"](id);
+    }
+  }
+
   /** Starts a method that never returns. Checks that an interleaving stream still runs, and then aborts the method. */
   async #abortStuck(worker: Worker, actors: Pick<Actors, "get">): Promise<void> {
     const definition = this.define(worker);
@@ -184,13 +234,22 @@ export class Hazards {
 
   #applied(event: ObservedMachineEvent, machine: MachineReader): void {
     if (event.type === "command" && event.name === "takeCalls" && event.result.type === "done") {
-      for (const { id, name } of (event.result.value as TakenCalls).actors.flat()) {
+      for (const { id, name, isDiscarded } of (event.result.value as TakenCalls).actors.flat()) {
+        if (name === `${TYPE}/${FAILING_ID}` && this.#removed.has(id) && !isDiscarded)
+          this.#report("a call that was removed is repeated");
         this.#takes.set(id, (this.#takes.get(id) ?? 0) + 1);
         if (name === `${TYPE}/${POISON_ID}`) this.#poisonedExecutor = (event.args as { executor: string }).executor;
       }
       return;
     }
-    const { calls } = machine.query("setAside", { skip: 0 }) as { calls: { id: string; method: string }[] };
+    if (event.type === "command" && event.name === "resumeSetAside" && event.result.type === "done") {
+      const { id, isDiscarded } = event.args as Pick<DueCall, "id" | "isDiscarded">;
+      if (isDiscarded && event.result.value === true) this.#removed.add(id);
+    }
+    const { calls } = machine.query("setAside", { skip: 0 }) as ReturnType<typeof listSetAside>;
+    // Cluster version 1 also sets calls aside that only fail.
+    if (calls.some(({ crashes }) => crashes === 0) && !this.#context.isUpgrade)
+      this.#report("a call that has crashed no executor is set aside");
     // Calls are set aside by a timer, when the lease of an executor has ended. `event.id` is then the id of that
     // executor.
     for (const { id, method } of event.type === "timer" ? calls : []) {

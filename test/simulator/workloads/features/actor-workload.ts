@@ -12,7 +12,7 @@ import { DEFAULT_ACTOR_TIMEOUT_MS, type Messenger } from "../../../../src/featur
 import { Rejection } from "../../../../src/machine/typed/definition.ts";
 import { isUnavailable } from "../../expected-errors.ts";
 import type { Worker } from "../../workload.ts";
-import { HAZARD_NAMES, type HazardExecutor, Hazards } from "./actor-hazards.ts";
+import { HAZARD_NAMES, type HazardExecutor, Hazards, withShortDelays } from "./actor-hazards.ts";
 import {
   createJournal,
   DESTROYED_ID,
@@ -258,7 +258,7 @@ class ActorWorkload implements FeatureWorkload {
           zone: null,
           leases: { create: (...args) => (executor.lease = client.leases.create(...args)) },
           ttlMs: this.#ttlMs,
-          machine: () => client.machine(actors),
+          machine: () => withShortDelays(client.machine(actors)),
         });
     const member = { worker, journal, actors: started, isExecutor, executor };
     this.#members.set(worker.client, member);

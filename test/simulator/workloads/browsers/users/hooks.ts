@@ -1,8 +1,10 @@
 /**
  * Checks that the joins and leaves of a user alternate, according to the log. Each run of a hook that changes its actor
  * puts a unique marker into that change, so the checker finds the run in a save without trusting the saved joins.
+ * Also checks that no hook of an earlier join creates a destroyed actor again.
  */
 
+import { decodeValue } from "../../../../../src/base/codec/value-codec.ts";
 import type { SaveRequest } from "../../../../../src/features/actors/machine/machine.ts";
 import { loadActor } from "../../features/actor-log.ts";
 import { type FeatureContext, textOf } from "../../features/feature.ts";
@@ -38,6 +40,10 @@ export class HookChecker {
   readonly #saved = new Set<number>();
   /** The users whose joins the cluster stores, by the name of the actor. */
   readonly #storedJoins = new Map<string, readonly string[]>();
+  /** The names of the actors that have a saved state. */
+  readonly #existing = new Set<string>();
+  /** The users whose stored joins are older than the deletion of their actor, by the name of the actor. */
+  readonly #formerUsers = new Map<string, readonly string[]>();
   readonly #visits = new Map<string, Visits>();
 
   constructor(context: FeatureContext) {
@@ -86,13 +92,34 @@ export class HookChecker {
 
   #checkSave({ name, rows, sent = [] }: SaveRequest, machine: MachineReader): void {
     const actor = loadActor(machine, name);
-    this.#storedJoins.set(name, machine.query("joins", { name, skip: 0 }) as string[]);
+    const joins = machine.query("joins", { name, skip: 0 }) as string[];
+    this.#checkDeletion(name, actor?.state, joins);
+    this.#storedJoins.set(name, joins);
     const calls = [...(actor?.timers ?? []).map(({ args }) => args), ...sent.map(([, , args]) => args)];
     const parts = [actor?.state, rows, ...calls];
     const text = parts.map((bytes) => (bytes === undefined ? "" : textOf(bytes))).join();
     if (text.includes(VIEWER_MARKER)) this.#context.report("access-limited", `${name} saves the change of a viewer`);
     const numbers = [...text.matchAll(MARKER)].map(([, number]) => Number(number));
     for (const number of numbers.sort((a, b) => a - b)) if (!this.#saved.has(number)) this.#checkSaved(number);
+  }
+
+  /** @param state the state after a save; undefined if the actor does not exist */
+  #checkDeletion(name: string, state: Uint8Array | undefined, joins: readonly string[]): void {
+    let former = this.#formerUsers.get(name) ?? [];
+    if (state === undefined) {
+      if (this.#existing.delete(name)) former = this.#storedJoins.get(name) ?? [];
+    } else if (!this.#existing.has(name)) {
+      this.#existing.add(name);
+      const { lines, markers } = decodeValue(state) as Record<"lines" | "markers", string[]>;
+      const creator = lines.length > 0 ? undefined : this.runs.find((_, number) => markerOf(number) === markers[0]);
+      // Cluster version 1 does not store which joins are older than a deletion.
+      if (creator !== undefined && former.includes(creator.user) && !this.#context.isUpgrade)
+        this.#context.report("hooks-paired", `${creator.hook} of ${creator.user} brings back the destroyed ${name}`);
+    }
+    this.#formerUsers.set(
+      name,
+      former.filter((user) => joins.includes(user)),
+    );
   }
 
   #checkSaved(number: number): void {

@@ -102,12 +102,21 @@ const lobby = defineOpenActor({ name: "lobby" as string, state: createState, met
 
 export type Room = typeof lobby;
 
-/** Each way to change an actor. A room that is destroyed uses only the first two, which `destroy` does not hide. */
+/** Each way to change an actor. */
 const CHANGES: readonly ((context: Context, marker: string) => unknown)[] = [
   ({ state }, marker) => state.markers.push(marker),
   ({ send }, marker) => send(lobby, ARCHIVE).ignore([marker]),
   ({ rows }, marker) => rows.set(marker, marker),
   ({ schedule }, marker) => schedule({ delayMs: SCHEDULED_MS }, "ignore", [marker]),
+];
+
+/** The changes in a room that gets destroyed. Each sends its marker, because the room might not save anything else. */
+const SENT_CHANGES: typeof CHANGES = [
+  ({ state, send }, marker) => {
+    state.markers.push(marker);
+    send(lobby, ARCHIVE).ignore([marker]);
+  },
+  ({ send }, marker) => send(lobby, ARCHIVE).ignore([marker]),
 ];
 
 const EFFECTS: typeof CHANGES = [
@@ -181,7 +190,7 @@ export class Rooms {
     const run = this.#hooks.start({ hook, name, user });
     const finish = (): void => {
       const isChanging = prng.chance(changeShare);
-      if (isChanging) prng.pick(isDestroyed ? CHANGES.slice(0, 2) : CHANGES)(context, markerOf(run));
+      if (isChanging) prng.pick(isDestroyed ? SENT_CHANGES : CHANGES)(context, markerOf(run));
       context.broadcast({ type: "users", users: context.users } satisfies RoomMessage);
       if (this.hasFaults && prng.chance(throwShare)) throw new Error("The hook fails on purpose.");
       if (!isChanging) this.#hooks.endUnchanged(run);

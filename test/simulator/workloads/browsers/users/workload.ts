@@ -161,6 +161,7 @@ class UserWorkload implements FeatureWorkload {
       await this.#checkRooms(worker);
     }
     await Promise.all(subscriptions.map((subscription) => subscription.close()));
+    for (const room of ROOMS) if (this.#rooms.getPlan(room).isDestroyed) await getActor(worker, room).destroy();
     // No page returns, so nothing calls the rooms any more.
     if (prng.chance(0.7)) this.#crash(1);
     for (const tab of this.#tabs) this.#closeTab(tab);
