@@ -191,6 +191,7 @@ const ENTRY = { id: "b", data: BYTES, delayMs: 0, createdAt: 0 };
 
 /** The arguments of single commands, for fields that have another type in other commands of the machine. */
 const OWN_ARGS: Readonly<Record<string, object>> = {
+  "actors.failing": { after: null },
   "actors.overLimit": { users: [ADVERSARY] },
   "queues.push": {
     jobs: [
