@@ -1,8 +1,10 @@
 /** The rules that the tables and the indexes of a queue keep after every command. */
 
 import { payloadBytesOf } from "../../../../../src/base/codec/payload.ts";
+import { waitingFor } from "../../../../../src/features/queue/machine/admission.ts";
 import { rowIdOf } from "../../../../../src/features/queue/machine/garbage.ts";
 import type { JobList } from "../../../../../src/features/queue/machine/job-list.ts";
+import { oldestWaitingAt } from "../../../../../src/features/queue/machine/longest-wait.ts";
 import { queueQueries } from "../../../../../src/features/queue/machine/queries.ts";
 import type { QueueState, State } from "../../../../../src/features/queue/machine/state.ts";
 import {
@@ -19,6 +21,7 @@ import {
   stateOfAny,
   sumOfBytes,
 } from "../../../../../src/features/queue/records.ts";
+import type { QueryContext, QuotaReader } from "../../../../../src/machine/typed/definition.ts";
 import { type Row, sizeOfRow, type Table } from "../../../../../src/machine/typed/tables.ts";
 import type { Invariant } from "../../../invariants.ts";
 import { OPEN_STATES } from "../queue-model/model-job.ts";
@@ -26,7 +29,11 @@ import { OPEN_STATES } from "../queue-model/model-job.ts";
 export type BrokenRule = readonly [Invariant, detail: string];
 
 /** A query that only the machines of tests have. It reads all jobs of the queue, so the queue has to be small. */
-export function brokenRules(state: State, { queue: name }: { readonly queue: string }): BrokenRule[] {
+export function brokenRules(
+  state: State,
+  { queue: name }: { readonly queue: string },
+  { quota }: QueryContext,
+): BrokenRule[] {
   const open = [...state.jobs.valuesOf(name)];
   const finished = (["completed", "failed"] as const).flatMap((end) => jobsOf(state.history.listOf(name, end)));
   const queue = state.queues.get(name);
@@ -40,6 +47,7 @@ export function brokenRules(state: State, { queue: name }: { readonly queue: str
     ),
     ...toRules("queue-exact", queue === undefined ? [] : findWrongIndexes(queue, open)),
     ...toRules("queue-exact", findWrongGroups(state, name, [...open, ...finished])),
+    ...toRules("queue-exact", queue === undefined ? [] : findWrongWait(queue, open, quota)),
     ...toRules("flows-exact", findWrongLinks(state, name, [...open, ...finished])),
     ...toRules("queue-exact", findWrongJournals(state, name, [...open, ...finished])),
   ];
@@ -62,6 +70,16 @@ function findWrongGroups(state: State, queue: string, jobs: readonly StoredJob[]
   ids.delete("");
   const listed = queueQueries.groups(state, { queue, after: "", limit: ids.size + 1 }).map(({ id }) => id);
   return compare("the list of groups", listed, [...ids]);
+}
+
+/** Checks that a queue has a longest wait exactly if a job waits for a worker, or for a limit of the whole queue. */
+function* findWrongWait(queue: QueueState, jobs: readonly OpenJob[], quota: QuotaReader): Generator<string> {
+  if (queue.row.staleAfter !== null) return;
+  const reasons = queue.row.limits.concurrency === 0 ? [] : jobs.map((job) => waitingFor(queue, job, quota));
+  if (reasons.includes("capacity")) return; // That reason hides the limits of a group.
+  const couldStart = reasons.some((reason) => reason === "worker" || reason?.startsWith("queue-"));
+  if (couldStart !== (oldestWaitingAt(queue) !== null))
+    yield `the longest wait does not fit jobs that wait for ${reasons}`;
 }
 
 /** Computes each index from the rows. */
