@@ -760,6 +760,7 @@ test("a late listener gets the own values of a job that was retried and replaced
   await queue.add("a", {}, { jobId: "same" });
   await (await run("a")).retry("completed");
   await (await run("b")).remove();
+  await queue.remove("same"); // Deletes the result that the first removal has kept for the event.
   await queue.add("a", {}, { jobId: "same" });
   await run("c");
   const seen: unknown[] = [];
