@@ -125,7 +125,7 @@ export const INVARIANTS = {
   "steps-once":
     "A workflow gets the outcome of a step only once it is stored, and then the step never runs again. Each step has one idempotency key of its own. No step is tried again after the function has returned.",
   "replays-equal":
-    "Each run of a workflow makes the same calls, and gets the same outcomes in the same order. A replay stores no log line again.",
+    "Each run of a workflow makes the same calls, sees the same data, and gets the same outcomes in the same order. A replay stores no log line and no progress again.",
   "messages-exact":
     "A receive returns the message with its name and index, unless the timeout came first. A job gets one message for each id.",
   "past-unchanged":

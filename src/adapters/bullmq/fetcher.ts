@@ -286,10 +286,12 @@ export class Fetcher implements DrainState {
       needsProbe: job.needsProbe === true,
       damage: isMissingPayload(data) ? data : isMissingPayload(record?.stack) ? record.stack : null,
       ended: closed,
-      giveBack: (how) => queues.openJobs.giveBack({ ...consumer, ...how }),
-      // Only BullMQ counts the attempts, and it never sees this job, so the job would otherwise return forever.
-      nack: ({ delayMs, reason }) =>
-        queues.machine(OWN_REQUEST).nack({ ...attempt, delayMs, reason: toReason(reason), isUnrecoverable: true }),
+      ends: {
+        giveBack: (how) => queues.openJobs.giveBack({ ...consumer, ...how }),
+        // Only BullMQ counts the attempts, and it never sees this job, so the job would otherwise return forever.
+        nack: ({ delayMs, reason }) =>
+          queues.machine(OWN_REQUEST).nack({ ...attempt, delayMs, reason: toReason(reason), isUnrecoverable: true }),
+      },
     };
   }
 

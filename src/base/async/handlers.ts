@@ -3,6 +3,7 @@
 export interface CountedPromise<T> extends Promise<T> {
   /** How often the promise was awaited, or has got a handler. */
   handlerCount: number;
+  onHandler?: () => void;
 }
 
 /**
@@ -14,6 +15,7 @@ const COUNTED: ThisType<CountedPromise<unknown>> = {
   handlerCount: 0,
   get constructor() {
     this.handlerCount++;
+    this.onHandler?.();
     return Promise;
   },
 };

@@ -20,7 +20,12 @@ const WAITS = "Active jobs wait for capacity to store their results or their new
 /** The signals that end a wait. Null if the job must not wait at all. */
 export type Stops = readonly (AbortSignal | undefined)[] | null;
 
-/** The job whose follow-up work a call adds. Every `Job` has these members, also in a thread. */
+/** The key of a `Job`'s `OriginJob`. It is the same in each copy of this package, because a thread can load another one. */
+export const ORIGIN = Symbol.for("conclave.origin");
+
+export const originOf = (job: object | undefined): OriginJob | undefined => job && Reflect.get(job, ORIGIN);
+
+/** The job whose follow-up work a call adds. */
 export interface OriginJob {
   readonly queue: string;
   readonly fencingToken: number;

@@ -74,7 +74,6 @@ import { toContinuation } from "./repetition.ts";
 import type { Caller } from "./worker/consumer.ts";
 import type { Job } from "./worker/job.ts";
 import { takeUntilClosing } from "./worker/take.ts";
-import type { TakenJob } from "./worker/taken-job.ts";
 import { WORK_OPTIONS, type WorkOptions } from "./worker/work-options.ts";
 import { FunctionWorker, type QueueWorker } from "./worker/worker.ts";
 
@@ -112,7 +111,7 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#pusher.pushBulk(jobs, options);
   }
 
-  async take(options: TakeOptions = {}): Promise<TakenJob<T>> {
+  async take(options: TakeOptions = {}): Promise<Job<T>> {
     checkOptions("queue.take", options, TAKE_OPTIONS);
     return takeUntilClosing<T>(this.#client, this.#getCaller(options), options.signal);
   }

@@ -30,15 +30,6 @@ export function encodeJobData(value: unknown, name = "data"): JobData {
   return typeof encoded === "string" ? encodeJsonData(encoded) : encodeValue(encoded);
 }
 
-/** Encodes a result of `decodeData` again. */
-export function encodeAgain(data: unknown): Uint8Array {
-  try {
-    return encodeData("data", data);
-  } catch {
-    return encodeValue(JSON.stringify(data)); // The JSON of BullMQ or of plain SQL need not be a plain value.
-  }
-}
-
 /** Like `encodeJobData`, for a value that is JSON text already. */
 export const encodeJsonData = (json: string): JobData => (json.length <= MAX_TEXT_LENGTH ? json : encodeValue(json));
 

@@ -4,7 +4,7 @@ import { deepStrictEqual } from "node:assert";
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { encodeValue } from "../../../src/base/codec/value-codec.ts";
-import { decodeData, encodeAgain, encodeData, encodeJobData } from "../../../src/features/queue/data.ts";
+import { decodeData, encodeData, encodeJobData } from "../../../src/features/queue/data.ts";
 import { formatValue, plainValue } from "../../base/codec/plain-values.ts";
 import { runs, suite } from "../../support/suite.ts";
 
@@ -47,10 +47,6 @@ test("forged data is rejected", () => {
   for (const forged of [1, ["{}"], "{", Uint8Array.of(63)]) {
     assert.throws(() => decodeData("data", encodeValue(forged)), /is invalid/);
   }
-});
-
-test("JSON of another producer can be passed on to a thread, even if it is not a plain value", () => {
-  assert.is(JSON.stringify(decodeData("data", encodeAgain(decodeData("data", nested(101))))), nested(101));
 });
 
 test("data that is nested too deeply is neither written nor read, and brackets in strings do not count", () => {

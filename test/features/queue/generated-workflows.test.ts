@@ -12,6 +12,7 @@ import { inVirtualTime, sleep } from "../../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../../support/warnings.ts";
 import {
   DEADLINE_MS,
+  GUARD_FORMS,
   interpret,
   type Program,
   plainJob,
@@ -37,12 +38,19 @@ const interruptions = fc.record(
   { noNullPrototype: true },
 );
 
+const guardForms = fc.constantFrom(...GUARD_FORMS);
+
 const scenarios = fc.record(
   {
     program: programs,
     interruptions: fc.array(interruptions, { maxLength: 3 }),
     /** A wrapper awaits a flush after the program, as a tracing library does. The runs take these durations in turn. */
     flushesMs: fc.array(fc.constantFrom(0, 1, 20), { maxLength: 2 }),
+    /** The form of the guards in the first run, and after a deployment that follows that run. */
+    guardForms: fc.oneof(
+      guardForms.map((form) => [form, form] as const),
+      fc.tuple(guardForms, guardForms),
+    ),
   },
   { noNullPrototype: true },
 );
@@ -70,10 +78,13 @@ class Workflow {
   readonly undoable = new Set<string>();
   readonly undone = new Set<string>();
   readonly lines = new Set<string>();
+  /** Resolves if a changed guard blocks the job, which is allowed. */
+  readonly blocked = Promise.withResolvers<"blocked">();
   readonly #scenario: Scenario;
   readonly #queue: Queue<unknown>;
   readonly #messages = new Set<string>();
   #runCount = 0;
+  #hasOutcome = false;
   #onEvent = (): void => {};
 
   constructor(scenario: Scenario, queue: Queue<unknown>, expected: Map<string, string>) {
@@ -96,34 +107,55 @@ class Workflow {
   }
 
   readonly onError = (error: unknown): void => {
-    if (hasCode(error, "JOB_BLOCKED")) this.violation.reject(error);
+    if (!hasCode(error, "JOB_BLOCKED")) return;
+    if (this.#hasDeployment && error.message.includes("might swap their results")) this.blocked.resolve("blocked");
+    else this.violation.reject(error);
   };
 
+  get #hasDeployment(): boolean {
+    return new Set(this.#scenario.guardForms).size > 1;
+  }
+
   readonly run = async (job: Job<unknown>): Promise<unknown> => {
-    const { program, flushesMs } = this.#scenario;
+    const { program, flushesMs, guardForms } = this.#scenario;
+    const guardForm = guardForms[Math.min(this.#runCount, 1)];
+    // Until a call is stored, an interrupted job starts again with the data that it has stored.
+    if (this.#scenario.interruptions.length > 0 && !this.#hasOutcome)
+      for (const subject of this.facts.keys()) if (subject.startsWith("the data")) this.facts.delete(subject);
     const flushMs = flushesMs[this.#runCount++ % flushesMs.length];
     // After the end of the program, the losers of its races get only some of their outcomes.
     let hasEnded = false;
     try {
-      return await interpret(program, job, {
-        onOutcome: (path, outcome) => {
-          if (!hasEnded) this.#agree(path, outcome);
-          if (path === "/") hasEnded = true;
-          this.#onEvent();
+      return await interpret(
+        program,
+        job,
+        {
+          onOutcome: (path, outcome) => {
+            if (!hasEnded) this.#agree(path, outcome);
+            this.#hasOutcome = true;
+            if (path === "/") hasEnded = true;
+            this.#onEvent();
+          },
+          onStep: (path, { idempotencyKey }, hasUndo) => {
+            this.#agree(`the key of ${path}`, idempotencyKey);
+            this.#agree(`the step with the key ${idempotencyKey}`, path);
+            if (hasUndo) this.undoable.add(path);
+            this.#onEvent();
+          },
+          onUndo: (path) => {
+            this.undone.add(path);
+            this.#onEvent();
+          },
+          onWrite: (method, line) => void (hasEnded || method !== "log" || this.lines.add(line)),
+          // Another timing can change which of two branches has updated the data last.
+          onData: (place, data) =>
+            void (hasEnded || this.#hasDeployment || this.#agree(`the data at ${place}`, String(data))),
+          onGuard: (place, answer) =>
+            void (answer || this.#hasDeployment || this.violation.reject(new Error(`false at ${place}`))),
+          sendLater: (name, delayMs) => void this.#sendOnce(name, delayMs),
         },
-        onStep: (path, { idempotencyKey }, hasUndo) => {
-          this.#agree(`the key of ${path}`, idempotencyKey);
-          this.#agree(`the step with the key ${idempotencyKey}`, path);
-          if (hasUndo) this.undoable.add(path);
-          this.#onEvent();
-        },
-        onUndo: (path) => {
-          this.undone.add(path);
-          this.#onEvent();
-        },
-        onLog: (line) => void (hasEnded || this.lines.add(line)),
-        sendLater: (name, delayMs) => void this.#sendOnce(name, delayMs),
-      });
+        guardForm,
+      );
     } finally {
       if (flushMs !== undefined) await sleep(flushMs);
     }
@@ -168,6 +200,8 @@ async function check(scenario: Scenario): Promise<void> {
   const workflow = new Workflow(scenario, queue, expected);
   const childOptions = { ...WORK_OPTIONS, concurrency: 4, onError() {} };
   cluster.client.queue<Task>("children").work(({ data, attempt }) => runTask(data, attempt), childOptions);
+  const progress: unknown[] = [];
+  await queue.subscribe((event) => event.type === "progress" && progress.push(event.progress));
   await queue.push(null, { id: "a", attempts: 100 });
   work(cluster, workflow, scenario).catch(workflow.violation.reject);
   const unlessViolated = <R>(promise: Promise<R>) => Promise.race([workflow.violation.promise, promise]);
@@ -176,7 +210,10 @@ async function check(scenario: Scenario): Promise<void> {
   const maySleepOn =
     scenario.flushesMs.length > 0 && scenario.interruptions.some(({ type }) => type === "kill the client");
   const timeoutMs = maySleepOn ? LIMIT_MS : DEADLINE_MS;
-  const outcome = await unlessViolated(toOutcome(queue.result("a", { timeoutMs })));
+  const outcome = await unlessViolated(
+    Promise.race([workflow.blocked.promise, toOutcome(queue.result("a", { timeoutMs }))]),
+  );
+  if (outcome === "blocked") return;
   assert.is(outcome, workflow.facts.get("/"), `the job ends as its function does, but it ${outcome}`);
   const lines = (await unlessViolated(queue.getJobLogs("a"))) ?? [];
   if (outcome.startsWith("returns")) assert.is(workflow.undone.size, 0, "a completed job undoes nothing");
@@ -184,10 +221,12 @@ async function check(scenario: Scenario): Promise<void> {
   if (scenario.interruptions.length > 0) return;
   for (const line of new Set([...workflow.lines, ...lines]))
     assert.is(lines.filter((stored) => stored === line).length, 1, `the line "${line}" is stored once`);
+  const changes = progress.filter((value, i) => value !== progress[i - 1]);
+  assert.equal(changes, [...new Set(changes)], "the progress never goes back");
 }
 
 test(
-  "an interrupted workflow is never blocked, keeps its keys, and has the result of plain JavaScript",
+  "an interrupted workflow keeps its keys and data, has the result of plain JavaScript, and is blocked only by a changed guard",
   () => {
     collectWarningsStartingWith("Queue ");
     // Each scenario has its own virtual time, so that a counterexample also fails alone, as one of `examples`.

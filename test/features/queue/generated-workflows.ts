@@ -8,7 +8,9 @@ import { sleep } from "../../support/virtual-time.ts";
 const CALLS = ["step", "sleep", "child", "timeout", "reminders"] as const;
 const BLOCKS = ["all", "allSettled", "race", "any", "sequence", "loop", "pool", "catch", "deadline"] as const;
 const FAILURES = ["once", "always", "unrecoverable"] as const;
-const EXTRAS = ["log", "progress", "patched"] as const;
+const EXTRAS = ["log", "progress", "updateData", "microtask", "guard"] as const;
+/** The ways in which a release of the function can write its guards. */
+export const GUARD_FORMS = ["awaited", "plain", "absent"] as const;
 /** A loop and a pool run each of their parts this often. */
 const ROUNDS = 3;
 const MAX_CALLS = 40;
@@ -22,10 +24,11 @@ interface Call {
   readonly ms: number;
   /** Only for a step or a child. For a child, "always" is the same as "unrecoverable". */
   readonly fails?: (typeof FAILURES)[number] | undefined;
-  /** Only for a step. */
+  /** These two are only for a step. */
   readonly hasUndo?: true;
-  readonly before?: (typeof EXTRAS)[number];
-  readonly after?: (typeof EXTRAS)[number];
+  readonly updatesData?: true;
+  readonly before: readonly (typeof EXTRAS)[number][];
+  readonly after: readonly (typeof EXTRAS)[number][];
 }
 
 /** `catch` runs its other parts if the first fails. `deadline` races its parts against a sleep that always loses. */
@@ -36,6 +39,8 @@ interface Block {
 
 export type Program = Call | Block;
 
+const extras = fc.array(fc.constantFrom("guard", ...EXTRAS), { maxLength: 2 });
+
 const calls: fc.Arbitrary<Call> = fc.record(
   {
     type: fc.oneof(fc.constant("step"), fc.constantFrom(...CALLS)),
@@ -45,10 +50,11 @@ const calls: fc.Arbitrary<Call> = fc.record(
     ms: fc.constantFrom(0, 1, 2, 5, 300),
     fails: fc.option(fc.constantFrom("once", ...FAILURES), { nil: undefined, freq: 2 }),
     hasUndo: fc.constant(true),
-    before: fc.constantFrom(...EXTRAS),
-    after: fc.constantFrom(...EXTRAS),
+    updatesData: fc.constant(true),
+    before: extras,
+    after: extras,
   },
-  { requiredKeys: ["type", "name", "ms"], noNullPrototype: true },
+  { requiredKeys: ["type", "name", "ms", "before", "after"], noNullPrototype: true },
 );
 
 const blocks = fc.record({ type: fc.constantFrom(...BLOCKS), partCount: fc.constantFrom(2, 3, 1) });
@@ -86,7 +92,10 @@ export async function runTask({ path, ms, fails }: Task, attempt: number): Promi
   return path;
 }
 
-type Methods = Pick<Job<unknown>, "step" | "sleep" | "receive" | "child" | "patched" | "log" | "progress">;
+type Methods = Pick<
+  Job<unknown>,
+  "step" | "sleep" | "receive" | "child" | "patched" | "log" | "progress" | "updateData" | "data" | "signal"
+>;
 
 /** The methods of a job in plain JavaScript. Each step succeeds or fails as its second attempt does. */
 export const plainJob = {
@@ -94,7 +103,10 @@ export const plainJob = {
   sleep: (_name, ms) => sleep(Number(ms)),
   receive: async (name) => (name.startsWith("approval") ? name : null),
   child: (_name, { data }) => runTask(data as Task, 2),
-  patched: async () => true,
+  data: null,
+  signal: new AbortController().signal,
+  patched: () => true,
+  updateData: async () => {},
   log: async () => {},
   progress: async () => {},
 } as Methods;
@@ -106,7 +118,10 @@ export interface Observer {
   onRace?(path: string): void;
   onStep?(path: string, context: StepContext, hasUndo: boolean): void;
   onUndo?(path: string): void;
-  onLog?(line: string): void;
+  onWrite?(method: "log" | "progress" | "updateData", value: string): void;
+  /** Gets `job.data` at a place between steps. */
+  onData?(place: string, data: unknown): void;
+  onGuard?(place: string, answer: boolean): void;
   /** Asks for a message whose value is its name. */
   sendLater?(name: string, delayMs: number): void;
 }
@@ -124,32 +139,45 @@ function reasonOf(error: Error): string | undefined {
   return message.replace(/[^:]* has failed: /g, "").split(":")[0];
 }
 
-export function interpret(root: Program, job: Methods, observer: Observer): Promise<unknown> {
+export function interpret(
+  root: Program,
+  job: Methods,
+  observer: Observer,
+  guardForm: (typeof GUARD_FORMS)[number] = "awaited",
+): Promise<unknown> {
   function run(program: Program, path: string): Promise<unknown> {
     const result = "parts" in program ? runBlock(program, path) : runWithExtras(program, path);
     void toOutcome(result).then((outcome) => observer.onOutcome(path, outcome));
     return result;
   }
 
+  /** Unlike a step, `updateData` rejects after an interruption. That run has no outcome. */
+  const unlessInterrupted = (error: unknown) => (job.signal.aborted ? new Promise(() => {}) : Promise.reject(error));
+
+  /** It has no helper functions, because awaiting those would delay a branch just as an awaited guard does. */
   async function runWithExtras(call: Call, path: string): Promise<unknown> {
-    if (call.before !== undefined) await runExtra(call.before, call.name, `before ${path}`);
-    const result = await runCall(call, path);
-    if (call.after !== undefined) await runExtra(call.after, call.name, `after ${path}`);
+    let result: unknown;
+    for (const [i, part] of [...call.before, "call" as const, ...call.after].entries()) {
+      const place = `${part} ${i} of ${path}`;
+      if (!job.signal.aborted) observer.onData?.(place, job.data);
+      if (part === "call") result = await runCall(call, path);
+      else if (part === "microtask") await null;
+      else if (part !== "guard") {
+        observer.onWrite?.(part, place);
+        await job[part](place).catch(unlessInterrupted);
+      } else if (guardForm === "awaited") observer.onGuard?.(place, await job.patched(call.name));
+      else if (guardForm === "plain") observer.onGuard?.(place, job.patched(call.name));
+    }
     return result;
   }
 
-  async function runExtra(method: (typeof EXTRAS)[number], name: string, line: string): Promise<void> {
-    if (method === "log") observer.onLog?.(line);
-    if (method !== "patched") await job[method](line);
-    else if (!(await job.patched(name))) throw new Error(`job.patched is false ${line}`);
-  }
-
-  async function runCall({ type, name, ms, fails, hasUndo }: Call, path: string): Promise<unknown> {
+  async function runCall({ type, name, ms, fails, hasUndo, updatesData }: Call, path: string): Promise<unknown> {
     const task: Task = { path, ms, fails: type === "child" && fails === "always" ? "unrecoverable" : fails };
     switch (type) {
       case "step": {
-        const work = (context: StepContext): Promise<string> => {
+        const work = async (context: StepContext): Promise<string> => {
           observer.onStep?.(path, context, hasUndo === true);
+          if (updatesData) await job.updateData(`attempt ${context.attempt} of ${path}`);
           return runTask(task, context.attempt);
         };
         const undo = () => observer.onUndo?.(path);

@@ -1,5 +1,6 @@
 /** A replay repeats the stored calls exactly: beside logging, after a deployment, and with `job.patched`. */
 
+import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import * as assert from "uvu/assert";
 import { type Job, UnrecoverableError } from "../../../src/index.ts";
 import { eventually } from "../../support/network.ts";
@@ -58,7 +59,7 @@ for (const [before, after, blockedAt] of DEPLOYMENTS) {
       await deploy(toRun(after));
       await queue.send("a", "go", true);
       if (blockedAt !== null) {
-        assert.match(await blocked(), /where an earlier run has called job.* job.patched/);
+        assert.match(await blocked(), /where an earlier run has called job.*job.patched/);
         await deploy(toRun(before));
       }
       await queue.result("a");
@@ -87,9 +88,7 @@ test("`patched` with the round in its name is false in the rounds that a loop ha
     await start(toRun((job) => step(job, "charge").then(() => false)));
     await waitsIn("month");
     await cluster.advanceTime(45 * DAY);
-    await deploy(
-      toRun(async (job, round) => void (await step(job, (await job.patched(`card ${round}`)) ? "card" : "charge"))),
-    );
+    await deploy(toRun(async (job, round) => void (await step(job, job.patched(`card ${round}`) ? "card" : "charge"))));
     await cluster.advanceTime(60 * DAY);
     assert.equal(ran, ["charge", "charge", "card", "card"]);
     await deploy(toRun((job, round) => step(job, round < 2 ? "charge" : "card").then(() => false)));
@@ -101,7 +100,7 @@ test("`patched` is false before the wait in which a job is, and true for a new j
   withWorkflow(async ({ queue, start, deploy, waitsIn }) => {
     await start((job) => job.receive("old"));
     await waitsIn("old");
-    await deploy(async (job) => job.receive((await job.patched("rename")) ? "new" : "old"));
+    await deploy(async (job) => job.receive(job.patched("rename") ? "new" : "old"));
     await queue.push(null, { id: "b" });
     await Promise.all([queue.send("a", "old", 1), queue.send("b", "new", 2)]);
     assert.equal([await queue.result("a"), await queue.result("b")], [1, 2]);
@@ -110,7 +109,7 @@ test("`patched` is false before the wait in which a job is, and true for a new j
 test("an old worker blocks a job that has stored a call of a new branch, and a new worker continues it", () =>
   withWorkflow(async ({ queue, ran, step, start, deploy, blocked, waitsIn }) => {
     const toRun = (isNew: boolean) => async (job: Job<unknown>) => {
-      if (isNew && (await job.patched("check"))) await step(job, "check");
+      if (isNew && job.patched("check")) await step(job, "check");
       await step(job, "charge");
       await job.receive("go");
       await step(job, isNew ? "ship" : "ship unchecked");
@@ -129,7 +128,7 @@ test("a closing worker stores no answer of `patched`, so that old and new worker
   withWorkflow(async ({ queue, ran, step, start, deploy, waitsIn }) => {
     const toRun = (isNew: boolean) => async (job: Job<unknown>) => {
       await step(job, "pack", 1_000);
-      await step(job, isNew && (await job.patched("card")) ? "card" : "charge");
+      await step(job, isNew && job.patched("card") ? "card" : "charge");
       await job.receive("go");
     };
     await start(toRun(true));
@@ -192,29 +191,36 @@ test("`patched` has one answer for a name in a job, so that it can guard a step 
     await start((job) => step(job, "charge early").then(() => job.receive("shipped")));
     await waitsIn("shipped");
     await deploy(async (job) => {
-      if (!(await job.patched("charge on shipping"))) await step(job, "charge early");
+      if (!job.patched("charge on shipping")) await step(job, "charge early");
       await job.receive("shipped");
-      if (await job.patched("charge on shipping")) await step(job, "charge late");
+      if (job.patched("charge on shipping")) await step(job, "charge late");
     });
     await queue.push(null, { id: "b" });
     for (const id of ["a", "b"]) await queue.send(id, "shipped", true).then(() => queue.result(id));
     assert.equal(ran, ["charge early", "charge late"]);
   }));
 
-test("`patched` gives no answer to a run that is interrupted before it has read the journal", () =>
-  withWorkflow(async ({ cluster, queue, start, waitsIn }) => {
+test("a run that is interrupted while it reads the journal does not call its function", () =>
+  withWorkflow(async ({ cluster, queue, warnings, start, waitsIn }) => {
     const old = await start((job) => job.receive("go"));
     await waitsIn("go");
     await old.close();
     await queue.send("a", "go", true);
     const events: string[] = [];
-    const interrupted = queue.work(async (job) => {
-      void interrupted.close({ timeoutMs: 0 }).then(() => events.push("closed"));
-      events.push(`answered ${await job.patched("check")}`);
-    });
+    const interrupted = queue.work(() => events.push("called"));
+    const closeAfterStart = (context: unknown) =>
+      Object.assign(context as object, {
+        around(run: () => unknown) {
+          const running = run();
+          void interrupted.close({ timeoutMs: 0 }).then(() => events.push("closed"));
+          return running;
+        },
+      });
+    subscribe("tracing:conclave.job:start", closeAfterStart);
     await eventually("the close", () => events.includes("closed"));
+    unsubscribe("tracing:conclave.job:start", closeAfterStart);
     await cluster.advanceTime(DAY);
-    assert.equal([events, (await queue.getJob("a"))?.state], [["closed"], "waiting"]);
+    assert.equal([events, warnings, (await queue.getJob("a"))?.state], [["closed"], [], "waiting"]);
   }));
 
 test("a replay that hangs behind a shared limiter blocks the job, until the limiter is inside the step", () =>
@@ -242,5 +248,107 @@ test("branches whose steps finish after the function has thrown log their lines 
     await queue.retry("a").then(() => queue.result("a"));
     assert.equal([await queue.getJobLogs("a"), warnings], [["ann", "bob"], []]);
   }));
+
+test("a replay does not report its progress again", () =>
+  withWorkflow(async ({ queue, start }) => {
+    const seen: unknown[] = [];
+    await queue.subscribe((event) => event.type === "progress" && seen.push(event.progress));
+    await start(async (job) => {
+      for (const batch of [1, 2, 3]) {
+        await job.step("batch", ({ attempt }) => sleep(300).then(() => batch < 3 || attempt > 1 || decline()));
+        await job.progress(batch);
+      }
+    });
+    await queue.result("a");
+    assert.equal(seen, [1, 2, 3]);
+  }));
+
+test("a replay sees the data of the first run, and does not update it again", () =>
+  withWorkflow(async ({ queue, start }) => {
+    const [runs, updates]: [unknown[][], unknown[]] = [[], []];
+    await queue.subscribe(({ type }) => type === "updated" && updates.push(type));
+    await start(async (job) => {
+      const seen: unknown[] = [];
+      runs.push(seen);
+      for (let round = 0; round < 3; round++) {
+        seen.push(job.data);
+        await job.updateData(Number(job.data) + 1);
+        await job.sleep("nap", 1_000);
+      }
+      return job.data;
+    });
+    assert.is(await queue.result("a"), 3);
+    assert.equal(runs, [[null], [null, 1], [null, 1, 2], [null, 1, 2]]);
+    assert.equal([updates.length, (await queue.getJob("a"))?.data], [3, 3]);
+    assert.equal(
+      (await queue.getJobSteps("a"))?.map(({ name }) => name),
+      ["nap", "nap", "nap"],
+    );
+  }));
+
+test("a step continues at its checkpoint, and each run sees that checkpoint only after the step", () =>
+  withWorkflow(async ({ queue, start }) => {
+    const runs: unknown[][] = [];
+    await start(async (job) => {
+      const seen = [job.data];
+      runs.push(seen);
+      await job.step("import", () => job.updateData(Number(job.data) + 1).then(() => job.data === 2 || decline()));
+      seen.push(job.data);
+      await job.updateData("imported").then(() => job.sleep("nap", 1_000));
+      seen.push(job.data);
+    });
+    await queue.result("a");
+    assert.equal(runs, [[null], [null, 2], [null, 2, "imported"]]);
+  }));
+
+test("an update that a run has not reached is stored by the next run, although another branch waits", () =>
+  withWorkflow(async ({ queue, start, deploy, blocked, waitsIn }) => {
+    const toRun = (hasBug: boolean) => (job: Job<unknown>) =>
+      Promise.all([
+        job.receive("go"),
+        job.step("a", () => {}).then(() => (hasBug ? decline() : job.updateData("done"))),
+      ]);
+    await start(toRun(true));
+    await blocked();
+    await deploy(toRun(false));
+    await waitsIn("go");
+    assert.is((await queue.getJob("a"))?.data, "done");
+  }));
+
+test("an update that is not stored blocks the job, even if the function catches its error", () =>
+  withWorkflow(async ({ ran, step, start, blocked }) => {
+    await start(async (job) => {
+      await step(job, "before");
+      await job.updateData("too late", { signal: AbortSignal.abort() }).catch(() => step(job, "after"));
+    });
+    assert.match(await blocked(), "aborted");
+    assert.equal(ran, ["before"]);
+  }));
+
+test("`queue.updateData` reaches the whole function of a job that has never updated its own data", () =>
+  withWorkflow(async ({ queue, start, waitsIn }) => {
+    await start(({ data, receive }) => receive("go").then(() => data));
+    await waitsIn("go");
+    await queue.updateData("a", "corrected").then(() => queue.send("a", "go", true));
+    assert.is(await queue.result("a"), "corrected");
+  }));
+
+for (const isInStep of [false, true]) {
+  test(`\`moveToDelayed\` ${isInStep ? "inside a step repeats that step" : "after a stored step is reported"}`, () =>
+    withWorkflow(async ({ cluster, queue, warnings, start }) => {
+      const statuses = [429, 429, 200];
+      await start(async (job) => {
+        await job.step("prepare", () => {});
+        const handle = (status: unknown) => (status === 429 ? job.moveToDelayed({ delayMs: DAY }) : status);
+        if (isInStep) return job.step("call", () => handle(statuses.shift()));
+        return handle(await job.step("call", () => statuses.shift()));
+      });
+      await cluster.advanceTime(DAY / 2);
+      assert.equal(warnings, []);
+      await cluster.advanceTime(2 * DAY);
+      if (isInStep) assert.equal([await queue.result("a"), warnings], [200, []]);
+      else assert.match(warnings[0] ?? "", /only replayed its stored steps.* inside that step/);
+    }));
+}
 
 test.run();

@@ -4,7 +4,7 @@ import type { Mutant } from "./mutant.ts";
 
 const CAPACITY = "features/queue/capacity.ts";
 const PUSH = "features/queue/caller/push.ts";
-const TAKEN_JOB = "features/queue/worker/taken-job.ts";
+const ATTEMPT_END = "features/queue/worker/attempt-end.ts";
 const ADMISSION = "features/queue/machine/admission.ts";
 const BEGUN_WORK = "features/queue/machine/begun-work.ts";
 const JOB_LIST = "features/queue/machine/job-list.ts";
@@ -141,9 +141,9 @@ export const CAPACITY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/worker/runner.ts",
-        find: "else if (thrown !== null) await job.fail(thrown);",
+        find: "else if (thrown !== null) await taken.ends.fail(thrown);",
         replace:
-          'else if (thrown !== null) await (hasCode(thrown.error, "QUOTA_EXCEEDED", "BUSY") ? job.release() : job.fail(thrown));',
+          'else if (thrown !== null) await (hasCode(thrown.error, "QUOTA_EXCEEDED", "BUSY") ? taken.ends.release() : taken.ends.fail(thrown));',
       },
     ],
   },
@@ -153,8 +153,8 @@ export const CAPACITY_MUTANTS: readonly Mutant[] = [
     ...FULL_QUEUES,
     ...STARTS,
     edits: [
-      { file: TAKEN_JOB, find: "waits && !this.isCancelled ?", replace: "false ?" },
-      { file: TAKEN_JOB, find: " || !isAborted(closing)) throw error;", replace: ") throw error;" },
+      { file: ATTEMPT_END, find: "waits && !taken.isCancelled ?", replace: "false ?" },
+      { file: ATTEMPT_END, find: " || !isAborted(closing)) throw error;", replace: ") throw error;" },
     ],
   },
   {
@@ -171,9 +171,9 @@ export const CAPACITY_MUTANTS: readonly Mutant[] = [
         replace: "query()",
       },
       {
-        file: TAKEN_JOB,
-        find: "parent, this.ended);",
-        replace: "parent, this.ended).catch(() => this.release().then(() => null));",
+        file: "features/queue/worker/job-requests.ts",
+        find: "assigned.serial }, ended);",
+        replace: "assigned.serial }, ended).catch(() => this.#taken.ends.release().then(() => null));",
       },
     ],
   },

@@ -139,8 +139,8 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["timer-safety"],
     edits: [
       {
-        file: "features/queue/worker/taken-job.ts",
-        find: "this.#getFailures().delayMs(this, backoff, thrown)",
+        file: "features/queue/worker/attempt-end.ts",
+        find: "taken.failures.delayMs(job, taken.backoff, thrown)",
         replace: "0",
       },
     ],

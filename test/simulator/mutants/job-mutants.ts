@@ -79,7 +79,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-workers"],
     caughtBy: ["starts-bounded"],
-    edits: [{ file: "features/queue/worker/taken-job.ts", find: "hasStarted && !this.#canRepeat", replace: "false" }],
+    edits: [{ file: "features/queue/worker/attempt-end.ts", find: "hasStarted && !canRepeat", replace: "false" }],
   },
   {
     name: "debounce-retries-old-data",

@@ -51,7 +51,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
         find: 'hasCode(error, "TOO_LARGE")',
         replace: 'hasCode(error, "TOO_LARGE", "QUOTA_EXCEEDED")',
       },
-      { file: "features/queue/worker/taken-job.ts", find: "waits && !this.isCancelled ?", replace: "false ?" },
+      { file: "features/queue/worker/attempt-end.ts", find: "waits && !taken.isCancelled ?", replace: "false ?" },
     ],
   },
   {

@@ -13,6 +13,7 @@ const CALLS = "features/queue/worker/steps/open-calls.ts";
 const ENDINGS = "features/queue/worker/steps/endings.ts";
 const ATTEMPT = "features/queue/worker/steps/attempt.ts";
 const UNDO = "features/queue/worker/steps/undo.ts";
+const DATA = "features/queue/worker/steps/data-versions.ts";
 const COPY = "features/queue/worker/steps/journal-copy.ts";
 
 const define = (name: string, rule: string, invariant: Invariant, edit: Edit, feature = "queue-workflows"): Mutant => ({
@@ -161,6 +162,21 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     find: "&& this.#replay.isRepeating",
     replace: "&& false",
   }),
+  define("replay-reports-progress-again", "A replay does not report its progress again.", "replays-equal", {
+    file: "features/queue/worker/program-job.ts",
+    find: "this.#isRepeating ? requests.skipProgress()",
+    replace: "false ? requests.skipProgress()",
+  }),
+  define("replay-starts-with-latest-data", "A replay starts with the data of the first run.", "replays-equal", {
+    file: DATA,
+    find: "this.#see(first);",
+    replace: "",
+  }),
+  define("replay-misses-checkpoint", "A replay sees the data that a step has stored.", "replays-equal", {
+    file: DATA,
+    find: "this.#changes = changes;",
+    replace: "",
+  }),
   define("timeout-counts-as-read", "A receive that timed out has read nothing.", "bugs-block", {
     file: STEPS,
     find: "message === null &&",
@@ -193,7 +209,7 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
   }),
   define("other-await-unnoticed", "Between steps, a function awaits only its job.", "bugs-block", {
     file: STEPS,
-    find: "if (replay.moment.isOver) throw",
+    find: "if (moment.isOver) throw",
     replace: "if (false) throw",
   }),
   define("blocked-job-undoes", "A bug blocks a job, and does not fail it.", "bugs-block", {

@@ -1,6 +1,6 @@
 /** Turns the journal of a job into the timeline that `queue.getJobSteps` returns. */
 
-import type { StoredStep, WholeJournal } from "../journal.ts";
+import { isMark, type StoredStep, type WholeJournal } from "../journal.ts";
 
 /** A step of a job, or a message to it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */
 export interface StepInfo {
@@ -37,7 +37,8 @@ export function toTimeline({ steps, messages, waits, token }: WholeJournal): Ste
     if (token !== undefined && step.token === token) return "running";
     return awaited.has(index) ? "waiting" : "unfinished";
   };
-  const ofSteps = steps.map((step, index): StepInfo => {
+  const ofSteps = steps.flatMap((step, index): StepInfo | [] => {
+    if (isMark(step)) return [];
     const { type, name, startedAt, finishedAt = null, attempts = 0, reason: error = null, delayMs = NEVER } = step;
     const dueAt = delayMs === NEVER ? null : startedAt + delayMs;
     const hasTimedOut = type === "receive" && finishedAt !== null && step.message === undefined;

@@ -9,7 +9,6 @@
 
 import type { Clock, Timer } from "../../../base/environment.ts";
 import { MAX_JOB_STOP_MS } from "./job-signal.ts";
-import type { StepsHost } from "./steps/host.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
 
@@ -28,16 +27,14 @@ export interface Watcher {
   onAbandon(): void;
   /** For a function in a thread, whose result can arrive late if this thread is busy. */
   hasReturnedInTime?(): boolean;
-  /** For a function in this thread. Its steps can end the run before the function has ended. */
-  readonly ends?: Pick<StepsHost, "onEnd" | "onLateEnd">;
 }
 
 /** The parts of `TakenJob` that its run needs. */
 interface JobRunOwner {
   readonly maxRunMs: number | undefined;
   readonly interruption: Error | null;
+  readonly ends: { failIfStopped(): unknown };
   update(): void;
-  failIfStopped(): unknown;
 }
 
 export class JobRun {
@@ -70,10 +67,6 @@ export class JobRun {
     return isLate && this.#watcher?.hasReturnedInTime?.() !== true;
   }
 
-  get ends(): Watcher["ends"] {
-    return this.#watcher?.ends;
-  }
-
   start(watcher: Watcher | undefined): void {
     const maxRunMs = this.#job.maxRunMs ?? NEVER;
     const timeoutAtMs = maxRunMs === NEVER ? NEVER : this.#clock.nowMs() + maxRunMs;
@@ -103,7 +96,7 @@ export class JobRun {
   #abandon(): void {
     const watcher = this.#watcher;
     this.#enter("abandoned");
-    void this.#job.failIfStopped();
+    void this.#job.ends.failIfStopped();
     watcher?.onAbandon();
   }
 

@@ -34,7 +34,7 @@ export class Runner<T> {
   readonly #sendAck: SendAck;
   readonly #failures: Failures<T>;
   /** Calls the function. Resolves when the function has ended, or is abandoned. Never rejects. */
-  readonly #call: (job: TakenJob<T>) => Promise<ThreadOutcome>;
+  readonly #call: (taken: TakenJob<T>) => Promise<ThreadOutcome>;
 
   constructor(
     environment: ClientEnvironment,
@@ -48,12 +48,12 @@ export class Runner<T> {
     this.#failures = failures;
     const { wrapHandler = (handler) => handler } = environment;
     if (typeof run === "function") {
-      this.#call = wrapHandler(bindContext((job: TakenJob<T>) => callFunction(job, run, onLateEnd)));
+      this.#call = wrapHandler(bindContext((taken: TakenJob<T>) => callFunction(taken, run, onLateEnd)));
     } else {
       const threads = new ThreadPool(environment, run, onLateEnd);
       this.threads = threads;
       this.loadThread = wrapHandler((signal: AbortSignal) => threads.ready(signal));
-      this.#call = wrapHandler((job: TakenJob<T>) => threads.run(job as TakenJob<unknown>).catch(toThrown));
+      this.#call = wrapHandler((taken: TakenJob<T>) => threads.run(taken as TakenJob<unknown>).catch(toThrown));
     }
   }
 
@@ -62,21 +62,21 @@ export class Runner<T> {
    *
    * @param late the outcome of a function that has already ended
    */
-  async run(job: TakenJob<T>, late?: ThreadOutcome): Promise<EncodedResult | null> {
-    this.#warnOfJobScheduler(job);
-    let outcome = late ?? (await this.#call(job));
+  async run(taken: TakenJob<T>, late?: ThreadOutcome): Promise<EncodedResult | null> {
+    this.#warnOfJobScheduler(taken.job);
+    let outcome = late ?? (await this.#call(taken));
     // If the function has not awaited `waitForChildren`, the job must not complete without its children.
-    if (job.openWait !== null && !job.isAbandoned) outcome = (await job.openWait) ?? outcome;
-    const interruption = job.finish();
+    if (taken.ends.openWait !== null && !taken.isAbandoned) outcome = (await taken.ends.openWait) ?? outcome;
+    const interruption = taken.finish();
     // A step that has finished before an interruption is still stored.
-    const journalClosed = job.closeJournal();
+    const journalClosed = taken.journal?.close();
     if (journalClosed !== undefined) await journalClosed;
     const thrown = "error" in outcome ? outcome : null;
-    if (interruption !== null) await this.#endInterrupted(job, interruption, thrown);
-    else if (job.hasEnded) await this.#endAfterOwnCall(job, thrown);
-    else if (thrown !== null) await job.fail(thrown);
+    if (interruption !== null) await this.#endInterrupted(taken, interruption, thrown);
+    else if (taken.hasEnded) await this.#endAfterOwnCall(taken, thrown);
+    else if (thrown !== null) await taken.ends.fail(thrown);
     else return outcome as EncodedResult;
-    void this.#reportCompleted(job); // The function might have called `ack`.
+    void this.#reportCompleted(taken); // The function might have called `ack`.
     return null;
   }
 
@@ -84,72 +84,72 @@ export class Runner<T> {
    * Completes a job. If its result can never be stored, completes it without one, so that it does not run again. Only
    * the callers that ask for the result get an error, because many functions return a value by accident.
    */
-  async complete(job: TakenJob<T>, returned: EncodedResult): Promise<void> {
+  async complete(taken: TakenJob<T>, returned: EncodedResult): Promise<void> {
     try {
-      await this.#acknowledge(job, returned);
-      void this.#reportCompleted(job, returned);
+      await this.#acknowledge(taken, returned);
+      void this.#reportCompleted(taken, returned);
     } catch (error) {
-      if (!job.hasEnded) await job.fail(toThrown(error));
-      else if (!job.isCancelled) this.#reportGone(job, error, job.ended);
+      if (!taken.hasEnded) await taken.ends.fail(toThrown(error));
+      else if (!taken.isCancelled) this.#reportGone(taken.job, error, taken.ended);
     }
   }
 
-  async #acknowledge(job: TakenJob<T>, returned: EncodedResult): Promise<void> {
+  async #acknowledge(taken: TakenJob<T>, returned: EncodedResult): Promise<void> {
     let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
-    // Does not use `retryUntilAvailable`, which needs the costly signal `job.ended` from the start.
+    // Does not use `retryUntilAvailable`, which needs the costly signal `ended` from the start.
     for (const backoff = new RetryBackoff(this.#environment); ;) {
       try {
-        return await job.complete(outcome, this.#sendAck);
+        return await taken.ends.complete(outcome, this.#sendAck);
       } catch (error) {
         if (hasCode(error, "TOO_LARGE") && outcome.resultError === undefined)
           outcome = { resultError: toReason(error.message) };
-        else if (isRetryable(error)) await backoff.wait(error, job.ended);
-        else throw hasCode(error, "ABORTED") ? job.ended.reason : error;
-        job.ended.throwIfAborted(); // Stops retrying once another worker might have the job.
+        else if (isRetryable(error)) await backoff.wait(error, taken.ended);
+        else throw hasCode(error, "ABORTED") ? taken.ended.reason : error;
+        taken.ended.throwIfAborted(); // Stops retrying once another worker might have the job.
       }
     }
   }
 
   /** Ends a job whose signal was aborted. Its result does not count, because it might be incomplete. */
-  async #endInterrupted(job: TakenJob<T>, interruption: ConclaveError, thrown: Thrown | null): Promise<void> {
+  async #endInterrupted(taken: TakenJob<T>, interruption: ConclaveError, thrown: Thrown | null): Promise<void> {
     const { code } = interruption;
     // `close` gives up on running functions on purpose, so that needs no warning. If the interruption itself was thrown,
     // the job has only waited for a thread.
-    if (job.isAbandoned && code !== "RELEASED" && thrown?.error !== interruption) {
-      const text = `The function of job "${job.id}" is still running ${MAX_JOB_STOP_MS} ms after its signal was aborted.`;
+    if (taken.isAbandoned && code !== "RELEASED" && thrown?.error !== interruption) {
+      const text = `The function of job "${taken.id}" is still running ${MAX_JOB_STOP_MS} ms after its signal was aborted.`;
       const remedy = "Pass `job.signal` to the calls that the function awaits, and check it in long loops.";
       this.#warnOfAbandoned(text, remedy, interruption.message);
     }
-    const stopped = job.failIfStopped();
+    const stopped = taken.ends.failIfStopped();
     if (stopped !== null) {
-      if (code === "TIMEOUT" && thrown !== null && !job.isAbandoned && !hasCode(thrown.error, "TIMEOUT"))
-        warnOfLateError(this.#environment, "A job of a queue", thrown.error, job.signal);
+      if (code === "TIMEOUT" && thrown !== null && !taken.isAbandoned && !hasCode(thrown.error, "TIMEOUT"))
+        warnOfLateError(this.#environment, "A job of a queue", thrown.error, taken.signal);
       await stopped;
-    } else if (!(await job.whenEnded()) && (thrown !== null || code === "LOST"))
-      this.#reportGone(job, thrown === null ? interruption : thrown.error, job.signal);
+    } else if (!(await taken.ends.whenEnded()) && (thrown !== null || code === "LOST"))
+      this.#reportGone(taken.job, thrown === null ? interruption : thrown.error, taken.signal);
   }
 
   /** Ends a job whose function has called `ack`, `nack`, `moveToDelayed` or `waitForChildren`. */
-  async #endAfterOwnCall(job: TakenJob<T>, thrown: Thrown | null): Promise<void> {
-    if (job.isAbandoned) {
-      const text = `The function of job "${job.id}" has ended its attempt, but is still running after \`maxRunMs\`.`;
+  async #endAfterOwnCall(taken: TakenJob<T>, thrown: Thrown | null): Promise<void> {
+    if (taken.isAbandoned) {
+      const text = `The function of job "${taken.id}" has ended its attempt, but is still running after \`maxRunMs\`.`;
       this.#warnOfAbandoned(text, "Return after `ack`, `nack`, `moveToDelayed` or `waitForChildren`.");
     }
-    if ((await job.whenEnded()) || thrown === null || job.isAbandoned) return;
-    const text = `Job "${job.id}" has thrown an error after its attempt had ended: ${thrown.reason}`;
+    if ((await taken.ends.whenEnded()) || thrown === null || taken.isAbandoned) return;
+    const text = `Job "${taken.id}" has thrown an error after its attempt had ended: ${thrown.reason}`;
     if (!this.#failures.hasOnError) this.#failures.warn("job-late-error", text, thrown.stack);
-    void this.#failures.report(thrown.error, job);
+    void this.#failures.report(thrown.error, taken.job);
   }
 
   /** @param returned is set if the function has returned the result, and not passed it to `ack` */
-  async #reportCompleted(job: TakenJob<T>, returned?: Returned): Promise<void> {
+  async #reportCompleted(taken: TakenJob<T>, returned?: Returned): Promise<void> {
     const { onCompleted } = this.#failures.options;
-    const { completion } = job;
+    const { completion } = taken.ends;
     if (onCompleted === undefined || completion === null) return;
     const { result, unencodable }: Returned = (completion.resultError !== undefined && returned) || completion;
     try {
       await this.#failures.runCallback("onCompleted", () =>
-        onCompleted(job, unencodable ?? decodeData("result", result)),
+        onCompleted(taken.job, unencodable ?? decodeData("result", result)),
       );
     } catch (bug) {
       this.#failures.warn("on-completed-failed", `onCompleted of a queue's worker has failed: ${messageOf(bug)}`);
@@ -189,21 +189,16 @@ function toOutcome(ending: Ending): Returned | Thrown {
   return encoded.resultError === undefined ? encoded : { ...encoded, unencodable: ending.value };
 }
 
-function callFunction<T>(job: TakenJob<T>, run: (job: Job<T>) => unknown, report: OnLateEnd): Promise<ThreadOutcome> {
+function callFunction<T>(taken: TakenJob<T>, run: (job: Job<T>) => unknown, report: OnLateEnd): Promise<ThreadOutcome> {
   return new Promise((resolve) => {
-    const onEnd = (ending: Ending): void => {
-      job.finish(); // Before the encoding, which can take long.
-      resolve(toOutcome(ending));
-    };
-    const onLateEnd = (ending: Ending) =>
-      report({ id: job.id, serial: job.serial, token: job.fencingToken }, toOutcome(ending));
-    const finish = (ending: Ending): void => (job.steps === null ? onEnd(ending) : job.steps.finish(ending));
-    const onThrow = (error: unknown): void => finish({ error });
-    job.start({ onAbandon: () => resolve({}), ends: { onEnd, onLateEnd } });
-    try {
-      Promise.resolve(job.runFunction(run)).then((value) => finish({ value }), onThrow);
-    } catch (error) {
-      onThrow(error);
-    }
+    const { id, serial, token } = taken.assigned;
+    taken.start({ onAbandon: () => resolve({}) });
+    taken.callFunction(run, {
+      onEnd(ending) {
+        taken.finish(); // Before the encoding, which can take long.
+        resolve(toOutcome(ending));
+      },
+      onLateEnd: (ending) => report({ id, serial, token }, toOutcome(ending)),
+    });
   });
 }

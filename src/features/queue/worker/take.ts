@@ -10,6 +10,7 @@ import type { OfTakenJob } from "../protocol.ts";
 import { toContinuation } from "../repetition.ts";
 import { payloadDelayOf } from "../unavailable.ts";
 import { type Caller, takeJob } from "./consumer.ts";
+import type { Job } from "./job.ts";
 import { TakenJob } from "./taken-job.ts";
 
 const RETURNED_MS = 1_000;
@@ -18,10 +19,13 @@ const WAITS_FOR_DATA =
   "the file. Start the members that are down, because they have copies.";
 
 /** The part of a taken job that `prepareStart` needs. */
-export type UnstartedJob = Pick<
-  TakenJob<unknown>,
-  "id" | "schedule" | "dataProblem" | "damage" | "needsProbe" | "ended" | "giveBack"
-> & { nack(options: { delayMs: number; reason: string; unrecoverable: boolean }): Promise<unknown> };
+export interface UnstartedJob
+  extends Pick<TakenJob<unknown>, "id" | "schedule" | "dataProblem" | "damage" | "needsProbe" | "ended"> {
+  readonly ends: {
+    giveBack(request?: { delayMs: number }): Promise<void>;
+    nack(options: { delayMs: number; reason: string; unrecoverable: boolean }): Promise<unknown>;
+  };
+}
 
 /** @throws ConclaveError `ABORTED`, `CLOSED` */
 export async function takeNext<T>(
@@ -48,13 +52,13 @@ export async function takeUntilClosing<T>(
   client: QueueClientOptions,
   caller: Caller,
   signal: AbortSignal | undefined,
-): Promise<TakenJob<T>> {
+): Promise<Job<T>> {
   const { work } = client;
   const ended = signal && new AbortController();
   try {
     const job = await takeNext<T>(client, caller, ended ? linkAbort(ended, signal, work.closing) : work.closing);
     if (!work.closing.aborted) return job.handOver();
-    void job.release();
+    void job.ends.release();
   } catch (error) {
     if (!work.closing.aborted) throw error;
   } finally {
@@ -109,15 +113,15 @@ export async function prepareStart(
     problem = messageOf(error); // This host might not know the time zone, or the job has expired.
   }
   const delayMs = job.damage?.isLost === false ? job.damage.delayMs : await probeResults(client, queue, job);
-  if (!isDue || !isWanted()) await job.giveBack();
+  if (!isDue || !isWanted()) await job.ends.giveBack();
   else if (delayMs !== null) {
     warnOfQueue(client.environment, "job-damaged", queue, WAITS_FOR_DATA, `One of them is job "${job.id}".`);
-    await job.giveBack({ delayMs });
+    await job.ends.giveBack({ delayMs });
   } else if (problem === null) return true;
   else {
     warnOfQueue(client.environment, "job-invalid", queue, `Job "${job.id}" can't start. ${problem}`);
     // Unless the data is lost, gives the job back, because another client might be able to run it.
-    await job.nack({ delayMs: RETURNED_MS, reason: problem, unrecoverable: job.damage !== null }).catch(() => {});
+    await job.ends.nack({ delayMs: RETURNED_MS, reason: problem, unrecoverable: job.damage !== null }).catch(() => {});
   }
   return false;
 }

@@ -171,7 +171,7 @@ export class FunctionWorker<T> implements QueueWorker {
   async #releaseJobs(): Promise<void> {
     const releases = Array.from(this.#jobs.entries(), async ([job, completed]) => {
       if (completed !== null) await waitAtMost(this.#client.environment.clock, MAX_JOB_STOP_MS, completed);
-      await job.release();
+      await job.ends.release();
     });
     await Promise.all(releases);
   }
@@ -278,14 +278,14 @@ export class FunctionWorker<T> implements QueueWorker {
     return job.interruption === null && this.#slots <= this.#wantedSlots;
   }
 
-  async #returnUnstarted(job: TakenJob<T>): Promise<null> {
-    if (job.attempt >= job.maxAttempts && job.interruption?.code === "LOST") {
+  async #returnUnstarted({ job, interruption, ends }: TakenJob<T>): Promise<null> {
+    if (job.attempt >= job.maxAttempts && interruption?.code === "LOST") {
       const text = `Job "${job.id}" has not started in time, because the event loop was blocked.`;
       const remedy =
         "That was its last attempt, so it may have failed. Call `queue.retry` for it, and run blocking jobs in threads.";
       this.#failures.warn("job-lost", `${text} ${remedy}`);
     }
-    await job.giveBack();
+    await ends.giveBack();
     return null;
   }
 }

@@ -93,7 +93,7 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     await Promise.race([approval, job.sleep("nap", 1)]);
     const child = await job.child<Job<unknown>>("echo", { name: "echo", data: 1n });
     await job.step("ask", () => job.progress("started"));
-    return [date, code, child.data, await job.patched("new"), await approval, job.attempt];
+    return [date, code, child.data, job.patched("new"), await approval, job.attempt];
   },
   /** Charges, and then awaits a timer outside of a step. With data, it waits for a message at the same time. */
   async misuse(job) {
@@ -102,6 +102,18 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     await Promise.race([work, ...(job.data ? [job.receive("stop")] : [])]).catch(() => {});
   },
   manySteps: (job) => Promise.all(Array.from({ length: 10_000 }, () => job.step("one of many", () => {}))),
+  /** Returns the data that its last run has seen. */
+  async count(job) {
+    const seen: unknown[] = [];
+    for (let round = 1; round <= 3; round++) {
+      seen.push(job.data);
+      await job.updateData(Number(job.data) + 1);
+      await job.progress(round);
+      await job.sleep("nap", 20);
+    }
+    return seen;
+  },
+  members: (job) => [...Object.keys(job), ...Object.getOwnPropertyNames(Object.getPrototypeOf(job))].sort(),
   thread: () => threadId,
   /** Returns as soon as the main thread says on this channel that it begins to block. */
   untilBlocked({ data, progress }) {

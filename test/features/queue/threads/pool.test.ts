@@ -1,5 +1,6 @@
 /** Workers whose jobs run in threads. They run in real time, because a thread has no other. */
 
+import { readFileSync } from "node:fs";
 import * as assert from "uvu/assert";
 import { type Client, hasCode, type Job, type Queue } from "../../../../src/client.ts";
 import { join } from "../../../../src/index.ts";
@@ -10,6 +11,7 @@ import { eventually } from "../../../support/network.ts";
 import { suite } from "../../../support/suite.ts";
 import { freePort } from "../../../support/systems.ts";
 import { collectWarnings } from "../../../support/warnings.ts";
+import runFunction from "./job.ts";
 
 const test = suite("queue: threads");
 
@@ -48,6 +50,32 @@ test("a job has steps, sleeps and messages in a thread", () =>
     await queue.send(id, "approval", "yes");
     assert.equal(await queue.result(id), [new Date(5), "CARD", 1n, true, "yes", 1]);
     assert.equal([await queue.getJobLogs(id), errors.length], [["charge 1", "charge 2", "ship 1", "ship 2"], 2]);
+  }));
+
+test("a replay in a thread sees the data of the first run, and repeats no write", () =>
+  withQueue(async ({ queue }) => {
+    await using _worker = queue.work(MODULE);
+    const [updates, progress]: [unknown[], number[]] = [[], []];
+    await queue.subscribe((event) => {
+      if (event.type === "updated") updates.push(event);
+      if (event.type === "progress") progress.push(Number(event.progress));
+    });
+    const id = await queue.push(0, { name: "count" });
+    assert.equal(await queue.result(id), [0, 1, 2]);
+    assert.equal([updates.length, progress], [3, progress.toSorted()]);
+  }));
+
+test("a job has only its documented members, in a thread and from `take`", () =>
+  withQueue(async ({ queue }) => {
+    const source = readFileSync(new URL("../../../../src/features/queue/worker/job.ts", import.meta.url), "utf8");
+    const declarations = source.slice(source.indexOf("interface Job<T>")).matchAll(/^ {2}(?:readonly )?(\w+)/gm);
+    const documented = [...Array.from(declarations, ([, name]) => name), "constructor"].sort();
+    await queue.push(null, { name: "members" });
+    await using taken = await queue.take();
+    assert.equal(runFunction(taken), documented);
+    await taken.ack();
+    await using _worker = queue.work(MODULE);
+    assert.equal(await queue.result(await queue.push(null, { name: "members" })), documented);
   }));
 
 test("misuse in a thread blocks a job, also after its suspension, and `cancel` undoes the job", () =>

@@ -162,7 +162,7 @@ test("job names the child that a job waits for, and its timeline has children an
   withRepl(async ({ client, run }) => {
     const orders = client.queue("orders");
     await using _worker = orders.work(async (job) => {
-      await job.patched("invoices");
+      job.patched("invoices");
       await job.child("invoice", { queue: "invoices", data: "" });
     });
     await orders.push("", { id: "7" });

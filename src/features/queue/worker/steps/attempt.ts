@@ -14,8 +14,8 @@ import { encodeStepError, toStepReason } from "./outcomes.ts";
 type Failed = { readonly error: unknown; readonly hasTimedOut?: true };
 type Attempted = { readonly value: unknown } | Failed;
 
-export const toIdempotencyKey = ({ queue, id, createdAt }: StepsHost["job"], step: StepName): string =>
-  sha256(encodeText(JSON.stringify([queue, id, createdAt, keyOfStep(step)]))).slice(0, 32);
+export const toIdempotencyKey = ({ queue, job }: StepsHost, step: StepName): string =>
+  sha256(encodeText(JSON.stringify([queue, job.id, job.createdAt, keyOfStep(step)]))).slice(0, 32);
 
 /** Identifies the source text of a step's function. */
 export const hashOf = (request: StepRequest): string =>
@@ -23,13 +23,14 @@ export const hashOf = (request: StepRequest): string =>
 
 /** Resolves when the function has ended, or at its timeout. Never rejects. @param around calls the function */
 export function runAttempt(
-  { job, clock }: StepsHost,
+  host: StepsHost,
   step: Step,
   { run, inContext, maxRunMs = Number.POSITIVE_INFINITY }: RunRequest,
   around: (run: () => unknown) => unknown,
 ): Promise<Attempted> {
+  const { job, clock } = host;
   const call = async (signal: AbortSignal): Promise<Attempted> => {
-    const context = { idempotencyKey: toIdempotencyKey(job, step), attempt: step.attempts ?? 1, signal };
+    const context = { idempotencyKey: toIdempotencyKey(host, step), attempt: step.attempts ?? 1, signal };
     try {
       return { value: await inContext(() => around(() => run(context))) };
     } catch (error) {

@@ -1,19 +1,21 @@
 import type { Moment } from "../../../../base/async/moment.ts";
 import type { Clock } from "../../../../base/environment.ts";
 import type { JournalStart } from "../../protocol.ts";
+import type { JobData } from "../../records.ts";
 import type { Job } from "../job.ts";
 import type { JournalAccess } from "./journal-client.ts";
 import type { Ending } from "./outcomes.ts";
 
-/** The surroundings of one run. `taken-job.ts` provides them, or `threads/conclave-job.ts` in a thread. */
+/** The surroundings of one run. `taken-job.ts` provides them, or `threads/thread-job.ts` in a thread. */
 export interface StepsHost extends JournalStart {
-  readonly job: Pick<Job<unknown>, "id" | "createdAt" | "attempt" | "maxAttempts" | "signal"> & { queue: string };
+  readonly queue: string;
+  readonly job: Pick<Job<unknown>, "id" | "createdAt" | "attempt" | "maxAttempts" | "signal"> & { data: unknown };
+  /** The encoded form of `job.data`, at the start of the run. */
+  readonly data: JobData;
   readonly journal: JournalAccess;
   readonly clock: Pick<Clock, "defer" | "setTimer">;
   /** Aborted when the worker begins to close. */
   readonly closing: AbortSignal | undefined;
-  /** The moment in which the function has started. */
-  readonly start: Moment;
   beginMoment(): Moment;
   /** Returns true if a call such as `ack` has ended the attempt. */
   hasEnded(): boolean;

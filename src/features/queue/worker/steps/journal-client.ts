@@ -57,9 +57,9 @@ export interface JournalAccess {
 /** The parts of `TakenJob` that its journal needs. */
 export interface JournalOwner {
   readonly ended: AbortSignal;
-  toDescendant(child: CalledChild): Descendant;
-  recordSteps(steps: readonly SentStep[]): Promise<RecordedSteps>;
-  suspend(request: Pick<ReturnRequest, "suspension" | "isUndone">): Promise<void>;
+  readonly requests: { recordSteps(steps: readonly SentStep[]): Promise<RecordedSteps> };
+  readonly ends: { suspend(request: Pick<ReturnRequest, "suspension" | "isUndone">): Promise<void> };
+  toDescendants(children: readonly CalledChild[]): readonly Descendant[];
   /** Is called when `defersCancellation` might have become false. */
   update(): void;
 }
@@ -138,7 +138,7 @@ export class JournalClient implements JournalAccess {
     if (!step.hasFailed) limitData(this.#client, step.value as JobData | undefined, `result of step "${step.name}"`);
     const delayMs = until && Math.ceil(delayOf("a wait", until, this.#clock.timeMs()) ?? 0);
     const descendant =
-      child && this.#owner.toDescendant({ ...child, data: decodeData("data", child.data as Uint8Array) });
+      child && this.#owner.toDescendants([{ ...child, data: decodeData("data", child.data as Uint8Array) }])[0];
     const written = this.#add({ ...this.#toSent(step), delayMs, child: descendant, isRunning });
     if (!isRunning) this.#end(keyOfStep(step), step.order === undefined || step.hasFailed ? step.reason : undefined);
     if (step.hasFailed) this.failedAttempts = step.failures;
@@ -156,11 +156,11 @@ export class JournalClient implements JournalAccess {
 
   suspend(steps: readonly Step[], messageCount: number): Promise<void> {
     const waits = steps.map((step) => this.#indexes.get(keyOfStep(step)) as number);
-    return this.#owner.suspend(waits.length === 0 ? {} : { suspension: { waits, messageCount } });
+    return this.#owner.ends.suspend(waits.length === 0 ? {} : { suspension: { waits, messageCount } });
   }
 
   finishUndoing(): Promise<void> {
-    return this.#owner.suspend({ isUndone: true });
+    return this.#owner.ends.suspend({ isUndone: true });
   }
 
   /** Forgets the steps that still run. Resolves when the finished steps are stored, or never can be. */
@@ -219,7 +219,7 @@ export class JournalClient implements JournalAccess {
     });
     const steps = sent.filter((step) => step !== null);
     try {
-      const { dueMs, ...status } = await this.#owner.recordSteps(steps);
+      const { dueMs, ...status } = await this.#owner.requests.recordSteps(steps);
       this.#status = status;
       this.#statusMs = this.#clock.nowMs();
       for (const [i, { response }] of batch.entries())

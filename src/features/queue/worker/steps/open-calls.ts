@@ -8,6 +8,7 @@ import { MAX_JOURNAL_BYTES, MAX_STEPS } from "../../bounds.ts";
 import { keyOfStep, type Step, type StepName } from "../../journal.ts";
 import { hashOf, runAttempt, toFailedStep } from "./attempt.ts";
 import type { RunRequest, StepRequest } from "./calls.ts";
+import type { DataVersions } from "./data-versions.ts";
 import * as errors from "./errors.ts";
 import type { StepsHost } from "./host.ts";
 import type { StepWrite } from "./journal-client.ts";
@@ -36,6 +37,7 @@ export interface StepCall {
 /** The parts of `Replay` that its calls need. */
 interface CallsOwner {
   readonly isOver: boolean;
+  readonly data: Pick<DataVersions, "takeFirstMark" | "takeChange">;
   stop(ending: FailedEnding): void;
   requestAdvance(): void;
 }
@@ -86,6 +88,11 @@ export class OpenStepCalls {
     return this.isRunning || this.#writeCount > 0;
   }
 
+  /** True once the job has started a call, in any run. */
+  get hasStarted(): boolean {
+    return this.hasStoredSteps || this.isWorking;
+  }
+
   /** The call whose function has caused the current code to run. */
   get outer(): StepCall | undefined {
     const [calls, call] = currentCall.getStore() ?? [];
@@ -96,7 +103,7 @@ export class OpenStepCalls {
     return [...this.pending].filter((call) => call.state === state);
   }
 
-  add(name: StepName, request: StepRequest): Promise<unknown> {
+  add(name: StepName, request: StepRequest): CountedPromise<unknown> {
     const step = { ...name, after: this.#copy.receivedOrder };
     const { promise, resolve, reject } = Promise.withResolvers<unknown>();
     promise.catch(() => {}); // The function might await it only later.
@@ -148,8 +155,7 @@ export class OpenStepCalls {
 
   start(call: StepCall): void {
     const { step, request } = call;
-    for (const patch of step.type === "undo" ? [] : this.#copy.takeNewPatches())
-      this.#host.journal.write({ step: patch }).catch((error) => this.#block(error));
+    if (step.type !== "undo") this.#writeMarks([...this.#copy.takeUnstored(), ...this.#owner.data.takeFirstMark()]);
     if (step.isHeld) this.#block(errors.isHeld(step, step.reason));
     else if ("until" in request) {
       const { messageOccurrence, ...wait } = request;
@@ -241,6 +247,7 @@ export class OpenStepCalls {
 
   /** Stores the next version of a call, which then enters a state. Returns false if that has failed. Never rejects. */
   async #write(call: StepCall, state: StepCall["state"], write: StepWrite): Promise<boolean> {
+    if (state === "finished" && call.step.type !== "undo") this.#writeMarks(this.#owner.data.takeChange());
     const step = state === "finished" ? this.#copy.finish(write.step) : write.step;
     this.#setState(call, "busy");
     this.#writeCount++;
@@ -259,6 +266,12 @@ export class OpenStepCalls {
       this.#writeCount--;
       this.#owner.requestAdvance();
     }
+  }
+
+  /** The journal stores them before the next call. */
+  #writeMarks(marks: readonly Step[]): void {
+    for (const step of marks)
+      Promise.try(() => this.#host.journal.write({ step })).catch((error) => this.#block(error));
   }
 
   #setState(call: StepCall, state: StepCall["state"], step = call.step, dueMs = NEVER): void {

@@ -15,12 +15,12 @@ import { decodeOutcome, type FailedEnding } from "./outcomes.ts";
  * Runs the undo of each step, the newest first. An undo that fails does not stop the others. Returns null if all have
  * succeeded. The function's own calls are dropped.
  */
-export async function undoSteps({ job }: StepsHost, calls: OpenStepCalls): Promise<FailedEnding | null> {
+export async function undoSteps(host: StepsHost, calls: OpenStepCalls): Promise<FailedEnding | null> {
   let failure: FailedEnding | null = null;
   for (const [step, { undo, inContext, maxRunMs }] of calls.takeUndoable().reverse()) {
     if (undo === undefined) return { error: hasLostUndo(step), isBlocking: true };
     const run = async (context: StepContext): Promise<void> => {
-      await undo(guardResult({ ...toStepOutcome(step), ...context, stepIdempotencyKey: toIdempotencyKey(job, step) }));
+      await undo(guardResult({ ...toStepOutcome(step), ...context, stepIdempotencyKey: toIdempotencyKey(host, step) }));
     };
     await calls
       .add({ type: "undo", name: step.name, occurrence: step.occurrence }, { run, inContext, maxRunMs })

@@ -9,7 +9,8 @@ import { formatStack } from "../../../../base/stack.ts";
 import { warn } from "../../../../base/warning.ts";
 import { closedError } from "../../../../client/errors.ts";
 import { startJobThread } from "../../../../os/thread/job-thread.ts";
-import { decodeData, type EncodedResult, encodeAgain } from "../../data.ts";
+import { decodeData, type EncodedResult } from "../../data.ts";
+import type { ChildJob } from "../../options.ts";
 import type { Thrown } from "../failures.ts";
 import { type Interruption, MAX_JOB_STOP_MS } from "../job-signal.ts";
 import type { TakenJob } from "../taken-job.ts";
@@ -20,6 +21,7 @@ import {
   type LateAttempt,
   mapChildren,
   NO_EXPIRY,
+  type SentJob,
   type SentThrown,
   Stage,
   type WorkerFunctions,
@@ -45,6 +47,25 @@ function decodeEnding(sent: EncodedResult | SentThrown): ThreadOutcome {
   return { ...sent, error: sent.isUnrecoverable ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error };
 }
 
+function toSentJob(taken: TakenJob<unknown>): Omit<SentJob, "expiry" | "stage"> {
+  const { id, name, group, createdAt, attempt, maxAttempts, fencingToken } = taken.job;
+  const { queue, maxRunMs, assigned, limit, journalStart } = taken;
+  // Copies the bytes, because a message would otherwise carry the whole buffer in which they have arrived.
+  const data = typeof taken.data === "string" ? taken.data : new Uint8Array(taken.data);
+  const fields = { id, name, group, createdAt, attempt, maxAttempts, fencingToken };
+  return {
+    ...fields,
+    ...journalStart,
+    queue,
+    data,
+    maxRunMs,
+    serial: assigned.serial,
+    maxValueBytes: limit.maxValueBytes,
+  };
+}
+
+const decodeChild = (child: ChildJob): ChildJob => ({ ...child, data: decodeData("data", child.data as Uint8Array) });
+
 class JobThread {
   readonly #thread: ProgramThread;
   readonly #clock: ClientEnvironment["clock"];
@@ -53,45 +74,41 @@ class JobThread {
   readonly #ending = new AbortController();
   readonly exited: Promise<unknown>;
   #job: TakenJob<unknown> | null = null;
-  /** Copies the state of the current job to `ThreadJob.expiry`. */
+  /** Copies the state of the current job to `SentJob.expiry`. */
   #updateExpiry = (): void => {};
 
   constructor(thread: ProgramThread, clock: ClientEnvironment["clock"], onLateEnd: OnLateEnd) {
     this.#thread = thread;
     this.#clock = clock;
     this.#bridge = new Bridge(thread);
+    /** Makes a call that can end or extend the attempt. */
+    const call = async (fencingToken: number, send: (job: TakenJob<unknown>) => Promise<void>): Promise<void> =>
+      send(this.#jobWith(fencingToken)).finally(() => this.#updateExpiry());
     const functions: WorkerFunctions = {
-      progress: (fencingToken, value) => {
-        if (this.#job?.fencingToken === fencingToken) this.#job.progress(decodeData("progress", value)).catch(() => {});
+      progress: (fencingToken, value) => void this.#findJob(fencingToken)?.requests.progress(value),
+      log: async (fencingToken, line) => this.#findJob(fencingToken)?.requests.log(line),
+      ack: (fencingToken, options, result) => call(fencingToken, ({ ends }) => ends.ack(options, result)),
+      nack: (fencingToken, options) => call(fencingToken, ({ ends }) => ends.nack(options)),
+      moveToDelayed: (fencingToken, when) => call(fencingToken, ({ ends }) => ends.moveToDelayed(when)),
+      extend: (fencingToken, options) => call(fencingToken, ({ requests }) => requests.extend(options)),
+      waitForChildren: (fencingToken, sent) =>
+        call(fencingToken, ({ ends }) => ends.waitForChildren(mapChildren(sent, decodeChild))),
+      children: async (fencingToken) => this.#jobWith(fencingToken).requests.fetchChildren(),
+      updateData: async (fencingToken, data, options) => {
+        const { job, requests } = this.#jobWith(fencingToken);
+        await requests.updateData(data, options);
+        job.data = decodeData("data", data); // For the worker's callbacks.
       },
-      log: async (fencingToken, line) => (this.#job?.fencingToken === fencingToken ? this.#job.log(line) : undefined),
-      waitForChildren: async (fencingToken, sent) => {
-        const children = mapChildren(sent, (child) => ({
-          ...child,
-          data: decodeData("data", child.data as Uint8Array),
-        }));
-        await this.#jobWith(fencingToken)
-          .waitForChildren(children)
-          .finally(() => this.#updateExpiry());
-      },
-      children: async (fencingToken) => this.#jobWith(fencingToken).fetchChildren(),
-      updateData: async (fencingToken, data, options) =>
-        this.#jobWith(fencingToken).updateData(decodeData("data", data), options),
       beginStep: (fencingToken, step) => {
-        const job = this.#job;
+        const job = this.#findJob(fencingToken);
         // The context of the step's span is not used, because it can't enter another thread.
-        if (job?.fencingToken === fencingToken) job.runTraced(() => job.journal.begin(step));
+        job?.runTraced(() => job.openJournal().begin(step));
       },
       journal: async (fencingToken, method, args) => {
-        const { journal } = this.#jobWith(fencingToken);
+        const journal = this.#jobWith(fencingToken).openJournal();
         return Reflect.apply(journal[method], journal, args);
       },
       endLate: (attempt, outcome) => onLateEnd(attempt, decodeEnding(outcome)),
-      call: async (fencingToken, method, options, result) => {
-        const job = this.#jobWith(fencingToken);
-        const all = result === undefined ? options : { ...options, result: decodeData("result", result) };
-        await job[method](all).finally(() => this.#updateExpiry());
-      },
     };
     thread.on("message", this.#bridge.serve(functions));
     thread.on("error", (error) => this.stop(`has crashed: ${messageOf(error)}`, error));
@@ -119,13 +136,13 @@ class JobThread {
   }
 
   async run(job: TakenJob<unknown>, stage: Int32Array): Promise<ThreadOutcome> {
-    const { id, name, group, createdAt, attempt, maxAttempts, maxRunMs, fencingToken, queue, signal, closing } = job;
-    const data = encodeAgain(job.data);
+    const { signal, closing } = job;
     const expiry = new BigInt64Array(new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT));
     const startMs = this.#clock.nowMs();
     let timer: Timer | undefined;
     const update = (): void => {
-      const { remainingMs, interruption, hasEnded } = job;
+      const { interruption, hasEnded } = job;
+      const { remainingMs } = job.reservation;
       timer?.cancel();
       if (isAborted(closing)) this.#bridge.tell("close");
       if (interruption !== null) {
@@ -146,11 +163,7 @@ class JobThread {
     });
     update();
     try {
-      const sent = { id, name, group, data, createdAt, attempt, maxAttempts, maxRunMs, fencingToken, expiry, stage };
-      const outcome = await this.#untilEnd(
-        this.#bridge.ask("run", { ...sent, queue, serial: job.serial, ...job.journalStart }),
-      );
-      return decodeEnding(outcome);
+      return decodeEnding(await this.#untilEnd(this.#bridge.ask("run", { ...toSentJob(job), expiry, stage })));
     } finally {
       this.#job = null;
       this.#updateExpiry = () => {};
@@ -159,8 +172,13 @@ class JobThread {
     }
   }
 
+  #findJob(fencingToken: number): TakenJob<unknown> | null {
+    return this.#job?.fencingToken === fencingToken ? this.#job : null;
+  }
+
   #jobWith(fencingToken: number): TakenJob<unknown> {
-    if (this.#job?.fencingToken === fencingToken) return this.#job;
+    const job = this.#findJob(fencingToken);
+    if (job !== null) return job;
     throw new ConclaveError(
       "LOST",
       "The job can no longer be used, because its function has ended. Await all calls of the job.",
@@ -213,15 +231,15 @@ export class ThreadPool {
   }
 
   /** Runs a job in an idle thread, or in a new one. @throws ConclaveError `JOB_FAILED` if the thread ends */
-  async run(job: TakenJob<unknown>): Promise<ThreadOutcome> {
+  async run(taken: TakenJob<unknown>): Promise<ThreadOutcome> {
     const idle = this.#idle.pop();
     const stage = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
     try {
-      return await this.#runIn(idle, job, stage);
+      return await this.#runIn(idle, taken, stage);
     } catch (error) {
       const reached = Atomics.load(stage, 0);
       const canRestart =
-        reached === Stage.sent || (reached === Stage.interrupted && job.maxAttempts > 1 && !job.signal.aborted);
+        reached === Stage.sent || (reached === Stage.interrupted && taken.job.maxAttempts > 1 && !taken.signal.aborted);
       if (idle?.ending.aborted !== true || !canRestart) throw error;
       warn(
         "job-thread-ended",
@@ -229,24 +247,24 @@ export class ThreadPool {
         formatStack(error),
       );
       // The job is restarted at most once, because a new thread has no leftovers of earlier jobs.
-      return this.#runIn(undefined, job, stage);
+      return this.#runIn(undefined, taken, stage);
     }
   }
 
-  async #runIn(idle: JobThread | undefined, job: TakenJob<unknown>, stage: Int32Array): Promise<ThreadOutcome> {
+  async #runIn(idle: JobThread | undefined, taken: TakenJob<unknown>, stage: Int32Array): Promise<ThreadOutcome> {
     let thread: JobThread;
     try {
       thread = idle ?? (await this.#start());
     } catch (error) {
       // The job is not at fault, so it keeps its attempt. `ready` loads the module again before the next job is taken.
       this.#loaded = null;
-      await job.giveBack();
+      await taken.ends.giveBack();
       throw error;
     }
     // The job might have been lost or cancelled while the thread started.
-    const running = job.signal.aborted
-      ? job.giveBack().then(() => Promise.reject(job.signal.reason))
-      : thread.run(job, stage);
+    const running = taken.signal.aborted
+      ? taken.ends.giveBack().then(() => Promise.reject(taken.signal.reason))
+      : thread.run(taken, stage);
     this.#runs.add(running);
     try {
       return await running;

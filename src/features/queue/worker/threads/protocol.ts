@@ -2,19 +2,22 @@
 
 import type { SentError } from "../../../../base/async/thread-bridge.ts";
 import { isObject } from "../../../../base/codec/plain-value.ts";
-import type { EncodedResult } from "../../data.ts";
+import type { CallOptions } from "../../../../client/options.ts";
+import type { EncodedResult, SizeLimit } from "../../data.ts";
 import type { Step } from "../../journal.ts";
-import type { ChildJob } from "../../options.ts";
+import type { ChildJob, DelayOptions } from "../../options.ts";
 import type { JournalStart, OfTakenJob } from "../../protocol.ts";
+import type { JobData } from "../../records.ts";
 import type { SentChild } from "../child-results.ts";
-import type { Job } from "../job.ts";
+import type { NackOptions } from "../job.ts";
 import type { Interruption } from "../job-signal.ts";
+import type { JobFields } from "../program-job.ts";
 import type { JournalAccess } from "../steps/journal-client.ts";
 import type { FailedEnding } from "../steps/outcomes.ts";
 
-/** The values of `ThreadJob.expiry` after the job's signal was aborted, by the code of its reason. */
+/** The values of `SentJob.expiry` after the job's signal was aborted, by the code of its reason. */
 export const ABORTED: Readonly<Record<Interruption, bigint>> = { LOST: -1n, RELEASED: -2n, TIMEOUT: -3n, ABORTED: -4n };
-/** The value of `ThreadJob.expiry` after the function has ended the attempt. */
+/** The value of `SentJob.expiry` after the function has ended the attempt. */
 export const NO_EXPIRY = 2n ** 62n;
 
 /**
@@ -23,12 +26,10 @@ export const NO_EXPIRY = 2n ** 62n;
  */
 export const Stage = { sent: 0, started: 1, interrupted: 2, endedInTime: 3 } as const;
 
-export interface ThreadJob
-  extends Pick<Job<unknown>, "id" | "name" | "group" | "createdAt" | "attempt" | "maxAttempts" | "fencingToken">,
-    JournalStart {
+export interface SentJob extends JobFields, JournalStart, SizeLimit {
   readonly queue: string;
   readonly serial: number;
-  readonly data: Uint8Array;
+  readonly data: JobData;
   readonly maxRunMs: number | undefined;
   /**
    * The time at which the job's signal is aborted, in milliseconds after the job's start. It is in shared memory
@@ -75,11 +76,9 @@ export function mapChildren(
   return copyAll(children);
 }
 
-export type JobMethod = "ack" | "nack" | "moveToDelayed" | "extend";
-
 export type JobThreadFunctions = {
   load(url: string): Promise<void>;
-  run(job: ThreadJob): Promise<EncodedResult | SentThrown>;
+  run(job: SentJob): Promise<EncodedResult | SentThrown>;
   /** Makes the thread read `expiry`, and abort the job's signal if necessary. */
   check(): void;
   /** Tells the thread that its worker is closing, so that jobs stop waiting for capacity. */
@@ -93,14 +92,17 @@ export type JobThreadFunctions = {
 export type WorkerFunctions = {
   progress(fencingToken: number, value: Uint8Array): void;
   log(fencingToken: number, line: string): Promise<void>;
+  ack(fencingToken: number, options: CallOptions, result: Uint8Array | undefined): Promise<void>;
+  nack(fencingToken: number, options: NackOptions): Promise<void>;
+  moveToDelayed(fencingToken: number, when: DelayOptions): Promise<void>;
+  extend(fencingToken: number, options: CallOptions): Promise<void>;
   waitForChildren(fencingToken: number, children: readonly ChildJob[]): Promise<void>;
   children(fencingToken: number): Promise<readonly SentChild[]>;
-  updateData(fencingToken: number, data: Uint8Array, options: object): Promise<void>;
+  updateData(fencingToken: number, data: JobData, options: CallOptions): Promise<void>;
   /** Calls `begin` of the job's `JournalAccess`. It has no response, so that each step needs only one open call. */
   beginStep(fencingToken: number, step: Step): void;
   /** Calls another method of the job's `JournalAccess`. */
   journal(fencingToken: number, method: keyof JournalAccess, args: readonly unknown[]): Promise<unknown>;
-  /** See `ReplayHost.onLateEnd`. The thread might already run another job. */
+  /** See `StepsHost.onLateEnd`. The thread might already run another job. */
   endLate(attempt: LateAttempt, outcome: EncodedResult | SentThrown): void;
-  call(fencingToken: number, method: JobMethod, options: object, result: Uint8Array | undefined): Promise<void>;
 };

@@ -243,6 +243,9 @@ export class WorkflowWorkload implements FeatureWorkload {
     } else if (command === "log") {
       const { id, line } = args as ArgsOf<"log">;
       this.#jobs.get(id)?.log(line);
+    } else if (command === "progress") {
+      const { id, progress } = args as ArgsOf<"progress">;
+      this.#jobs.get(id)?.log(decodeData("progress", progress));
     } else if (command === "giveBack" && response === true) {
       const { consumer, suspension } = args as ArgsOf<"giveBack">;
       if (suspension !== undefined) this.#consumers.get(consumer)?.suspend();

@@ -1,0 +1,185 @@
+/** The stand-in for a `TakenJob` in a thread. It passes the calls of the job to the main thread. */
+
+import { requireDelay, toWhen } from "../../../../base/api/when.ts";
+import { isAborted } from "../../../../base/async/abort.ts";
+import { standardClock as clock } from "../../../../base/async/clock.ts";
+import { beginMoment } from "../../../../base/async/moment.ts";
+import type { Bridge } from "../../../../base/async/thread-bridge.ts";
+import { abortedError, invalidArgument } from "../../../../base/errors.ts";
+import { warn } from "../../../../base/warning.ts";
+import type { CallOptions } from "../../../../client/options.ts";
+import type { Stops } from "../../capacity.ts";
+import { decodeData, encodeData, type SizeLimit } from "../../data.ts";
+import { type ChildJob, DELAY_OPTIONS } from "../../options.ts";
+import { FunctionRun } from "../function-run.ts";
+import type { Job } from "../job.ts";
+import { INTERRUPTIONS, interruptionError, JobSignal } from "../job-signal.ts";
+import { createLog } from "../log.ts";
+import { type EndCalls, type JobHost, ProgramJob, type RequestCalls } from "../program-job.ts";
+import type { StepsHost } from "../steps/host.ts";
+import type { JournalAccess } from "../steps/journal-client.ts";
+import type { Ending } from "../steps/outcomes.ts";
+import { ABORTED, mapChildren, type SentJob, type WorkerFunctions } from "./protocol.ts";
+import { ThrottledProgress } from "./throttled-progress.ts";
+
+export class ThreadJob implements JobHost {
+  readonly queue: string;
+  readonly fencingToken: number;
+  readonly limit: SizeLimit;
+  readonly jobSignal: JobSignal;
+  readonly stops: Stops;
+  readonly ends = this.#createEnds();
+  readonly requests: RequestCalls;
+  functionRun: FunctionRun | null = null;
+  readonly #bridge: Bridge<WorkerFunctions>;
+  readonly #sent: SentJob;
+  readonly #closing: AbortSignal;
+  readonly #finished = new AbortController();
+  readonly #progress: ThrottledProgress;
+  /** True once a call of the function has ended the attempt. */
+  #hasEndedAttempt = false;
+
+  /** @param closing is aborted when the worker begins to close */
+  constructor(bridge: Bridge<WorkerFunctions>, sent: SentJob, closing: AbortSignal) {
+    this.queue = sent.queue;
+    this.fencingToken = sent.fencingToken;
+    this.limit = sent;
+    this.jobSignal = createSignal(sent);
+    this.stops = [this.signal, this.#finished.signal, closing];
+    this.#bridge = bridge;
+    this.#sent = sent;
+    this.#closing = closing;
+    this.#progress = new ThrottledProgress((value) => bridge.tell("progress", sent.fencingToken, value));
+    this.requests = this.#createRequests();
+  }
+
+  get signal(): AbortSignal {
+    return this.jobSignal.signal;
+  }
+
+  get hasEnded(): boolean {
+    const code = this.jobSignal.check()?.code;
+    return this.#hasEndedAttempt || code === "LOST" || code === "RELEASED";
+  }
+
+  /** Resolves when the function has ended, or when its steps have ended the run. */
+  callFunction(run: (job: Job<unknown>) => unknown, onLateEnd: StepsHost["onLateEnd"]): Promise<Ending> {
+    const { queue, data, hasSteps, isUndoing } = this.#sent;
+    const job = new ProgramJob(this, this.#sent, decodeData("data", data));
+    const { promise, resolve } = Promise.withResolvers<Ending>();
+    this.functionRun = new FunctionRun({ hasSteps, beginMoment, onEnd: resolve }, () => ({
+      queue,
+      job,
+      data,
+      journal: this.#createJournal(job),
+      closing: this.#closing,
+      isUndoing,
+      onLateEnd,
+      clock,
+      hasEnded: () => this.#hasEndedAttempt,
+      warn,
+    }));
+    this.functionRun.start(
+      () => run(job),
+      (call) => call(),
+    );
+    return promise;
+  }
+
+  /** Sends the last progress, and ends the waits of the calls that the function has left behind. */
+  finish(): void {
+    this.#progress.flush();
+    this.#finished.abort(null);
+  }
+
+  #createEnds(): EndCalls {
+    const end = async (send: () => Promise<void>): Promise<void> => {
+      this.jobSignal.suspend();
+      this.#progress.flush();
+      try {
+        await send();
+        this.#hasEndedAttempt = true;
+      } catch (error) {
+        this.jobSignal.resume();
+        throw error;
+      }
+    };
+    return {
+      ack: (options, result) => end(() => this.#bridge.ask("ack", this.fencingToken, withoutSignal(options), result)),
+      nack: (options = {}) => end(() => this.#bridge.ask("nack", this.fencingToken, withoutSignal(options))),
+      moveToDelayed: (when) =>
+        end(() => {
+          // Only checks, because the main thread computes the delay. Its clock can be that of a test cluster.
+          requireDelay("job.moveToDelayed", when, DELAY_OPTIONS, clock.timeMs());
+          return this.#bridge.ask("moveToDelayed", this.fencingToken, withoutSignal(toWhen(when)));
+        }),
+      waitForChildren: (children) =>
+        end(() => this.#bridge.ask("waitForChildren", this.fencingToken, mapChildren(children, encodeChild))),
+    };
+  }
+
+  #createRequests(): RequestCalls {
+    const [bridge, token] = [this.#bridge, this.fencingToken];
+    return {
+      progress: (value) => void this.#progress.set(value),
+      skipProgress: () => undefined,
+      log: createLog({
+        clock,
+        store: (line) => bridge.ask("log", token, line).then(() => false), // The main thread warns of a full log.
+        warn: (text, detail) => warn("job-log", `Job "${this.#sent.id}" ${text}`, detail),
+      }),
+      extend: async (options = {}) => {
+        this.#progress.flush();
+        await bridge.ask("extend", token, withoutSignal(options));
+      },
+      updateData: async (data, options) => bridge.ask("updateData", token, data, withoutSignal(options)),
+      fetchChildren: () => bridge.ask("children", token),
+    };
+  }
+
+  #createJournal(job: ProgramJob<unknown>): JournalAccess {
+    const ask = <R>(method: keyof JournalAccess, ...args: unknown[]) =>
+      this.#bridge.ask("journal", this.fencingToken, method, args) as Promise<R>;
+    return {
+      read: (firstMessage) => ask("read", firstMessage),
+      begin: (step) => void this.#bridge.tell("beginStep", this.fencingToken, step),
+      async write(write) {
+        checkQueue(write.child);
+        const written = await ask<Awaited<ReturnType<JournalAccess["write"]>>>("write", write);
+        if (write.step.order !== undefined) job.attempt = 1;
+        return written;
+      },
+      poll: (dueMs, needsMessages) => ask("poll", dueMs, needsMessages),
+      suspend: (waits, messageCount) => {
+        this.#progress.flush();
+        return ask("suspend", waits, messageCount);
+      },
+      finishUndoing: () => ask("finishUndoing"),
+    };
+  }
+}
+
+function createSignal({ id, maxRunMs, expiry }: SentJob): JobSignal {
+  const startMs = clock.nowMs();
+  return new JobSignal(() => {
+    const endMs = Atomics.load(expiry, 0);
+    if (clock.nowMs() - startMs < endMs) return null;
+    return interruptionError(INTERRUPTIONS.find((code) => ABORTED[code] === endMs) ?? "LOST", id, maxRunMs);
+  });
+}
+
+/** A signal can't enter another thread, so it counts only if it is already aborted. */
+function withoutSignal<Options extends CallOptions>({ signal, ...options }: Options): Omit<Options, "signal"> {
+  if (isAborted(signal)) throw abortedError(signal);
+  return options;
+}
+
+function encodeChild(child: ChildJob): ChildJob {
+  checkQueue(child);
+  return { ...child, data: encodeData("data", child.data) };
+}
+
+function checkQueue({ queue }: Partial<ChildJob> = {}): void {
+  if (typeof queue !== "object") return;
+  throw invalidArgument("In a thread, the `queue` of a child must be a name, because the main thread adds the child.");
+}
