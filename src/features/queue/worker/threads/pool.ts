@@ -21,9 +21,9 @@ import {
   type LateAttempt,
   mapChildren,
   NO_EXPIRY,
-  type SentJob,
   type SentThrown,
   Stage,
+  type ThreadStart,
   type WorkerFunctions,
 } from "./protocol.ts";
 
@@ -47,7 +47,7 @@ function decodeEnding(sent: EncodedResult | SentThrown): ThreadOutcome {
   return { ...sent, error: sent.isUnrecoverable ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error };
 }
 
-function toSentJob(taken: TakenJob<unknown>): Omit<SentJob, "expiry" | "stage"> {
+function toThreadStart(taken: TakenJob<unknown>): Omit<ThreadStart, "expiry" | "stage"> {
   const { id, name, group, createdAt, attempt, maxAttempts, fencingToken } = taken.job;
   const { queue, maxRunMs, assigned, limit, journalStart } = taken;
   // Copies the bytes, because a message would otherwise carry the whole buffer in which they have arrived.
@@ -74,7 +74,7 @@ class JobThread {
   readonly #ending = new AbortController();
   readonly exited: Promise<unknown>;
   #job: TakenJob<unknown> | null = null;
-  /** Copies the state of the current job to `SentJob.expiry`. */
+  /** Copies the state of the current job to `ThreadStart.expiry`. */
   #updateExpiry = (): void => {};
 
   constructor(thread: ProgramThread, clock: ClientEnvironment["clock"], onLateEnd: OnLateEnd) {
@@ -163,7 +163,7 @@ class JobThread {
     });
     update();
     try {
-      return decodeEnding(await this.#untilEnd(this.#bridge.ask("run", { ...toSentJob(job), expiry, stage })));
+      return decodeEnding(await this.#untilEnd(this.#bridge.ask("run", { ...toThreadStart(job), expiry, stage })));
     } finally {
       this.#job = null;
       this.#updateExpiry = () => {};

@@ -15,9 +15,9 @@ import type { JobFields } from "../program-job.ts";
 import type { JournalAccess } from "../steps/journal-client.ts";
 import type { FailedEnding } from "../steps/outcomes.ts";
 
-/** The values of `SentJob.expiry` after the job's signal was aborted, by the code of its reason. */
+/** The values of `ThreadStart.expiry` after the job's signal was aborted, by the code of its reason. */
 export const ABORTED: Readonly<Record<Interruption, bigint>> = { LOST: -1n, RELEASED: -2n, TIMEOUT: -3n, ABORTED: -4n };
-/** The value of `SentJob.expiry` after the function has ended the attempt. */
+/** The value of `ThreadStart.expiry` after the function has ended the attempt. */
 export const NO_EXPIRY = 2n ** 62n;
 
 /**
@@ -26,7 +26,7 @@ export const NO_EXPIRY = 2n ** 62n;
  */
 export const Stage = { sent: 0, started: 1, interrupted: 2, endedInTime: 3 } as const;
 
-export interface SentJob extends JobFields, JournalStart, SizeLimit {
+export interface ThreadStart extends JobFields, JournalStart, SizeLimit {
   readonly queue: string;
   readonly serial: number;
   readonly data: JobData;
@@ -78,7 +78,7 @@ export function mapChildren(
 
 export type JobThreadFunctions = {
   load(url: string): Promise<void>;
-  run(job: SentJob): Promise<EncodedResult | SentThrown>;
+  run(job: ThreadStart): Promise<EncodedResult | SentThrown>;
   /** Makes the thread read `expiry`, and abort the job's signal if necessary. */
   check(): void;
   /** Tells the thread that its worker is closing, so that jobs stop waiting for capacity. */

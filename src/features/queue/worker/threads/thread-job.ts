@@ -19,7 +19,7 @@ import { type EndCalls, type JobHost, ProgramJob, type RequestCalls } from "../p
 import type { StepsHost } from "../steps/host.ts";
 import type { JournalAccess } from "../steps/journal-client.ts";
 import type { Ending } from "../steps/outcomes.ts";
-import { ABORTED, mapChildren, type SentJob, type WorkerFunctions } from "./protocol.ts";
+import { ABORTED, mapChildren, type ThreadStart, type WorkerFunctions } from "./protocol.ts";
 import { ThrottledProgress } from "./throttled-progress.ts";
 
 export class ThreadJob implements JobHost {
@@ -32,7 +32,7 @@ export class ThreadJob implements JobHost {
   readonly requests: RequestCalls;
   functionRun: FunctionRun | null = null;
   readonly #bridge: Bridge<WorkerFunctions>;
-  readonly #sent: SentJob;
+  readonly #sent: ThreadStart;
   readonly #closing: AbortSignal;
   readonly #finished = new AbortController();
   readonly #progress: ThrottledProgress;
@@ -40,7 +40,7 @@ export class ThreadJob implements JobHost {
   #hasEndedAttempt = false;
 
   /** @param closing is aborted when the worker begins to close */
-  constructor(bridge: Bridge<WorkerFunctions>, sent: SentJob, closing: AbortSignal) {
+  constructor(bridge: Bridge<WorkerFunctions>, sent: ThreadStart, closing: AbortSignal) {
     this.queue = sent.queue;
     this.fencingToken = sent.fencingToken;
     this.limit = sent;
@@ -159,7 +159,7 @@ export class ThreadJob implements JobHost {
   }
 }
 
-function createSignal({ id, maxRunMs, expiry }: SentJob): JobSignal {
+function createSignal({ id, maxRunMs, expiry }: ThreadStart): JobSignal {
   const startMs = clock.nowMs();
   return new JobSignal(() => {
     const endMs = Atomics.load(expiry, 0);
