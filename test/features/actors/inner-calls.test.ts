@@ -70,6 +70,10 @@ test("a method fails and saves nothing if it returns without awaiting its call o
       await sleep(1_000);
     },
     "only a catch": (get) => void get().wait(0).catch(ignore),
+    "only a catch, and an await of another call": async (get) => {
+      get().wait(1_000).catch(ignore);
+      await get("b").wait(10);
+    },
     "an async callback of forEach": async (get) => {
       await get().wait(0);
       // biome-ignore lint/nursery/noMisusedPromises: This is the mistake.
@@ -104,6 +108,11 @@ test("a method that awaits its calls, or stops waiting for them, gets neither an
       const failing = get().fail();
       await sleep(1_000);
       await failing.catch(ignore);
+    },
+    "a race with a catch": (get) => Promise.race([get().wait(1_000).catch(ignore), sleep(10)]),
+    "a failed call that has only a catch": async (get) => {
+      get().fail().catch(ignore);
+      await sleep(1_000);
     },
     "a call that has succeeded without await": async (get) => {
       void get().wait(0);

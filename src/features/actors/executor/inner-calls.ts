@@ -3,7 +3,7 @@
  * and no code learns of that, or of its error.
  *
  * An open call alone is not a mistake, because it might have lost a `Promise.race`, or belong to a `Promise.all` that has
- * rejected. So a call counts only if its promise has no handler, or if the method has returned without any wait after it.
+ * rejected. So a call counts only if no code waits for its result, or if the method has returned without any wait after it.
  */
 
 import { withAsyncStackIfAwaited } from "../../../base/api/async-stacks.ts";
@@ -15,6 +15,8 @@ interface InnerCall {
   readonly promise: CountedPromise<unknown>;
   /** True until the code that has made the call had the chance to wait for something. */
   isNew: boolean;
+  /** The results of `catch` that have no handlers of their own. */
+  readonly ignoredCatches: Set<unknown>;
 }
 
 export class InnerCalls {
@@ -26,8 +28,14 @@ export class InnerCalls {
   /** Returns the promise for the method. Its rejection never counts as unhandled, because that would crash the process. */
   add(title: string, result: Promise<unknown>): Promise<unknown> {
     const promise = countHandlers(withAsyncStackIfAwaited(result));
-    const call = { title, promise, isNew: true };
+    const call = { title, promise, isNew: true, ignoredCatches: new Set() };
     this.#calls.add(call);
+    promise.catch = (handler) => {
+      const caught = countHandlers(promise.then(undefined, handler));
+      call.ignoredCatches.add(caught);
+      caught.onHandler = () => call.ignoredCatches.delete(caught);
+      return caught;
+    };
     // Takes two microtasks. The promise of a method that returns without another `await` runs its handlers in between.
     void Promise.resolve()
       .then()
@@ -46,8 +54,8 @@ export class InnerCalls {
 
   /** Returns the title of a call that the method has left behind. Has to be called as soon as the method has returned. */
   findLeftBehind(): string | undefined {
-    const isLeftBehind = ({ promise, isNew }: InnerCall): boolean =>
-      promise.handlerCount === 0 || (isNew && !this.#mayHaveRaced);
+    const isLeftBehind = ({ promise, isNew, ignoredCatches }: InnerCall): boolean =>
+      promise.handlerCount <= ignoredCatches.size || (isNew && !this.#mayHaveRaced);
     return this.#calls.values().find(isLeftBehind)?.title;
   }
 }
