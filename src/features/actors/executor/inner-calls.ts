@@ -15,6 +15,7 @@ interface InnerCall {
   readonly promise: CountedPromise<unknown>;
   /** True until the code that has made the call had the chance to wait for something. */
   isNew: boolean;
+  isOpen: boolean;
   /** The results of `catch` that have no handlers of their own. */
   readonly ignoredCatches: Set<unknown>;
 }
@@ -28,7 +29,7 @@ export class InnerCalls {
   /** Returns the promise for the method. Its rejection never counts as unhandled, because that would crash the process. */
   add(title: string, result: Promise<unknown>): Promise<unknown> {
     const promise = countHandlers(withAsyncStackIfAwaited(result));
-    const call = { title, promise, isNew: true, ignoredCatches: new Set() };
+    const call = { title, promise, isNew: true, isOpen: true, ignoredCatches: new Set() };
     this.#calls.add(call);
     promise.catch = (handler) => {
       const caught = countHandlers(promise.then(undefined, handler));
@@ -41,6 +42,7 @@ export class InnerCalls {
       .then()
       .then(() => (call.isNew = false));
     const end = (hasFailed: boolean): void => {
+      call.isOpen = false;
       this.#mayHaveRaced ||= this.#calls.size > 1;
       // `withAsyncStackIfAwaited` has just added a handler of its own to a failed call.
       if (!hasFailed || --promise.handlerCount > 0) this.#calls.delete(call);
@@ -54,8 +56,8 @@ export class InnerCalls {
 
   /** Returns the title of a call that the method has left behind. Has to be called as soon as the method has returned. */
   findLeftBehind(): string | undefined {
-    const isLeftBehind = ({ promise, isNew, ignoredCatches }: InnerCall): boolean =>
-      promise.handlerCount <= ignoredCatches.size || (isNew && !this.#mayHaveRaced);
+    const isLeftBehind = ({ promise, isNew, isOpen, ignoredCatches }: InnerCall): boolean =>
+      promise.handlerCount <= (isOpen ? ignoredCatches.size : 0) || (isNew && !this.#mayHaveRaced);
     return this.#calls.values().find(isLeftBehind)?.title;
   }
 }
