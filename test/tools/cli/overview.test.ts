@@ -84,6 +84,7 @@ test("the overview shows idle workers, and both it and the metrics show a queue 
     await mails.push(null);
     await untilStatus("1 idle worker");
     await worker.close();
+    await mails.setLimits({ concurrency: null });
     await untilStatus("no worker");
     const metrics = await client.cluster.metrics();
     assert.match(metrics, 'conclave_queue_jobs{queue="mails",state="waiting"} 1');
