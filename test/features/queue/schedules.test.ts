@@ -205,7 +205,7 @@ test('with missed: "all", each time gets one job, whenever the times change and 
   const intervals = [20_000, 30_000, 70_000];
   const nextOf = (everyMs: number, afterMs: number): number => (Math.floor(afterMs / everyMs) + 1) * everyMs;
   const step = fc.record({ action: fc.nat(6), everyMs: fc.constantFrom(...intervals), seconds: fc.nat(90) });
-  fc.assert(
+  return fc.assert(
     fc.property(fc.array(step, { minLength: 30, maxLength: 30 }), (script) => {
       const machine = new TestQueues();
       const expected: string[] = [];

@@ -1,7 +1,7 @@
 /**
  * Answers `job.patched`, and keeps its guards from swapping the results of parallel branches.
  *
- * Calls with the same name are told apart only by their order. An `await` of `job.patched` delays its branch by a
+ * Only their order distinguishes calls with the same name. An `await` of `job.patched` delays its branch by a
  * microtask, so another branch can overtake it. No function can see whether its boolean is awaited. So each guard starts
  * a chain of microtasks, which run directly before those of its branch, and each call notes the most recent of them as
  * its *tick*. Calls are *even* if they have the same tick, because they then have the order that they would have without
