@@ -331,7 +331,8 @@ export const queueGroups: Feature = {
       assert.equal(await completeJobs(queue, 2), ["a1", "b1"]);
       await killLeader();
       assert.equal(await completeJobs(queue, 5), ["c1", "a2", "b2", "a3", "a4"]);
-      assert.equal(await queue.getGroups(), []);
+      const groups = (await queue.getGroups()).map(({ id, counts }) => `${id} ${counts.waiting + counts.active}`);
+      assert.equal(groups, ["a 0", "b 0", "c 0"]);
     });
 
     test("the concurrency of a group and of the queue holds for all clients, also after a change of leader", async ([
