@@ -23,7 +23,7 @@ export type Stops = readonly (AbortSignal | undefined)[] | null;
 /** The key of a `Job`'s `OriginJob`. It is the same in each copy of this package, because a thread can load another one. */
 export const ORIGIN = Symbol.for("conclave.origin");
 
-export const originOf = (job: object | undefined): OriginJob | undefined => job && Reflect.get(job, ORIGIN);
+export const toOriginJob = (job: object | undefined): OriginJob | undefined => job && Reflect.get(job, ORIGIN);
 
 /** The job whose follow-up work a call adds. */
 export interface OriginJob {

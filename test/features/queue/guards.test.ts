@@ -1,6 +1,7 @@
 /** A guard with `job.patched` never swaps the results of parallel branches whose steps share a name. */
 
 import * as assert from "uvu/assert";
+import type { Job } from "../../../src/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { withBranches } from "./branches.ts";
 import { withWorkflow } from "./workflows.ts";
@@ -30,6 +31,7 @@ const DEPLOYMENTS: readonly (readonly [before: string, after: string, end: "comp
   ["P -", "- -", "is blocked"],
   ["P - -", "P P -", "is blocked"],
   ["m p m", "m P m", "is blocked"],
+  ["p: P -", "p: - P", "is blocked"],
   ["p -", "- -", "completes"],
   ["p -", "P -", "is blocked"],
   ["P P", "p p", "completes"],
@@ -51,6 +53,20 @@ for (const [before, after, end] of DEPLOYMENTS) {
       assert.equal(labels, [...labels.keys()]);
     }));
 }
+
+test("a new guard before a receive in a helper function does not block parallel steps after it", () =>
+  withWorkflow(async ({ queue, start, deploy, waitsIn }) => {
+    const toRun = (isNew: boolean) => async (job: Job<unknown>) => {
+      if (isNew) job.patched("check");
+      await (async () => job.receive("approval"))();
+      return withBranches("- -")(job);
+    };
+    await start(toRun(false));
+    await queue.send("a", "approval", true).then(() => waitsIn("go"));
+    await deploy(toRun(true));
+    await queue.send("a", "go", true);
+    assert.equal(await queue.result("a"), [0, 1]);
+  }));
 
 test("`patched` returns a boolean, which is false at the start of a job that has stored steps", () =>
   withWorkflow(async ({ queue, start, deploy, waitsIn }) => {

@@ -315,6 +315,36 @@ test("an update that a run has not reached is stored by the next run, although a
     assert.is((await queue.getJob("a"))?.data, "done");
   }));
 
+test("a replay does not overwrite newer data with an update that no stored call follows", () =>
+  withWorkflow(async ({ queue, start, waitsIn }) => {
+    await start(async (job) => {
+      const approval = job.receive("go");
+      await job.step("ask", () => {}).then(() => job.updateData("asked"));
+      await approval;
+      return job.step("ship", () => job.data);
+    });
+    await waitsIn("go");
+    await queue.updateData("a", "corrected").then(() => queue.send("a", "go", true));
+    assert.is(await queue.result("a"), "corrected");
+  }));
+
+for (const isFirst of [true, false]) {
+  test(`a step that gives its job back keeps its checkpoint after an update ${isFirst ? "at the start" : "between steps"}`, () =>
+    withWorkflow(async ({ queue, start }) => {
+      const pages: unknown[] = [];
+      await start(async (job) => {
+        if (!isFirst) await job.step("prepare", () => {});
+        await job.updateData(0);
+        await job.step("import", async () => {
+          await job.updateData(Number(job.data) + 1);
+          if (pages.push(job.data) < 3) await job.moveToDelayed({ delayMs: 1_000 });
+        });
+      });
+      await queue.result("a");
+      assert.equal(pages, [1, 2, 3]);
+    }));
+}
+
 test("an update that is not stored blocks the job, even if the function catches its error", () =>
   withWorkflow(async ({ ran, step, start, blocked }) => {
     await start(async (job) => {

@@ -62,7 +62,16 @@ export class ProgramJob<T> implements Job<T> {
   readonly createdAt: number;
   readonly scheduledAt: number | null;
   readonly fencingToken: number;
+  declare readonly signal: AbortSignal;
   readonly #host: JobHost;
+
+  /** A getter, because signals are costly. It is an own property, so that `{ ...job }` has it. */
+  static readonly #SIGNAL: PropertyDescriptor = {
+    enumerable: true,
+    get(this: ProgramJob<unknown>) {
+      return this.#host.signal;
+    },
+  };
 
   constructor(host: JobHost, fields: JobFields, data: T) {
     this.id = fields.id;
@@ -75,10 +84,7 @@ export class ProgramJob<T> implements Job<T> {
     this.scheduledAt = scheduledAtOf(fields.id);
     this.fencingToken = fields.fencingToken;
     this.#host = host;
-  }
-
-  get signal(): AbortSignal {
-    return this.#host.signal;
+    Object.defineProperty(this, "signal", ProgramJob.#SIGNAL);
   }
 
   get [ORIGIN](): OriginJob {

@@ -73,6 +73,7 @@ test("a job has only its documented members, in a thread and from `take`", () =>
     await queue.push(null, { name: "members" });
     await using taken = await queue.take();
     assert.equal(runFunction(taken), documented);
+    assert.is({ ...taken }.signal, taken.signal);
     await taken.ack();
     await using _worker = queue.work(MODULE);
     assert.equal(await queue.result(await queue.push(null, { name: "members" })), documented);

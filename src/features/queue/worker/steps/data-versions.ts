@@ -7,7 +7,9 @@
  * - The function calls `updateData` between steps. A replay makes that call too, so it needs only the first data.
  * - A call finishes while the stored data differs, because a step or `queue.updateData` has changed it.
  *
- * A mark in the journal has the first data, and each change of the second kind. A job that never calls `updateData` has none.
+ * A mark of the kind "data" has the first data, and each change of the second kind. One mark of the kind "updated" has the
+ * position of the latest update between steps, so that a replay can't overwrite newer data. A job that never calls
+ * `updateData` has no such marks.
  */
 
 import { isSameBytes } from "../../../../base/codec/bytes.ts";
@@ -22,8 +24,8 @@ export interface DataVersion {
   readonly value: unknown;
 }
 
-/** A function is `elsewhere` after it has awaited other work, which only a job without steps may do. */
-type Place = "between-steps" | "in-step" | "elsewhere";
+/** The `receivedOrder` of an update between steps, and the number of such updates with that order, including this one. */
+type Position = readonly [order: number, count: number];
 
 const isSame = (a: JobData, b: JobData): boolean =>
   a === b || (a instanceof Uint8Array && b instanceof Uint8Array && isSameBytes(a, b));
@@ -41,9 +43,9 @@ export class DataVersions {
   /** Each update waits until the mark with the first data is stored. */
   #firstWrite: Promise<unknown> | null = null;
   #hasUpdated = false;
-  #hasSent = false;
-  /** Sends a repeated update for which the earlier run might not have had the time. */
-  #unsent: (() => Promise<void>) | null = null;
+  /** The latest update between steps that this run has made, and the latest that any run has sent. */
+  #position: Position = [0, 0];
+  #sent: Position = [0, 0];
 
   constructor(host: StepsHost, copy: JournalCopy) {
     this.#host = host;
@@ -53,10 +55,6 @@ export class DataVersions {
     this.#shown = this.#seen;
   }
 
-  get hasUnsent(): boolean {
-    return this.#unsent !== null;
-  }
-
   /** Takes the marks among the steps of earlier runs. @throws ConclaveError `DATA_CORRUPT`, `BAD_MESSAGE` */
   load(steps: readonly Step[]): void {
     const [first, ...changes] = steps.filter((step) => isMark(step, "data"));
@@ -64,6 +62,8 @@ export class DataVersions {
     this.#markCount = 1 + changes.length;
     this.#changes = changes;
     this.#see(first);
+    const updated = steps.find((step) => isMark(step, "updated"));
+    if (updated !== undefined) this.#sent = decodeData("position of an update", updated.value);
   }
 
   /** Is called when the function gets an outcome. @throws like `load` */
@@ -83,52 +83,69 @@ export class DataVersions {
   }
 
   /**
-   * Makes an update that the journal does not show as done.
+   * Replaces the data between steps, and sends it unless an earlier run has done that.
    *
    * @param hasSteps is false for a job that is an ordinary one so far. Its next attempt starts with the new data
    */
-  async update(version: DataVersion, send: () => Promise<void>, place: Place, hasSteps: boolean): Promise<void> {
-    // Each run repeats the code after the last stored call.
-    const isRepeated = this.#host.hasSteps && !this.#hasSent && isSame(version.encoded, this.#stored.encoded);
+  async updateBetweenSteps(version: DataVersion, send: () => Promise<void>, hasSteps: boolean): Promise<void> {
+    const order = this.#copy.receivedOrder;
+    const position: Position = [order, order === this.#position[0] ? this.#position[1] + 1 : 1];
+    this.#position = position;
     this.#hasUpdated = true;
-    this.#hasSent ||= !isRepeated;
-    this.#unsent = null;
-    for (const step of hasSteps ? this.takeFirstMark() : []) this.#firstWrite = this.#host.journal.write({ step });
-    if (this.#firstWrite !== null)
-      await this.#firstWrite.catch((error) => Promise.reject(this.#host.job.signal.reason ?? error));
-    if (!isRepeated) await send();
-    this.#stored = version;
-    if (place !== "in-step") this.#seen = version;
-    if (place !== "between-steps") this.#show(version);
-  }
-
-  /** Repeats an update between steps, without sending it. */
-  async repeat(version: DataVersion, send: () => Promise<void>): Promise<void> {
-    this.#hasUpdated = true;
+    const isNew = !this.#wasSent(position);
+    if (isNew) await this.#send(send, hasSteps);
     this.#seen = version;
-    const isStored = isSame(version.encoded, this.#stored.encoded);
-    if (isStored) this.#stored = version;
-    const isSent = isStored || this.#copy.receivedOrder <= this.#copy.passedOrder;
-    this.#unsent = isSent ? null : () => this.update(version, send, "between-steps", true);
+    if (isNew || isSame(version.encoded, this.#stored.encoded)) this.#stored = version;
+    if (!isNew) return;
+    this.#sent = position;
+    if (hasSteps) await this.#write(this.#toUpdatedMark());
   }
 
-  /** Is called when the replay has caught up. */
-  async sendUnsent(): Promise<void> {
-    await this.#unsent?.();
+  /** Replaces the data in a step, or after other work, which only a job without steps may await. */
+  async update(version: DataVersion, send: () => Promise<void>, hasSteps: boolean): Promise<void> {
+    this.#hasUpdated = true;
+    await this.#send(send, hasSteps);
+    this.#stored = version;
+    if (!hasSteps) this.#seen = version;
+    this.#show(version);
   }
 
-  /** Returns the mark with the first data, once the job needs it. */
-  takeFirstMark(): Step[] {
-    return this.#hasUpdated && this.#markCount === 0 ? [this.#toMark(this.#host.data)] : [];
+  /** Returns the marks for the updates that the job has made so far, unless it has stored them. */
+  takeFirstMarks(): Step[] {
+    return this.#hasUpdated && this.#markCount === 0 ? [this.#toMark(this.#host.data), this.#toUpdatedMark()] : [];
   }
 
   /** Returns the marks that have to be stored before a call that finishes now. */
   takeChange(): Step[] {
     const expected = (this.#changes.at(-1)?.value as JobData | undefined) ?? this.#seen.encoded;
     if (isSame(expected, this.#stored.encoded)) return [];
-    const marks = [...this.takeFirstMark(), this.#toMark(this.#stored.encoded)];
+    const marks = [...this.takeFirstMarks(), this.#toMark(this.#stored.encoded)];
     this.#changes.push(marks.at(-1) as Step);
     return marks;
+  }
+
+  /** A job of release 0.1.0 has no marks. But a run stores a call only after its earlier updates have ended. */
+  #wasSent([order, count]: Position): boolean {
+    const [sentOrder, sentCount] = this.#sent;
+    if (this.#host.isUndoing || order <= this.#copy.lastCallOrder) return true;
+    return order < sentOrder || (order === sentOrder && count <= sentCount);
+  }
+
+  async #send(send: () => Promise<void>, hasSteps: boolean): Promise<void> {
+    const marks = hasSteps ? this.takeFirstMarks() : [];
+    if (marks.length > 0) this.#firstWrite = Promise.all(marks.map((mark) => this.#write(mark)));
+    if (this.#firstWrite !== null) await this.#firstWrite;
+    await send();
+  }
+
+  async #write(step: Step): Promise<void> {
+    const { journal, job } = this.#host;
+    await journal.write({ step }).catch((error) => Promise.reject(job.signal.reason ?? error));
+  }
+
+  /** It has no `order`, so that the next version can replace it. */
+  #toUpdatedMark(): Step {
+    return { ...toMarkName("updated", 0), after: 0, value: JSON.stringify(this.#sent) };
   }
 
   #toMark(value: JobData): Step {
@@ -138,7 +155,6 @@ export class DataVersions {
   #see(mark: Step): void {
     const encoded = mark.value as JobData;
     this.#seen = { encoded, value: decodeData(`earlier data of job "${this.#host.job.id}"`, encoded) };
-    this.#unsent = null;
     if (isSame(encoded, this.#stored.encoded)) this.#stored = this.#seen;
   }
 

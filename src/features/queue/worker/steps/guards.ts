@@ -81,9 +81,9 @@ export class Guards {
   #hasOldGuard = false;
   // The remaining fields are about the current round.
   #calls: StepName[] = [];
-  #guardCount = 0;
   #isEven = true;
-  /** All ticks that are not even. Their hash is the timing of the round. */
+  /** The timing of an uneven round is the hash of these two: the number of calls before each guard, and the uneven ticks. */
+  #guardPlaces: number[] = [];
   #uneven: Ticks[] = [];
   /** The answers that have the timing of release 0.1.0. */
   #promises: CountedPromise<boolean>[] = [];
@@ -109,11 +109,15 @@ export class Guards {
       return promise as unknown as boolean;
     }
     this.#timing ??= newTiming(AT_ONCE);
-    void this.#count(this.#timing, ++this.#guardCount);
+    const { calls, otherCalls, awaits } = this.#timing;
+    void this.#count(this.#timing, this.#guardPlaces.push(calls.length + otherCalls.length + awaits.length));
     return answer;
   }
 
-  /** Is called when the function has got an outcome. If 0.1.0 has run a guard, the lack of a mark says nothing. */
+  /**
+   * Is called when the function has got an outcome. It trusts the order in a job whose guard 0.1.0 has stored, because that
+   * release stored no timing, and so each such job would be blocked without a remedy.
+   */
   beginRound(outcome: object): void {
     const ticks = this.#reordered.get(outcome);
     if (ticks !== undefined && !this.#hasOldGuard) this.#resumeInUnknownOrder(ticks);
@@ -148,7 +152,7 @@ export class Guards {
     const repeated = this.#calls.length > 1 ? findRepeated(this.#calls) : undefined;
     const error = repeated === undefined ? null : this.#compareTiming(repeated);
     this.#calls = [];
-    this.#guardCount = 0;
+    this.#guardPlaces = [];
     this.#isEven = true;
     this.#uneven = [];
     this.#promises = [];
@@ -157,7 +161,7 @@ export class Guards {
     return error;
   }
 
-  /** True if the journal repeats a name in this round, without a mark. */
+  /** True if earlier runs have stored two calls with one name in this round, but not the timing of the round. */
   get #isUnmarked(): boolean {
     const stored = this.#copy.selectRound();
     this.#lacksMark ??= !stored.some((step) => isMark(step, "timing")) && findRepeated(stored) !== undefined;
@@ -174,12 +178,14 @@ export class Guards {
     const hasOldTiming = this.#promises.length > 0;
     const isAwaited = hasOldTiming && this.#promises.every(({ handlerCount }) => handlerCount > 0);
     if (!isAwaited && (hasOldTiming || (stored.some(isOldPatch) && this.#isUnmarked))) return guardNeedsAwait(repeated);
-    const timing = this.#isEven ? EVEN : `"${sha256(encodeText(JSON.stringify(this.#uneven))).slice(0, 16)}"`;
+    const timing = this.#isEven
+      ? EVEN
+      : `"${sha256(encodeText(JSON.stringify([this.#guardPlaces, this.#uneven]))).slice(0, 16)}"`;
     const mark = stored.find((step) => isMark(step, "timing"));
     const expected = mark?.value ?? (stored.some(({ type }) => type !== "patched") ? EVEN : timing);
     if (timing !== expected) return guardChangesOrder(repeated);
     const after = this.#copy.receivedOrder;
-    if (mark === undefined && (this.#guardCount > 0 || !this.#isEven) && !hasOldTiming)
+    if (mark === undefined && (this.#guardPlaces.length > 0 || !this.#isEven) && !hasOldTiming)
       this.#copy.storeLater({ ...toMarkName("timing", after), after, value: timing });
     return null;
   }

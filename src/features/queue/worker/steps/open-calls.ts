@@ -37,7 +37,7 @@ export interface StepCall {
 /** The parts of `Replay` that its calls need. */
 interface CallsOwner {
   readonly isOver: boolean;
-  readonly data: Pick<DataVersions, "takeFirstMark" | "takeChange">;
+  readonly data: Pick<DataVersions, "takeFirstMarks" | "takeChange">;
   stop(ending: FailedEnding): void;
   requestAdvance(): void;
 }
@@ -155,7 +155,7 @@ export class OpenStepCalls {
 
   start(call: StepCall): void {
     const { step, request } = call;
-    if (step.type !== "undo") this.#writeMarks([...this.#copy.takeUnstored(), ...this.#owner.data.takeFirstMark()]);
+    if (step.type !== "undo") this.#writeMarks([...this.#copy.takeUnstored(), ...this.#owner.data.takeFirstMarks()]);
     if (step.isHeld) this.#block(errors.isHeld(step, step.reason));
     else if ("until" in request) {
       const { messageOccurrence, ...wait } = request;
