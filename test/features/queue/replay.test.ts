@@ -345,6 +345,23 @@ for (const isFirst of [true, false]) {
     }));
 }
 
+test("after `retry`, an update is stored although the failed run has made one at the same place", () =>
+  withWorkflow(async ({ queue, start }) => {
+    let isDown = true;
+    await start(async (job) => {
+      await job.updateData("unpaid");
+      try {
+        await job.step("charge", () => isDown && decline(), { attempts: 1 });
+      } finally {
+        await job.updateData(isDown ? "unpaid" : "charged");
+      }
+    });
+    await failureOf(queue);
+    isDown = false;
+    await queue.retry("a").then(() => queue.result("a"));
+    assert.is((await queue.getJob("a"))?.data, "charged");
+  }));
+
 test("an update that is not stored blocks the job, even if the function catches its error", () =>
   withWorkflow(async ({ ran, step, start, blocked }) => {
     await start(async (job) => {

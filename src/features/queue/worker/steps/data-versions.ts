@@ -64,6 +64,7 @@ export class DataVersions {
     this.#see(first);
     const updated = steps.find((step) => isMark(step, "updated"));
     if (updated !== undefined) this.#sent = decodeData("position of an update", updated.value);
+    this.#copy.skipOrder(this.#sent[0]);
   }
 
   /** Is called when the function gets an outcome. @throws like `load` */
