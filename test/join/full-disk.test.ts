@@ -6,7 +6,7 @@
 // @node-only
 // @own-process: it replaces functions of `node:fs`, and counts the open files.
 
-import * as fs from "node:fs";
+import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { Server } from "node:net";
 import * as os from "node:os";
@@ -41,18 +41,25 @@ function intercept(owner: object, name: string, describe: (self: unknown, args: 
   });
 }
 
-const files = new WeakMap<object, unknown>();
+/** The paths of the open files, by their descriptors. */
+const files = new Map<number, string>();
 const { open, writeFile } = fs.promises;
 const probe = await open(root);
-for (const name of ["writev", "writeFile", "truncate", "sync", "datasync"]) {
-  intercept(Object.getPrototypeOf(probe), name, (handle) => `${name} ${files.get(Object(handle))}`);
+for (const name of ["writev", "writeFile", "truncate"]) {
+  intercept(Object.getPrototypeOf(probe), name, (handle) => `${name} ${files.get(Object(handle).fd)}`);
 }
 await probe.close();
+for (const name of ["fsync", "fdatasync"] as const) {
+  const flush = fs[name];
+  Reflect.set(fs, name, (descriptor: number, done: (error: unknown) => void) => {
+    Promise.try(() => onStep(`sync ${files.get(descriptor)}`)).then(() => flush(descriptor, done), done);
+  });
+}
 Object.assign(fs.promises, {
   async open(file: string, flags: string, mode?: number) {
     if (flags.includes("w")) onStep(`create ${file}`);
     const handle = await open(file, flags, mode);
-    files.set(handle, file);
+    files.set(handle.fd, file);
     return handle;
   },
   // As on a real disk, a failed write leaves an empty file.

@@ -3,8 +3,10 @@
  */
 
 import { Buffer } from "node:buffer";
+import * as fs from "node:fs";
 import * as fsp from "node:fs/promises";
 import { availableParallelism } from "node:os";
+import { promisify } from "node:util";
 import type { Disk, DiskFile, DiskSpace, OpenMode } from "../../base/environment.ts";
 import { isPermitted } from "../process/permissions.ts";
 import { lockFolder } from "./data-lock.ts";
@@ -138,7 +140,8 @@ export function fileOf(handle: fsp.FileHandle, writer: Writer | null = null): Di
     write: (offset, chunks) => inPool(() => writeAll(offset, chunks, writer?.write ?? write)),
     truncate: (length) => inPool(() => handle.truncate(length)),
     sync: async (expectedPath) => {
-      const flushed = inPool(() => handle.datasync());
+      // Flush by descriptor, because the handles of Yarn's Plug'n'Play can't flush.
+      const flushed = inPool(() => promisify(fs.fdatasync)(handle.fd));
       await Promise.all([flushed, expectedPath === undefined ? null : inPool(() => checkPath(expectedPath))]);
     },
     close: () => inPool(async () => void (await Promise.all([writer?.close(), handle.close()]))),
@@ -159,10 +162,11 @@ async function open(file: string, mode: OpenMode): Promise<DiskFile> {
 
 async function space(folder: string): Promise<DiskSpace> {
   if (!isPermitted({ name: "sys", kind: "statfs" })) throw new Error("Deno does not permit statfs");
-  const { bsize, blocks, bavail } = await inPool(() => fsp.statfs(folder));
+  // The counts are in units of `frsize`. `bsize` is the preferred size of a transfer, such as 1 MiB in Docker Desktop.
+  const { frsize, blocks, bavail } = await inPool(() => fsp.statfs(folder));
   // Some file systems of networks and sandboxes report zeros.
-  if (!(blocks * bsize > 0)) throw new Error("the file system does not report its size");
-  return { totalBytes: blocks * bsize, freeBytes: bavail * bsize };
+  if (!(blocks * frsize > 0)) throw new Error("the file system does not report its size");
+  return { totalBytes: blocks * frsize, freeBytes: bavail * frsize };
 }
 
 export const disk: Disk = {
