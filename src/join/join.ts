@@ -11,6 +11,7 @@ import { ownFields } from "../base/own-fields.ts";
 import { warn } from "../base/warning.ts";
 import { type Client, connect, type NodeStatus } from "../client.ts";
 import { type Config, portOf } from "../config/index.ts";
+import { requireFlushes } from "../os/process/permissions.ts";
 import { loadSecurityFiles } from "../security/create-security.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { startEmbeddedNode, startOnThisThread } from "./embedded-node.ts";
@@ -79,8 +80,9 @@ export type JoinOptions = OneHostOptions | ReplicaOptions | StorageOptions | Fix
 export function join(options: JoinOptions = {}): Promise<ClusterNode> {
   if (isNextBuild()) return Promise.resolve(joinNothing());
   const bound = withLogEvents(bindCallbacks(options));
-  const joining = withoutContext(() => {
+  const joining = withoutContext(async () => {
     if (hasStorage(bound)) return joinStorage(bound);
+    requireFlushes();
     return isOneHost(bound) ? joinOneHost(bound) : joinWithHooks(bound, {});
   });
   return withAsyncStack(joining);

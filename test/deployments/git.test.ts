@@ -15,6 +15,7 @@ import { removeAll, run, writeFiles } from "./project.ts";
 
 /** Bun and Deno are those of this project. */
 const PNPM = "pnpm@12.31.0";
+const YARN = "@yarnpkg/cli-dist@4.19.0";
 const GUIDE = readFileSync(path.join(PROJECT, "src/guides/how-to/install.md"), "utf8");
 
 const PROGRAM = `
@@ -44,10 +45,10 @@ const getRepository = once(async () => {
   return repository;
 });
 
-/** The PATH of a user who has pnpm, without the other programs of this project, which `npm test` adds. */
+/** The PATH of a user who has pnpm and Yarn, without the other programs of this project, which `npm test` adds. */
 const getPath = once(async () => {
   const tools = createProject("tools");
-  await npmInstall(tools, [PNPM]);
+  await npmInstall(tools, [PNPM, YARN]);
   const folders = (process.env["PATH"] ?? "").split(path.delimiter).filter((folder) => !folder.startsWith(PROJECT));
   return [path.dirname(binOf(tools, "pnpm")), ...folders].join(path.delimiter);
 });
@@ -113,6 +114,16 @@ slow("pnpm installs the file that npm has packed, with its command", async () =>
   const project = copyAs("pnpm", await packWithNpm());
   await follow("pnpm add", project);
   await checkInstallation(project, "node", "pnpm exec");
+});
+
+slow("Yarn installs the file that npm has packed, and a node runs under its Plug'n'Play", async () => {
+  const project = copyAs("yarn", await packWithNpm());
+  const registry = (await type("npm config get registry", project)).trim();
+  const settings = { npmRegistryServer: registry, globalFolder: path.join(project, ".global"), enableTelemetry: false };
+  writeFiles(project, { ".yarnrc.yml": JSON.stringify(settings) });
+  await follow("yarn add", project);
+  assert.ok(existsSync(path.join(project, ".pnp.cjs")));
+  await checkInstallation(project, "yarn node", "yarn run");
 });
 
 slow("Bun installs the file that npm has packed, with its command", async () => {

@@ -1,11 +1,14 @@
-/** New folders are durable, and files that are in use on Windows are waited for. */
+/** New folders are durable, files that are in use on Windows are waited for, and unusual volumes are recognized. */
 
-import { promises as fs } from "node:fs";
+import callbacks, { promises as fs } from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import * as os from "node:os";
 import * as path from "node:path";
+import { callbackify } from "node:util";
 import * as assert from "uvu/assert";
 import { standardClock } from "../../src/base/async/clock.ts";
+import { join } from "../../src/index.ts";
+import { disk } from "../../src/os/disk/disk.ts";
 import { makeFolder, retryWhileInUse, syncFolder } from "../../src/os/disk/folders.ts";
 import { asPlatform } from "../support/platform.ts";
 import { afterTest, suite } from "../support/suite.ts";
@@ -19,18 +22,20 @@ const NO_STUBS = "Deno" in globalThis || "Bun" in globalThis ? "only Node can re
 
 const failWith = (code: string): Promise<never> => Promise.reject(Object.assign(new Error(code), { code }));
 
-function replace(functions: object): void {
-  const original = { ...fs };
-  Object.assign(fs, functions);
+function replace(module: object, functions: object): void {
+  const original = Object.fromEntries(Object.keys(functions).map((name) => [name, Reflect.get(module, name)]));
+  Object.assign(module, functions);
   syncBuiltinESMExports();
   afterTest(() => {
-    Object.assign(fs, original);
+    Object.assign(module, original);
     syncBuiltinESMExports();
   });
 }
 
-const onFlush = (flush: (folder: string) => Promise<unknown>): void =>
-  replace({ open: async (folder: string) => ({ sync: () => flush(folder), close: async () => {} }) });
+function onFlush(flush: (folder: string) => Promise<unknown>): void {
+  replace(fs, { open: async (folder: string) => ({ fd: folder, close: async () => {} }) });
+  replace(callbacks, { fsync: callbackify(flush) });
+}
 
 test.skipIf(NO_STUBS)("the parent of each new folder is flushed, and no other folder", async () => {
   const flushed: string[] = [];
@@ -61,6 +66,26 @@ test.virtual("on Windows, an operation on a file that is in use is retried for a
     assert.is(await attempt("ENOENT", 1), "ENOENT");
   });
   await asPlatform("linux", async () => assert.is(await attempt("EPERM", 1), "EPERM"));
+});
+
+test.skipIf(NO_STUBS)("the space of a volume is counted in its blocks, and not in its size for transfers", async () => {
+  replace(fs, { statfs: async () => ({ bsize: 2 ** 20, frsize: 4_096, blocks: 1_000, bavail: 10 }) });
+  assert.equal(await disk.space?.(root), { totalBytes: 4_096_000, freeBytes: 40_960 });
+});
+
+test.skipIf(NO_STUBS)("on a volume without hard links, `join` fails with a remedy", async () => {
+  const used = { oneHost: true, dataDir: path.join(root, "used") } as const;
+  await (await join({ ...used, thread: false })).close();
+  const fresh = { oneHost: true, dataDir: path.join(root, "fresh") } as const;
+  const fixed = { id: "a", peers: { a: "ws://127.0.0.1:1" }, dataDir: path.join(root, "fixed") };
+  let code = "";
+  replace(fs, { link: () => failWith(code) });
+  for (code of ["ENOTSUP", "ENOSYS", "EPERM"]) {
+    for (const options of [used, fresh, fixed]) {
+      const error = await join({ ...options, thread: false }).catch((thrown) => thrown);
+      assert.match(`${error.code} ${error.message}`, /^DISK_FAILED The volume of .* has no hard links.* local disk/);
+    }
+  }
 });
 
 test.run();

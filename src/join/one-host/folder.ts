@@ -20,7 +20,7 @@ import { ConclaveError, hasCode } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
 import { describeOwner, findOwner, lockFolder } from "../../os/disk/data-lock.ts";
 import { type Owner, requireLockPermissions, waitForOwner } from "../../os/disk/data-lock-owner.ts";
-import { retryWhileInUse } from "../../os/disk/folders.ts";
+import { createHardLink, retryWhileInUse } from "../../os/disk/folders.ts";
 import { connectToPortOrSocket, toUnixSocketUrl } from "../../os/network/unix-socket.ts";
 import { getNetworkNamespace, getUserId } from "../../os/process/host.ts";
 import { realEnvironment } from "../../os/real-environment.ts";
@@ -274,7 +274,7 @@ async function createFiles(folder: string): Promise<string> {
   const draft = path.join(folder, `id.${id}`);
   try {
     await fsp.writeFile(draft, id, { flush: true });
-    await fsp.link(draft, path.join(folder, "id"));
+    await createHardLink(draft, path.join(folder, "id"));
     return id;
   } catch (error) {
     const other = await readId(folder);

@@ -21,7 +21,7 @@ import { retryRead } from "../../base/async/retry-read.ts";
 import type { FolderLock } from "../../base/environment.ts";
 import { ConclaveError, hasSystemCode } from "../../base/errors.ts";
 import { claimOwnership, getHostName, type Owner, ownerState, readInode } from "./data-lock-owner.ts";
-import { retryWhileInUse } from "./folders.ts";
+import { createHardLink, retryWhileInUse } from "./folders.ts";
 
 /** The lock file of the first generation. The names of all other files of a lock start with it and a dot. */
 export const LOCK_FILE = "lock";
@@ -175,7 +175,7 @@ const pathOf = (folder: string, generation: number): string =>
 /** Returns false if `file` exists. */
 async function tryLink(draft: string, file: string): Promise<boolean> {
   try {
-    await retryWhileInUse(() => fsp.link(draft, file));
+    await createHardLink(draft, file);
     return true;
   } catch (error) {
     if (hasSystemCode(error, ["EEXIST"])) return false;

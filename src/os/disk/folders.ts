@@ -1,11 +1,13 @@
 /** Creates and flushes folders durably. Operating systems differ most in these operations. */
 
+import * as fs from "node:fs";
 import * as fsp from "node:fs/promises";
 import * as path from "node:path";
+import { promisify } from "node:util";
 import { standardClock } from "../../base/async/clock.ts";
 import { sleep } from "../../base/async/wait.ts";
-import { hasSystemCode } from "../../base/errors.ts";
-import { isPermitted, requirePermissions } from "../process/permissions.ts";
+import { ConclaveError, hasSystemCode, messageOf } from "../../base/errors.ts";
+import { isPermitted, requireFlushes, requirePermissions } from "../process/permissions.ts";
 
 /** Only the owner can open a new folder. On Windows it has the permissions of its parent instead. */
 const FOLDER_MODE = 0o700;
@@ -16,6 +18,9 @@ const NO_FLUSH = ["EINVAL", "ENOTSUP"];
  * Windows flushes a folder only on some file systems, and only if it is open for writing, which not all runtimes do.
  */
 const NO_FLUSH_ON_WINDOWS = [...NO_FLUSH, "EPERM", "EACCES", "EISDIR", "EBADF"];
+
+/** The errors of file systems without hard links. FAT has EPERM on Linux, and EISDIR on Windows. */
+const NO_HARD_LINKS = ["ENOTSUP", "EOPNOTSUPP", "ENOSYS", "EPERM", "EISDIR"];
 
 /** The errors of Windows for a file that is open elsewhere, or deleted but still open. */
 const IN_USE = ["EPERM", "EACCES", "EBUSY"];
@@ -32,6 +37,7 @@ const isWindows = (): boolean => process.platform === "win32";
  * existing parents.
  */
 export async function makeFolder(folder: string): Promise<void> {
+  requireFlushes();
   requirePermissions("use a folder", [
     { name: "read", path: folder },
     { name: "write", path: folder },
@@ -63,12 +69,29 @@ export async function syncFolder(folder: string): Promise<void> {
   try {
     const handle = await fsp.open(folder, isWindows() ? "r+" : "r");
     try {
-      await handle.sync();
+      await promisify(fs.fsync)(handle.fd); // The handles of Yarn's Plug'n'Play can't flush.
     } finally {
       await handle.close();
     }
   } catch (error) {
     if (!hasSystemCode(error, isWindows() ? NO_FLUSH_ON_WINDOWS : NO_FLUSH)) throw error;
+  }
+}
+
+/**
+ * Gives a file a second name, unless that name exists.
+ *
+ * @throws ConclaveError `DISK_FAILED` if the file system has no hard links, or an error of the system
+ */
+export async function createHardLink(file: string, link: string): Promise<void> {
+  try {
+    await retryWhileInUse(() => fsp.link(file, link));
+  } catch (cause) {
+    if (!hasSystemCode(cause, NO_HARD_LINKS)) throw cause;
+    const message =
+      `The volume of ${path.dirname(link)} has no hard links, which a data directory needs for its lock. Choose a ` +
+      `dataDir on a local disk, or on a named volume of Docker, or keep the data in PostgreSQL. ${messageOf(cause)}`;
+    throw new ConclaveError("DISK_FAILED", message, { cause });
   }
 }
 

@@ -1,5 +1,5 @@
 /**
- * The permissions of Deno, which asks at the terminal for each one that is missing. Other runtimes permit everything.
+ * The permissions of Deno, which asks at the terminal for each one that is missing, and the permission model of Node.
  */
 
 import { ConclaveError } from "../../base/errors.ts";
@@ -37,5 +37,20 @@ export function requirePermissions(purpose: string, permissions: readonly Permis
   throw new ConclaveError(
     "CONFIG_INVALID",
     `Deno does not permit this program to ${purpose}. Run it with ${flags.join(" ")}.`,
+  );
+}
+
+/**
+ * Refuses to keep data in files under Node's permission model, which disables `fsync` whatever the program may write.
+ *
+ * @throws ConclaveError `CONFIG_INVALID`
+ */
+export function requireFlushes(): void {
+  if (Deno !== undefined || process.permission === undefined) return;
+  throw new ConclaveError(
+    "CONFIG_INVALID",
+    "With --permission or --permission-audit, Node can't flush files, so a node would lose data in a power failure. " +
+      "Leave out that flag, keep the data in PostgreSQL with the option `storage`, or run the node in another " +
+      "process, and call `connect`.",
   );
 }
