@@ -29,7 +29,15 @@ const ENTRIES = Object.fromEntries(
  * The dependencies that are bundled into the package, as far as it uses them. A bundle loads faster, and Jest can't
  * `require` some of them.
  */
-const CONTAINED = ["chalk", "nanoid", "sorted-btree", "valibot", "fast-string-width", "fast-string-truncated-width"];
+const CONTAINED = [
+  "chalk",
+  "jsonc-parser",
+  "nanoid",
+  "sorted-btree",
+  "valibot",
+  "fast-string-width",
+  "fast-string-truncated-width",
+];
 const external = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }).filter(
   (name) => !CONTAINED.includes(name),
 );
@@ -75,6 +83,8 @@ async function writeModules(): Promise<void> {
     ...COMMON,
     platform: "node",
     external: [...external, "#ws"],
+    // The `main` of jsonc-parser is a UMD module, whose imports a bundler can't follow.
+    resolve: { alias: { "jsonc-parser": "jsonc-parser/lib/esm/main.js" } },
     preserveEntrySignatures: "allow-extension",
     plugins,
   } satisfies BuildOptions;

@@ -1,4 +1,4 @@
-/** Reads and checks `cluster.config.json`. Each error is one line with the file, the field and what to do. */
+/** Reads and checks `cluster.config.json`. Each error is one line with the file, the line, the field and what to do. */
 
 import { readFile } from "node:fs/promises";
 import * as path from "node:path";
@@ -6,15 +6,18 @@ import * as v from "valibot";
 import { decodeTextFile } from "../base/codec/text-file.ts";
 import { ConclaveError, hasSystemCode, messageOf } from "../base/errors.ts";
 import { ownFields } from "../base/own-fields.ts";
-import { mayHaveSecret, REDACTED, redact } from "../base/redact.ts";
-import { type Config, configSchema, findProblem } from "./schema.ts";
+import { mayHaveSecret, REDACTED } from "../base/redact.ts";
+import { type FieldPath, parseJsonc } from "./jsonc.ts";
+import { type Config, configSchema, findProblem, nameOfField } from "./schema.ts";
+import { readPath, readSettings } from "./settings.ts";
 
 /**
  * Reads a configuration from a file, checks it, and fills in defaults.
  *
  * @throws ConclaveError `CONFIG_INVALID`
  */
-export async function readConfig(file: string): Promise<Config> {
+export async function readConfig(given: string): Promise<Config> {
+  const file = readPath(given);
   let text: string;
   try {
     text = decodeTextFile(await readFile(file));
@@ -22,15 +25,9 @@ export async function readConfig(file: string): Promise<Config> {
     if (mayHaveSecret(file)) throw invalid(REDACTED, "can't read the file: pass the path of a configuration");
     throw invalid(path.resolve(file), describeReadError(error));
   }
-  let json: unknown;
-  try {
-    json = JSON.parse(text);
-  } catch (error) {
-    // Remove the parser's quote from the file, because the user might have named a file with secrets by mistake.
-    const reason = messageOf(error).replace(/(?<=Unexpected token|Unrecognized token) .*|[ ,.]*".*/s, "");
-    throw invalid(file, `this is not valid JSON: ${reason}`);
-  }
-  return parseConfig(json, file);
+  const parsed = parseJsonc(text);
+  if ("problem" in parsed) throw invalid(file, `line ${parsed.line}: ${parsed.problem}`);
+  return parseConfig(parsed.value, file, parsed.lineOf);
 }
 
 function describeReadError(error: unknown): string {
@@ -43,32 +40,26 @@ function describeReadError(error: unknown): string {
  * Checks a configuration and fills in defaults.
  *
  * @param source the name of the configuration in error messages, for example the file
+ * @param lineOf returns the line of a field in that file
  * @throws ConclaveError `CONFIG_INVALID`
  */
-export function parseConfig(json: unknown, source: string): Config {
+export function parseConfig(json: unknown, source: string, lineOf?: (field: FieldPath) => number): Config {
+  const invalidField = (field: FieldPath, problem: string): ConclaveError =>
+    invalid(source, `${lineOf === undefined ? "" : `line ${lineOf(field)}: `}${nameOfField(field)}: ${problem}`);
   const isObject = typeof json === "object" && json !== null && !Array.isArray(json);
-  const result = v.safeParse(configSchema, isObject ? ownFields(json) : json);
+  const result = v.safeParse(configSchema, isObject ? ownFields(readSettings(json)) : json);
   if (!result.success) {
     // Prefer the issue about an unknown key, because a misspelt key also explains why another key is missing.
     const issue = result.issues.find(({ expected }) => expected === "never") ?? result.issues[0];
-    throw invalid(source, `${fieldOf(issue)}: ${describeIssue(issue)}`);
+    const field = (issue.path ?? []).map(({ key }) => (typeof key === "number" ? key : String(key)));
+    throw invalidField(field, describeIssue(issue));
   }
   const problem = findProblem(result.output);
-  if (problem !== null) throw invalid(source, `${problem.field}: ${problem.message}`);
+  if (problem !== null) throw invalidField(problem.field, problem.message);
   return result.output;
 }
 
 type Issue = v.InferIssue<typeof configSchema>;
-
-/** Returns, for example, `nodes[0].url`. */
-function fieldOf(issue: Issue): string {
-  const keys = (issue.path ?? []).map(({ key }) => key);
-  const text = keys.reduce<string>((path, key) => {
-    if (typeof key === "number") return `${path}[${key}]`;
-    return path === "" ? redact(String(key)) : `${path}.${redact(String(key))}`;
-  }, "");
-  return text === "" ? "the top level" : text;
-}
 
 function describeIssue(issue: Issue): string {
   const received = typeof issue.input === "string" && mayHaveSecret(issue.input) ? REDACTED : issue.received;

@@ -10,6 +10,8 @@ import {
   MIN_QUOTA_BYTES,
   minMessageBytes,
 } from "../base/limits.ts";
+import { redact } from "../base/redact.ts";
+import type { FieldPath } from "./jsonc.ts";
 
 /** A schema for an object that rejects unknown keys, and suggests the key that was probably meant. */
 const object = <const Entries extends v.ObjectEntries>(entries: Entries) =>
@@ -144,9 +146,14 @@ export interface Config {
 /** The shortest election timeout, in heartbeats. Two heartbeats can then be lost without an election. */
 const MIN_HEARTBEATS_PER_TIMEOUT = 3;
 
+/** Returns, for example, `nodes[0].url`. */
+export function nameOfField(field: FieldPath): string {
+  const parts = field.map((key, i) => (typeof key === "number" ? `[${key}]` : `${i === 0 ? "" : "."}${redact(key)}`));
+  return parts.join("") || "the top level";
+}
+
 interface Problem {
-  /** For example `nodes[0].url`. */
-  readonly field: string;
+  readonly field: FieldPath;
   readonly message: string;
 }
 
@@ -167,7 +174,7 @@ function findInvalidId({ nodes }: Config): Problem | null {
   const index = nodes.findIndex(({ id }) => !isNodeId(id));
   if (index === -1) return null;
   const message = `"${nodes[index]?.id}" can't be the name of a folder on Windows: choose another id`;
-  return { field: `nodes[${index}].id`, message };
+  return { field: ["nodes", index, "id"], message };
 }
 
 /** On Windows and macOS, ids that differ only in case would name the same folder. */
@@ -175,13 +182,13 @@ function findRepeatedId({ nodes }: Config): Problem | null {
   const index = nodes.map(({ id }) => id.toLowerCase()).findIndex((id, i, ids) => ids.indexOf(id) !== i);
   if (index === -1) return null;
   const message = `"${nodes[index]?.id}" is already used: each node needs its own id, which differs in more than case`;
-  return { field: `nodes[${index}].id`, message };
+  return { field: ["nodes", index, "id"], message };
 }
 
 function findRepeatedUrl({ directories, nodes }: Config): Problem | null {
   const urls = [
-    ...directories.map(({ url }, i) => ({ field: `directories[${i}].url`, host: new URL(url).host })),
-    ...nodes.map(({ url }, i) => ({ field: `nodes[${i}].url`, host: new URL(url).host })),
+    ...directories.map(({ url }, i) => ({ field: ["directories", i, "url"], host: new URL(url).host })),
+    ...nodes.map(({ url }, i) => ({ field: ["nodes", i, "url"], host: new URL(url).host })),
   ];
   const repeated = urls.find(({ host }, i) => urls.findIndex((other) => other.host === host) !== i);
   if (repeated === undefined) return null;
@@ -192,7 +199,7 @@ function findRepeatedUrl({ directories, nodes }: Config): Problem | null {
 function findUnknownNode({ directories, nodes }: Config): Problem | null {
   const index = directories.findIndex(({ node }) => node !== undefined && !nodes.some(({ id }) => id === node));
   if (index === -1) return null;
-  return { field: `directories[${index}].node`, message: `there is no node "${directories[index]?.node}"` };
+  return { field: ["directories", index, "node"], message: `there is no node "${directories[index]?.node}"` };
 }
 
 /** Rejects an origin that is not spelled as browsers send it, because it would never match. */
@@ -203,18 +210,18 @@ export function findInvalidOrigin({ allowedOrigins }: Pick<Config, "allowedOrigi
   const index = allowedOrigins.findIndex((text) => text !== "null" && !isOrigin(text));
   if (index === -1) return null;
   const message = 'must be an origin as browsers send it, such as https://example.org: without a path, "*" or capitals';
-  return { field: `allowedOrigins[${index}]`, message };
+  return { field: ["allowedOrigins", index], message };
 }
 
 function findTimingProblem({ heartbeatMs, electionTimeoutMinMs, electionTimeoutMaxMs }: Config): Problem | null {
   const leastMs = MIN_HEARTBEATS_PER_TIMEOUT * heartbeatMs;
   if (electionTimeoutMinMs < leastMs) {
     const message = `must be at least ${leastMs}, ${MIN_HEARTBEATS_PER_TIMEOUT} times heartbeatMs, not ${electionTimeoutMinMs}`;
-    return { field: "electionTimeoutMinMs", message };
+    return { field: ["electionTimeoutMinMs"], message };
   }
   if (electionTimeoutMaxMs <= electionTimeoutMinMs) {
     const message = `must be more than electionTimeoutMinMs, ${electionTimeoutMinMs}`;
-    return { field: "electionTimeoutMaxMs", message };
+    return { field: ["electionTimeoutMaxMs"], message };
   }
   return null;
 }
@@ -222,7 +229,7 @@ function findTimingProblem({ heartbeatMs, electionTimeoutMinMs, electionTimeoutM
 function findLimitProblem({ limits }: Config): Problem | null {
   if (limits.maxValueBytes > MAX_VALUE_BYTES) {
     const message = `must be at most ${MAX_VALUE_BYTES}, not ${limits.maxValueBytes}: store larger content elsewhere`;
-    return { field: "limits.maxValueBytes", message };
+    return { field: ["limits", "maxValueBytes"], message };
   }
   const rules = [
     { limit: "maxMessageBytes", min: minMessageBytes(limits), reason: "the largest command must fit into a message" },
@@ -231,5 +238,5 @@ function findLimitProblem({ limits }: Config): Problem | null {
   const problem = rules.find(({ limit, min }) => limits[limit] < min);
   if (problem === undefined) return null;
   const { limit, min, reason } = problem;
-  return { field: `limits.${limit}`, message: `must be at least ${min}, not ${limits[limit]}: ${reason}` };
+  return { field: ["limits", limit], message: `must be at least ${min}, not ${limits[limit]}: ${reason}` };
 }

@@ -9,7 +9,8 @@ import { bindCallbacks, withoutContext } from "../base/async/async-context.ts";
 import { invalidArgument } from "../base/errors.ts";
 import { DEFAULT_LIMITS } from "../base/limits.ts";
 import { ownFields } from "../base/own-fields.ts";
-import { findInvalidOrigin } from "../config/schema.ts";
+import { findInvalidOrigin, nameOfField } from "../config/schema.ts";
+import { readSettings } from "../config/settings.ts";
 import type { Client } from "../features/client.ts";
 import { acceptOn } from "../os/network/shared-server.ts";
 import { WITHOUT_SECRETS } from "../security/authenticator.ts";
@@ -92,14 +93,15 @@ export async function createGateway(client: Client, options: GatewayOptions): Pr
   }
   checkOptions<Partial<GatewayOptions>>("createGateway", options ?? {}, GATEWAY_OPTIONS);
   checkServer("createGateway", options ?? {});
-  const bound = bindCallbacks(options);
+  const bound = readSettings(bindCallbacks(options));
   return withAsyncStack(withoutContext(() => startGateway(client, ownFields(bound))));
 }
 
 async function startGateway(client: Client, options: GatewayOptions): Promise<Gateway> {
   const { server, proxies = [], insecure = false, allowedOrigins = [], authenticate } = options;
   const problem = findInvalidOrigin({ allowedOrigins });
-  if (problem !== null) throw invalidArgument(`The option "${problem.field}" of createGateway ${problem.message}.`);
+  if (problem !== null)
+    throw invalidArgument(`The option "${nameOfField(problem.field)}" of createGateway ${problem.message}.`);
   // Only says which connections need TLS. The secret of the client checks the tokens.
   const security = {
     ...SECURITY_DEFAULTS,

@@ -4,6 +4,7 @@ import { withAsyncStack } from "../base/api/async-stacks.ts";
 import { checkOptions, type OptionTypes } from "../base/api/options.ts";
 import type { Environment } from "../base/environment.ts";
 import { invalidArgument } from "../base/errors.ts";
+import { readSettings } from "../config/settings.ts";
 import { machineOf } from "../features/machines.ts";
 import { resolver as realResolver } from "../os/network/resolver.ts";
 import { realEnvironment } from "../os/real-environment.ts";
@@ -12,7 +13,7 @@ import { startClusterOfReplicas } from "../server/discovery/bootstrap.ts";
 import { parseDiscover } from "../server/discovery/search.ts";
 import { bootstrapNode } from "../server/index.ts";
 import { ignoreErrors } from "../transport/actor-system/index.ts";
-import { resolveDataDir } from "./data-dir.ts";
+import { readDataDir, resolveDataDir } from "./data-dir.ts";
 import { securityOf } from "./environment.ts";
 import { checkNodeStart } from "./left-behind.ts";
 import { configOf, FIXED_HOSTS_OPTIONS, type FixedHostsOptions } from "./options.ts";
@@ -66,28 +67,30 @@ const BOOTSTRAP_REPLICAS_OPTIONS: OptionTypes<BootstrapReplicasOptions> = {
  * `machine`; with `discover` also `UNREACHABLE` and `UNKNOWN_OUTCOME`
  */
 export async function bootstrap(options: BootstrapOptions | BootstrapReplicasOptions): Promise<void> {
-  if (isReplica<BootstrapReplicasOptions>(options)) return void (await withAsyncStack(bootstrapReplicas(options)));
-  checkOptions<FixedHostsOptions>("bootstrap", options, FIXED_HOSTS_OPTIONS);
-  if ("joinUrls" in options && options.joinUrls !== undefined) {
+  const settings = readSettings(options);
+  if (isReplica<BootstrapReplicasOptions>(settings)) return void (await withAsyncStack(bootstrapReplicas(settings)));
+  checkOptions<FixedHostsOptions>("bootstrap", settings, FIXED_HOSTS_OPTIONS);
+  if ("joinUrls" in settings && settings.joinUrls !== undefined) {
     const message = 'bootstrap starts a new cluster, and "joinUrls" names an existing one. To join it, call only join.';
     throw invalidArgument(message);
   }
-  if ("forceNewCluster" in options && options.forceNewCluster !== undefined) {
+  if ("forceNewCluster" in settings && settings.forceNewCluster !== undefined) {
     throw invalidArgument('bootstrap needs a node without data. Pass "forceNewCluster" to join.');
   }
-  const { id, environment = realEnvironment } = options;
-  const { cluster, nodes } = await configOf(options);
-  await checkNodeStart(options);
+  const { id, environment = realEnvironment } = settings;
+  const { cluster, nodes } = await configOf(settings);
+  const dataDir = await readDataDir(settings.dataDir, id);
+  await checkNodeStart({ ...settings, dataDir });
   const bootstrapping = bootstrapNode({
     environment,
     cluster,
     id,
     members: nodes,
-    dataDir: resolveDataDir(options.dataDir, id),
-    machine: machineOf(options),
-    restore: resolveBackup(options.restore),
-    clockOffsetMs: options.clockOffsetMs,
-    onEvent: ignoreErrors(listenerOf(withLogEvents(options), () => {})),
+    dataDir: resolveDataDir(dataDir, id),
+    machine: machineOf(settings),
+    restore: resolveBackup(settings.restore),
+    clockOffsetMs: settings.clockOffsetMs,
+    onEvent: ignoreErrors(listenerOf(withLogEvents(settings), () => {})),
   });
   await withAsyncStack(bootstrapping);
 }

@@ -5,6 +5,7 @@ import { checkOptions } from "../base/api/options.ts";
 import { bindCallbacks, withoutContext } from "../base/async/async-context.ts";
 import { invalidArgument } from "../base/errors.ts";
 import { type Client, connect as connectToAddresses } from "../client.ts";
+import { readSettings } from "../config/settings.ts";
 import { CONNECT_OPTIONS, type ConnectOptions, rejectAccessToken } from "../features/options.ts";
 import { isNextBuild, joinNothing } from "./next-build.ts";
 import { connectToOneHost } from "./one-host/join.ts";
@@ -62,6 +63,6 @@ export async function connect(options: ConnectOptions | ScriptOptions): Promise<
   if (dataDir === "") throw invalidArgument('The option "dataDir" of connect is empty. Name a folder.');
   if (storage !== undefined) checkStorage("connect", storage);
   if (isNextBuild()) return joinNothing().client;
-  const bound = bindCallbacks(rest);
+  const bound = readSettings(bindCallbacks(rest));
   return withAsyncStack(withoutContext(() => storage?.connect(bound) ?? connectToOneHost(dataDir as string, bound)));
 }

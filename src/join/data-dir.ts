@@ -1,7 +1,11 @@
-/** Finds the data directory of a program. */
+/** Reads the option `dataDir`, and finds the data directory of a program. */
 
 import { realpath } from "node:fs/promises";
 import * as path from "node:path";
+import { invalidArgument } from "../base/errors.ts";
+import { mayHaveSecret, REDACTED } from "../base/redact.ts";
+import { warn } from "../base/warning.ts";
+import { readPath } from "../config/settings.ts";
 import { exists } from "../os/process/host.ts";
 import { readOptionalVariable } from "../os/process/permissions.ts";
 
@@ -21,6 +25,62 @@ const PROJECT_FILES = ["package.json", "deno.json", "deno.jsonc"];
 /** Returns an absolute path, because the program might change its working directory later. */
 export const resolveDataDir = (dataDir: string, ...below: readonly string[]): string =>
   path.resolve(path.resolve().replace(BUILD_OUTPUT, ""), dataDir, ...below);
+
+/** Parts of a path that are more likely a mistake in an environment file than the name of a folder. */
+const MISTAKES: readonly (readonly [pattern: RegExp, cause: string])[] = [
+  [/[\p{Cc}\uFEFF]/u, "a line break or another control character"],
+  [/\uFFFD/, "a character that was not saved as UTF-8"],
+  [/(?<=^|[\\/])["'`“‘]|["'`”’](?=$|[\\/])/, "a stray quote"],
+  [/(?<=[\\/])\s|\s(?=[\\/])/, "a space beside a slash"],
+  [/\s#/, "a comment"],
+  [/[,;](?=$|\s*[\\/~])/, "a comma or semicolon, as in a list"],
+  [/(?<=^|[\\/])\$[A-Za-z_]|\$[{(]|%[A-Za-z_]\w+%/, "a variable that was not expanded"],
+  [/^~|(?<=[\\/])~(?=$|[\\/])/, "a ~ that was not expanded"],
+  [/^\w{2,}:\/\//, "the scheme of a URL"],
+];
+
+/**
+ * Returns the path that a user means by a `dataDir` or `--data-dir`. A misread path would start an empty cluster, so
+ * a folder that has data under exactly the given name stays in use.
+ *
+ * @param folder the subfolder in which the node keeps its data
+ * @throws ConclaveError `INVALID_ARGUMENT` if the path is ambiguous
+ */
+export async function readDataDir(given: string, folder: string): Promise<string> {
+  const locate = async (dataDir: string): Promise<string> =>
+    folder === ONE_HOST_FOLDER ? (await findSharedFolder(dataDir)).path : resolveDataDir(dataDir);
+  // The data of one host always counts, because `checkNewCluster` looks for it.
+  const hasData = async (dataDir: string): Promise<boolean> =>
+    (await exists((await findSharedFolder(path.join(dataDir, ONE_HOST_FOLDER))).path)) ||
+    (folder !== ONE_HOST_FOLDER && (await exists(resolveDataDir(dataDir, folder))));
+  const meant = readPath(given);
+  const subject = `The data directory ${quote(given)}`;
+  if (meant === "") {
+    if (await hasData(given)) return given;
+    throw invalidArgument("`dataDir` or --data-dir is empty. Name a folder.");
+  }
+  if (meant !== given && (await hasData(given))) {
+    const [odd, clean] = [quote(await locate(given)), quote(await locate(meant))];
+    if (await hasData(meant)) {
+      throw invalidArgument(
+        `${subject} is ambiguous, because ${odd} and ${clean} both have data. Move one of them away.`,
+      );
+    }
+    const remedy = `Before you correct the setting, stop all processes, and move that folder to ${clean}.`;
+    warn("odd-data-dir", `${subject} has stray characters, and so the data is in ${odd}. ${remedy}`);
+    return given;
+  }
+  for (const [pattern, cause] of MISTAKES) {
+    // The path up to the last folder whose name has the pattern.
+    const [odd] = new RegExp(`^.*(?:${pattern.source})[^\\\\/]*`, "su").exec(meant) ?? [];
+    if (odd === undefined || (await exists(await locate(odd)))) continue;
+    throw invalidArgument(`${subject} has ${cause}. Correct it. If a folder should have this name, create it first.`);
+  }
+  return meant;
+}
+
+/** Shows the control characters of a path. */
+const quote = (file: string): string => (mayHaveSecret(file) ? REDACTED : JSON.stringify(file));
 
 /** The paths from which a process searches for its project. */
 export interface ProcessOrigin {

@@ -11,9 +11,11 @@ import { ownFields } from "../base/own-fields.ts";
 import { warn } from "../base/warning.ts";
 import { type Client, connect, type NodeStatus } from "../client.ts";
 import { type Config, portOf } from "../config/index.ts";
+import { readSettings } from "../config/settings.ts";
 import { requireFlushes } from "../os/process/permissions.ts";
 import { loadSecurityFiles } from "../security/create-security.ts";
 import type { ClusterNode } from "./cluster-node.ts";
+import { readDataDir } from "./data-dir.ts";
 import { startEmbeddedNode, startOnThisThread } from "./embedded-node.ts";
 import { environmentOf } from "./environment.ts";
 import { gatewaySecurityOf, type NodeGateway, startGateway, withoutGateway } from "./gateway.ts";
@@ -79,7 +81,7 @@ export type JoinOptions = OneHostOptions | ReplicaOptions | StorageOptions | Fix
  */
 export function join(options: JoinOptions = {}): Promise<ClusterNode> {
   if (isNextBuild()) return Promise.resolve(joinNothing());
-  const bound = withLogEvents(bindCallbacks(options));
+  const bound = withLogEvents(readSettings(bindCallbacks(options)));
   const joining = withoutContext(async () => {
     if (hasStorage(bound)) return joinStorage(bound);
     requireFlushes();
@@ -97,8 +99,9 @@ export async function joinWithHooks(given: FixedHostsOptions | ReplicaOptions, h
   }
   checkFixedHostsOptions(given);
   const config = await configOf(given);
-  await checkNodeStart(given);
-  return joinCluster(given, config, hooks);
+  const options = { ...given, dataDir: await readDataDir(given.dataDir, given.id) };
+  await checkNodeStart(options);
+  return joinCluster(options, config, hooks);
 }
 
 async function joinCluster(given: FixedHostsOptions, config: Config, hooks: JoinHooks): Promise<ClusterNode> {

@@ -21,7 +21,7 @@ import {
 import type { DiscoveryOptions } from "../server/options.ts";
 import { findIdentity } from "../storage/index.ts";
 import { isUrl } from "../transport/actor-system/index.ts";
-import { DEFAULT_DATA_DIR, resolveDataDir } from "./data-dir.ts";
+import { DEFAULT_DATA_DIR, readDataDir, resolveDataDir } from "./data-dir.ts";
 import { checkFixedHostsOptions, configOfSettings, FIXED_HOSTS_OPTIONS, type FixedHostsOptions } from "./options.ts";
 import { REPLICA_FOLDER } from "./start.ts";
 
@@ -80,7 +80,8 @@ export async function prepareReplica(given: ReplicaOptions): Promise<PreparedRep
     const remedy = fixed === "forceNewCluster" ? 'Pass it to "bootstrap", while the replica runs.' : "Leave it out.";
     throw invalidArgument(`The option "${fixed}" of join has no effect beside "discover". ${remedy}`);
   }
-  const { discover, claim, dataDir = DEFAULT_DATA_DIR, config: settings, ...common } = given;
+  const { discover, claim, config: settings, ...common } = given;
+  const dataDir = await readDataDir(given.dataDir ?? DEFAULT_DATA_DIR, REPLICA_FOLDER);
   checkFixedHostsOptions({ ...common, id: "", dataDir });
   if ((given.zone ?? "").length > MAX_ZONE_CHARS) {
     throw invalidArgument(`The option "zone" of join can have at most ${MAX_ZONE_CHARS} characters.`);

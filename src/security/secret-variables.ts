@@ -5,6 +5,7 @@
 
 import { ConclaveError } from "../base/errors.ts";
 import { ownField } from "../base/own-fields.ts";
+import { readPath, readText, splitList } from "../config/settings.ts";
 import { parseSecret } from "./secret.ts";
 import { readSecretFile } from "./secret-files.ts";
 
@@ -18,11 +19,11 @@ export const NO_SECRET = "none";
  * @throws ConclaveError `SECRET_INVALID`, without the text
  */
 export function splitSecrets(text: string, source: string): string[] {
-  if (text.trim() === "") {
+  if (readText(text) === "") {
     const remedy = 'Set it to a secret from "npx --no-install conclave secret", or leave it out.';
     throw new ConclaveError("SECRET_INVALID", `${source} is empty. ${remedy}`);
   }
-  const secrets = text.trim().split(/\s*,\s*|\s+/);
+  const secrets = splitList(text);
   for (const secret of secrets) if (secret !== NO_SECRET) parseSecret(secret, source);
   return secrets;
 }
@@ -53,7 +54,8 @@ export const readOwnSecret = (): string | undefined => readSecrets().find((secre
  */
 export function readSecretVariables(): readonly [text: string | undefined, file: string | undefined] {
   try {
-    return [ownField(process.env, "CONCLAVE_SECRET"), ownField(process.env, "CONCLAVE_SECRET_FILE")];
+    const file = ownField(process.env, "CONCLAVE_SECRET_FILE");
+    return [ownField(process.env, "CONCLAVE_SECRET"), file && readPath(file)];
   } catch (cause) {
     throw new ConclaveError("SECRET_INVALID", NO_PERMISSION, { cause });
   }

@@ -105,7 +105,6 @@ export function parseSecret(text: string, source = "This"): Secret {
 function readSecret(text: string): Secret | string {
   if (text.startsWith(CLUSTER_PREFIX)) return parseClusterSecret(text.slice(CLUSTER_PREFIX.length));
   if (text.startsWith(ACCESS_PREFIX)) return parseAccessSecret(text);
-  if (/^["'`]/.test(text)) return "It is in quotes: remove them.";
   return text === ""
     ? "The list of secrets has an extra comma."
     : `A secret begins with ${CLUSTER_PREFIX} or ${ACCESS_PREFIX}.`;

@@ -163,16 +163,46 @@ test("the error for a configuration that is a folder is one line", async () => {
   await errorOfFile(folder);
 });
 
-test("the error for a configuration that is not valid JSON says so", async () => {
-  const file = path.join(folder, "broken.json");
-  writeFileSync(file, '{ "cluster": "test",\n\n oops');
-  assert.match(await errorOfFile(file), /not valid JSON/);
+const WRITTEN = `{
+  "cluster": "test", // The name.
+  "nodes": [
+    { "id": "n1", "url": "ws://127.0.0.1:7101" },
+    /* { "id": "n3", "url": "ws://127.0.0.1:7103" }, */
+    { "id": "n2", "url": "ws://127.0.0.1:7102" },
+  ],
+}
+`;
+
+test("a file may have comments and final commas", async () => {
+  const file = path.join(folder, "comments.json");
+  writeFileSync(file, WRITTEN);
+  assert.equal(await readConfig(file), parseConfig(valid({ directories: [] }), FILE));
 });
 
-test("the error for an invalid field in a file names the file", async () => {
+const MISTAKES: readonly (readonly [written: string, mistake: string, error: string])[] = [
+  ['7101" },', '7101" }', "line 6: this is not valid JSON: a comma is missing"],
+  ["// The", "# The", "line 2: this is not valid JSON: a key or text needs double quotes, and a comment begins"],
+  ['"n2"', "“n2”", "line 6: this is not valid JSON: replace the curly quotes"],
+  [' "nodes"', '\u00a0"nodes"', "line 3: this is not valid JSON: remove the invisible character U+00A0"],
+  ["],\n}", "],", "line 8: this is not valid JSON: the file ends too early"],
+  [WRITTEN, "", "line 1: the file is empty"],
+  [WRITTEN, "{\0}\0", "line 1: this is not valid JSON: save the file as UTF-8"],
+  ["],\n", '],\n"cluster": "other"', 'line 8: the key "cluster" is repeated'],
+  ["],\n", '],\n"heartbeatMs": 0', "line 8: heartbeatMs: must be at least 1"],
+  ["],\n", '],\n"__proto__": {}', "line 8: __proto__: unknown key"],
+  ['"test"', "{}", "line 2: cluster: must be of type string, not Object"],
+  ['"id": "n2", ', "", "line 6: nodes[1].id: this is missing"],
+  ["7102", "7101", "line 6: nodes[1].url: 127.0.0.1:7101 is already used"],
+];
+
+test("the error for a mistake in a file names its line and its cause, with any kind of line break", async () => {
   const file = path.join(folder, "mistaken.json");
-  writeFileSync(file, JSON.stringify(valid({ heartbeatMs: 0 })));
-  assert.match(await errorOfFile(file), /heartbeatMs: must be at least 1/);
+  for (const [written, mistake, error] of MISTAKES) {
+    for (const lineBreak of ["\n", "\r\n", "\r"]) {
+      writeFileSync(file, WRITTEN.replace(written, mistake).replaceAll("\n", lineBreak));
+      assert.match(await errorOfFile(file), `${file}: ${error}`);
+    }
+  }
 });
 
 test("the configuration in the root of the repository is valid", async () => {

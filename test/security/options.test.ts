@@ -54,8 +54,8 @@ const MALFORMED: readonly (readonly [string, RegExp])[] = [
   ["", /is empty/],
   [" \n", /is empty/],
   [PASSWORD, /begins with conclave-secret-/],
-  [`"${SECRET}"`, /in quotes/],
-  [`'${SECRET}'`, /in quotes/],
+  ['""', /is empty/],
+  ["none,", /comma/],
   [`CONCLAVE_SECRET=${SECRET}`, /begins with conclave-secret-/],
   [SECRET.slice(0, -1), /incomplete/],
   [`${SECRET},`, /comma/],
@@ -213,9 +213,9 @@ test.slow("commands that use a secret end with one line if it is malformed", () 
       sourceOf("tools/cli/main.ts"),
       ...command.split(" "),
     ];
-    const env = { ...process.env, CONCLAVE_SECRET: `"${SECRET}"`, NO_COLOR: "1" };
+    const env = { ...process.env, CONCLAVE_SECRET: SECRET.slice(0, -1), NO_COLOR: "1" };
     const { status, stderr } = spawnSync(process.execPath, args, { cwd: folder, env, encoding: "utf8" });
-    assert.match(stderr, /^.*CONCLAVE_SECRET is not a valid secret. It is in quotes.*\n$/, `${command}: ${stderr}`);
+    assert.match(stderr, /^.*CONCLAVE_SECRET is not a valid secret. It is incomplete.*\n$/, `${command}: ${stderr}`);
     assert.is(status, 1, command);
   }
 });

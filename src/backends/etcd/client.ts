@@ -7,11 +7,12 @@ import type { OptionTypes } from "../../base/api/options.ts";
 import { rejectCloseOptions } from "../../base/api/options.ts";
 import { standardClock, standardRandom } from "../../base/async/clock.ts";
 import { invalidArgument } from "../../base/errors.ts";
-import { mayHaveSecret } from "../../base/redact.ts";
+import { mayHaveSecret, redact } from "../../base/redact.ts";
 import { SHORT_TIMEOUT_MS } from "../../client/call.ts";
 import { checkTtl, Leases } from "../../client/leases.ts";
 import type { ClientOptions } from "../../client/options.ts";
 import { checkMaxClose } from "../../client/started-work.ts";
+import { readText } from "../../config/settings.ts";
 import { BaseClient } from "../../features/base-client.ts";
 import { schedules } from "../../features/schedule/machine.ts";
 import { HttpClient } from "../../os/network/http.ts";
@@ -91,6 +92,7 @@ export class EtcdClient extends BaseClient {
     const { timeoutMs = SHORT_TIMEOUT_MS, maxCalls = DEFAULT_MAX_CALLS } = options;
     const urls = parseUrls(nodes);
     checkSecurity(urls, user, tls);
+    checkPrefix(prefix);
     checkTtl(options.ttlMs);
     checkMaxClose(options.maxCloseMs);
     const api = new EtcdApi({ environment: base, http: new HttpClient(tls), urls, user, timeoutMs, maxCalls });
@@ -178,6 +180,19 @@ function parseUrls(nodes: readonly string[]): URL[] {
     if (url?.protocol === "http:" || url?.protocol === "https:") return url;
     throw invalidArgument(`"${node}" is not a URL like http://10.0.0.1:2379.`);
   });
+}
+
+/**
+ * Neither keeps nor removes the stray characters of a prefix, because the data might be under either form.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
+function checkPrefix(prefix: string): void {
+  if (readText(prefix) === prefix) return;
+  throw invalidArgument(
+    `The prefix ${redact(JSON.stringify(prefix))} has quotes or white space around it, so it would not find the keys of ` +
+      'other clients. Remove them. If keys already have this prefix, copy them with "etcdctl make-mirror --dest-prefix".',
+  );
 }
 
 /** @throws ConclaveError `INVALID_ARGUMENT` if an option can't take effect */

@@ -13,6 +13,7 @@
  */
 
 import { checkOptions } from "../../base/api/options.ts";
+import { readSettings } from "../../config/settings.ts";
 import { ETCD_OPTIONS, EtcdClient, type EtcdOptions } from "./client.ts";
 import { notOnEtcd } from "./unsupported.ts";
 
@@ -38,5 +39,5 @@ export type { EtcdClient, EtcdOptions } from "./client.ts";
 export async function connect(options: EtcdOptions): Promise<EtcdClient> {
   if (Object(options).actors !== undefined) throw notOnEtcd('The option "actors" of connect', "actors");
   checkOptions("connect", options, ETCD_OPTIONS);
-  return new EtcdClient(options);
+  return new EtcdClient(readSettings(options));
 }

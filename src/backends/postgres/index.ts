@@ -27,6 +27,7 @@
  */
 
 import { checkOptions } from "../../base/api/options.ts";
+import { readText } from "../../config/settings.ts";
 import type { NodeStorage } from "../../join/storage.ts";
 import type { PostgresPool } from "./driver.ts";
 import { connectToPostgres, joinPostgres } from "./join.ts";
@@ -57,10 +58,11 @@ export interface PostgresOptions {
  */
 export function postgres(database: string | PostgresPool | undefined, options: PostgresOptions = {}): NodeStorage {
   checkOptions("postgres", options, { schema: "string?" });
-  const { schema } = options;
+  const schema = options.schema && readText(options.schema);
+  const target = typeof database === "string" ? readText(database) : database;
   return {
     type: "postgres",
-    join: (given) => joinPostgres(database, schema, given),
-    connect: (given) => connectToPostgres(database, schema, given),
+    join: (given) => joinPostgres(target, schema, given),
+    connect: (given) => connectToPostgres(target, schema, given),
   };
 }

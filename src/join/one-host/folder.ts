@@ -28,7 +28,7 @@ import { createSecurity } from "../../security/create-security.ts";
 import { createSecret } from "../../security/secret.ts";
 import type { Security } from "../../security/security.ts";
 import { isNotFoundError, lostLockError, toDiskError } from "../../storage/index.ts";
-import { findSharedFolder, ONE_HOST_FOLDER } from "../data-dir.ts";
+import { findSharedFolder, ONE_HOST_FOLDER, readDataDir } from "../data-dir.ts";
 import { type EnvironmentOptions, environmentOf } from "../environment.ts";
 import { gatewaySecurityOf } from "../gateway.ts";
 import type { HeldNodeLock, NodeHolder, NodeLock } from "../takeover/takeover.ts";
@@ -95,8 +95,9 @@ export class HostFolder implements NodeLock<HeldFolder> {
     });
   }
 
-  /** Returns the folder without creating it, for scripts and commands. */
-  static async find(dataDir: string): Promise<HostFolder> {
+  /** Returns the folder without creating it, for scripts and commands. @throws ConclaveError `INVALID_ARGUMENT` */
+  static async find(given: string): Promise<HostFolder> {
+    const dataDir = await readDataDir(given, ONE_HOST_FOLDER);
     return new HostFolder((await findSharedFolder(path.join(dataDir, ONE_HOST_FOLDER))).path, "");
   }
 

@@ -3,6 +3,7 @@
  */
 
 import { ConclaveError } from "../../base/errors.ts";
+import { readText } from "../../config/settings.ts";
 
 type Permission =
   | { readonly name: "net" | "run" }
@@ -19,8 +20,10 @@ export const isPermitted = (permission: Permission): boolean =>
   Deno === undefined || Deno.permissions.querySync(permission).state === "granted";
 
 /** Returns an environment variable; undefined if it is not set, or if the program is not permitted to read it. */
-export const readOptionalVariable = (variable: string): string | undefined =>
-  isPermitted({ name: "env", variable }) ? globalThis.process?.env[variable] : undefined;
+export function readOptionalVariable(variable: string): string | undefined {
+  const value = isPermitted({ name: "env", variable }) ? globalThis.process?.env[variable] : undefined;
+  return value && readText(value);
+}
 
 /**
  * Asks for the missing permissions, if there is a terminal.

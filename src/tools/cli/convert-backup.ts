@@ -10,6 +10,7 @@ import type { Command } from "commander";
 import { testRestore } from "../../backup.ts";
 import type { PayloadHandle } from "../../base/codec/payload.ts";
 import { hasCode, invalidArgument } from "../../base/errors.ts";
+import { readPath } from "../../config/settings.ts";
 import { custom } from "../../features/custom/machine.ts";
 import { FEED_BOUNDS, KeyValueMachine } from "../../features/key-value/machine.ts";
 import { type KeyValueState, keyValueSnapshotPieces, StateReader } from "../../features/key-value/state.ts";
@@ -37,8 +38,8 @@ export const define = (command: Command) =>
         'Such a backup has the same bytes for the counter 41 and the string "41". So each key with such a value has to ' +
         'match --counter or --string. A pattern is a key, or a prefix followed by "*". The longest match counts.',
     )
-    .argument("<old>", "the backup to convert, which stays as it is")
-    .argument("<new>", "the file to write")
+    .argument("<old>", "the backup to convert, which stays as it is", readPath)
+    .argument("<new>", "the file to write", readPath)
     .option("--counter <pattern>", "these keys are counters, and become numbers; can be repeated", repeated)
     .option("--string <pattern>", "these keys stay strings; can be repeated", repeated);
 

@@ -6,7 +6,7 @@ import { connect, type EtcdClient } from "../../backends/etcd/index.ts";
 import { counted } from "../../backends/etcd/left-behind.ts";
 import { invalidArgument } from "../../base/errors.ts";
 import { realEnvironment } from "../../os/real-environment.ts";
-import { onStop, repeated } from "./processes/command.ts";
+import { addresses, onStop } from "./processes/command.ts";
 import { connectByOptions, withClusterOptions } from "./processes/connect.ts";
 
 export const define = (command: Command) =>
@@ -19,8 +19,12 @@ export const define = (command: Command) =>
         "The environment variables of etcdctl name the user and the certificates for etcd: " +
         "ETCDCTL_USER=NAME:PASSWORD, ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY.",
     )
-    .option("--to-etcd <url>", "copy from the cluster to etcd, such as http://10.0.0.1:2379; can be repeated", repeated)
-    .option("--from-etcd <url>", "copy from etcd to the cluster; can be repeated", repeated)
+    .option(
+      "--to-etcd <url>",
+      "copy from the cluster to etcd, such as http://10.0.0.1:2379; can be repeated",
+      addresses,
+    )
+    .option("--from-etcd <url>", "copy from etcd to the cluster; can be repeated", addresses)
     .option("--prefix <text>", 'the option "prefix" of the programs that use etcd', "")
     .option("--replace", "replace the keys of the target, which must be empty otherwise", false)
     .option("--leave-behind", "go on although the new store can't carry all state", false);

@@ -3,6 +3,7 @@
 import type { Command } from "commander";
 import { invalidArgument } from "../../base/errors.ts";
 import { readConfig } from "../../config/index.ts";
+import { readUrl } from "../../config/settings.ts";
 import { startConfiguredDirectory } from "../../join/directories.ts";
 import { realEnvironment } from "../../os/real-environment.ts";
 import { CONFIG_FILE, CONFIG_OPTION, directoryName } from "./processes/cluster.ts";
@@ -11,7 +12,11 @@ import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION, logger, serve } from "./processes/
 export const define = (command: Command) =>
   command
     .description("Starts a directory, where nodes and clients find each other. A cluster also works without one.")
-    .option("--url <url>", "which directory of the configuration to start; by default the first that no node runs")
+    .option(
+      "--url <url>",
+      "which directory of the configuration to start; by default the first that no node runs",
+      readUrl,
+    )
     .addOption(CONFIG_OPTION)
     .addOption(LOG_FORMAT_OPTION)
     .addOption(LOG_LEVEL_OPTION);

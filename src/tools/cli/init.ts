@@ -4,14 +4,15 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import type { Command } from "commander";
 import { invalidArgument } from "../../base/errors.ts";
+import { readPath, readText } from "../../config/settings.ts";
 import { TEMPLATES, TYPED_COMMAND } from "./processes/child.ts";
 
 export const define = (command: Command) =>
   command
     .description("Writes files that run a cluster of three nodes, with regular backups.")
     .argument("<target>", "docker, kubernetes or systemd")
-    .option("--name <name>", "the name of the cluster", "shop")
-    .option("--out <dir>", "the folder for the files; existing files are never replaced", ".")
+    .option("--name <name>", "the name of the cluster", readText, "shop")
+    .option("--out <dir>", "the folder for the files; existing files are never replaced", readPath, ".")
     .addHelpText(
       "after",
       `

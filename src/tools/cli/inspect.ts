@@ -6,6 +6,7 @@ import type { Command } from "commander";
 import { type OnProgress, throttleProgress } from "../../base/async/progress.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../base/errors.ts";
 import { byteSize } from "../../base/units.ts";
+import { readPath } from "../../config/settings.ts";
 import { checkSnapshotVersion } from "../../machine/state-snapshot.ts";
 import { realEnvironment } from "../../os/real-environment.ts";
 import {
@@ -28,7 +29,7 @@ export const define = (command: Command) =>
       "Shows and checks stored data, and changes nothing. The last write of a running node may look incomplete.\n\n" +
         "The exit code is 1 if something is damaged.",
     )
-    .argument("<path>", "the data directory of a node, a folder with several of them, or a backup")
+    .argument("<path>", "the data directory of a node, a folder with several of them, or a backup", readPath)
     .option("--json", "print one JSON object per node");
 
 const { clock, disk } = realEnvironment;

@@ -5,6 +5,7 @@
 
 import { type Command, Option } from "commander";
 import { invalidArgument } from "../../base/errors.ts";
+import { readText } from "../../config/settings.ts";
 import type { SecretGrant } from "../../security/rights.ts";
 import { createSecret, deriveSecret, idOfSecret, parseSecret } from "../../security/secret.ts";
 import { readOwnSecret } from "../../security/secret-variables.ts";
@@ -24,7 +25,11 @@ export const define = (command: Command) =>
     .addOption(new Option("--client", "may read and write").conflicts(["read", "admin"]))
     .addOption(new Option("--read", "may only read").conflicts("admin"))
     .option("--admin", "may also change the members, and save backups")
-    .option("--subject <name>", "the name of its program, for logs and as `caller`; its tokens can't have another one")
+    .option(
+      "--subject <name>",
+      "the name of its program, for logs and as `caller`; its tokens can't have another one",
+      readText,
+    )
     .option("--days <n>", "the secret expires after N days; by default never", integerOption(1, MAX_DAYS));
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {

@@ -3,6 +3,7 @@
 import * as path from "node:path";
 import type { Command } from "commander";
 import { type Config, readConfig } from "../../config/index.ts";
+import { readDataDir } from "../../join/data-dir.ts";
 import { DemoLog } from "./demo/events.ts";
 import { Remedies } from "./demo/remedies.ts";
 import type { DemoSession } from "./demo/session.ts";
@@ -68,13 +69,14 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
     process.stderr.write(`Created ${configFile} for a cluster of ${nodes.length} nodes on this computer.\n`);
   }
   const config = await readConfig(configFile).catch(failToStart);
-  const dataDirs = config.nodes.map(({ id }) => path.join(values.dataDir, id));
+  const dataDir = await readDataDir(values.dataDir, config.nodes[0]?.id ?? "").catch(failToStart);
+  const dataDirs = config.nodes.map(({ id }) => path.join(dataDir, id));
   await prepareDataDirs(dataDirs, { clear: values.fresh }).catch(failToStart);
   useCompileCache();
   const precompiled = precompileNode();
   if (precompiled !== null) await Promise.all([precompiled, loadSession()]);
   if (signal.aborted) return;
-  const started = startAll(supervisor, config, ["--config", configFile], ["--data-dir", values.dataDir]);
+  const started = startAll(supervisor, config, ["--config", configFile], ["--data-dir", dataDir]);
   if (values.logFormat === "pretty")
     show(`Starting ${supervisor.names.join(", ")}. --log-level debug shows every step.\n`);
   try {
@@ -94,7 +96,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   if (isJson && lines === null) return;
   // Loads the client only now, while the nodes wait for their election timeouts and leave the processors idle.
   const { openSession } = await loadSession();
-  session = await openSession({ config, supervisor, remedies, dataDir: values.dataDir, signal });
+  session = await openSession({ config, supervisor, remedies, dataDir, signal });
   const pageUrl = isJson ? null : await session.servePage();
   if (input !== "none") await session.waitForLeader(input);
   if (signal.aborted) return;

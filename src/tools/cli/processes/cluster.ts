@@ -2,6 +2,7 @@
 
 import { Option } from "commander";
 import type { Config } from "../../../config/index.ts";
+import { readPath, readText } from "../../../config/settings.ts";
 import { DEFAULT_DATA_DIR } from "../../../join/data-dir.ts";
 import { integerOption } from "./command.ts";
 
@@ -9,7 +10,10 @@ import { integerOption } from "./command.ts";
 export const CONFIG_FILE = "cluster.config.json";
 
 /** The option has no default value, because `connectByOptions` has to know whether the user has named a file. */
-export const CONFIG_OPTION = new Option("--config <file>", `the cluster's configuration (default: "${CONFIG_FILE}")`);
+export const CONFIG_OPTION = new Option(
+  "--config <file>",
+  `the cluster's configuration (default: "${CONFIG_FILE}")`,
+).argParser(readPath);
 export const DATA_DIR_OPTION = new Option("--data-dir <dir>", "a node stores its data in DIR/ID").default(
   DEFAULT_DATA_DIR,
 );
@@ -17,7 +21,9 @@ export const RESTORE_OPTION = new Option(
   "--restore <file>",
   "a backup with which the cluster starts if none of its nodes has data. If several nodes have this option, only the " +
     "first of them by id reads its file",
-).env("CONCLAVE_RESTORE");
+)
+  .argParser(readPath)
+  .env("CONCLAVE_RESTORE");
 /** Returns a new option each time, because commands add their own conflicts to it. */
 export const forceOption = () =>
   new Option(
@@ -26,7 +32,7 @@ export const forceOption = () =>
       "of this node alone; as a confirmation, pass the id of the node. Choose the node with the highest last " +
       'term, and then the longest log ("inspect" shows both), because writes that it does not have are ' +
       "lost. Delete the data of all other nodes, and start them with --join",
-  );
+  ).argParser(readText);
 export const CLOCK_OFFSET_OPTION = new Option(
   "--clock-offset-ms <ms>",
   "a restored or forced cluster takes its revisions and fencing tokens from the clock. If the clocks of the old " +

@@ -3,6 +3,7 @@
 import * as os from "node:os";
 import { Command, type CommandUnknownOpts, InvalidArgumentError } from "commander";
 import { ConclaveError, invalidArgument } from "../../../base/errors.ts";
+import { readList, readText } from "../../../config/settings.ts";
 import { errorText } from "../output/text.ts";
 import { HAS_SIGNALS, SUPERVISED } from "./child.ts";
 
@@ -45,7 +46,8 @@ function rejectOptionAsValue(command: CommandUnknownOpts): void {
 /** Returns the parser of an option that is a whole number. */
 export const integerOption =
   (min: number, max: number) =>
-  (text: string): number => {
+  (given: string): number => {
+    const text = readText(given);
     const value = Number(text);
     if (/^\d+$/.test(text) && value >= min && value <= max) return value;
     throw new InvalidArgumentError(`Use a whole number from ${min} to ${max}.`);
@@ -53,6 +55,12 @@ export const integerOption =
 
 /** The parser of an option that can be repeated. */
 export const repeated = (text: string, earlier: string[] | undefined): string[] => [...(earlier ?? []), text];
+
+/** The parser of an option that can be repeated, and can list several addresses. */
+export const addresses = (text: string, earlier: string[] | undefined): string[] => [
+  ...(earlier ?? []),
+  ...readList([text]),
+];
 
 // A closed pipe, as after `| head`, must not end a server.
 process.stdout.on("error", () => {});
