@@ -14,13 +14,13 @@ import { FAULTS } from "./remedies.ts";
 
 /** @param dataDir the folder that contains the data directories of the nodes */
 export function demoCommands(supervisor: Supervisor, dataDir: string): ReplCommand[] {
-  const runNext: RunNext = (words, context) => runCommand([...CLIENT_COMMANDS, ...commands], words, context);
+  const runNext: RunNext = (line, context) => runCommand([...CLIENT_COMMANDS, ...commands], line, context);
   const commands = [work, ...failureCommands(supervisor, runNext), logsCommand(dataDir)];
   return commands;
 }
 
 /** Runs the command of `--then`. */
-type RunNext = (words: readonly string[], context: ReplContext) => Promise<unknown>;
+type RunNext = (line: string, context: ReplContext) => Promise<unknown>;
 
 /** Only the demo has this command, because it would destroy real jobs. */
 const work: ReplCommand = {
@@ -63,11 +63,12 @@ function failureCommands(supervisor: Supervisor, runNext: RunNext): ReplCommand[
     example: `${name} leader`,
     words: [1, 1],
     run: async ({ words: [target = ""], options }, context) => {
-      const next = splitLine(options.get("--then") ?? "");
+      const next = options.get("--then") ?? "";
+      const hasNext = splitLine(next).length > 0;
       const process = target === "leader" ? await findLeader(context) : target;
       await supervisor[name](process);
       context.print(done(process));
-      if (next.length > 0) await runNext(next, context);
+      if (hasNext) await runNext(next, context);
       return { process };
     },
   });

@@ -10,6 +10,7 @@ import { connectToCluster } from "../processes/connect.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
 import type { ReplCommand } from "../repl/command.ts";
 import { CLIENT_COMMANDS } from "../repl/commands.ts";
+import type { Line } from "../repl/input.ts";
 import { Pipe } from "../repl/pipe.ts";
 import { type Repl, startRepl } from "../repl/repl.ts";
 import { demoCommands } from "./commands.ts";
@@ -86,7 +87,7 @@ export class DemoSession {
   }
 
   /** Runs one command per line. Returns whether it has stopped at `quit`. */
-  runPipe(lines: AsyncIterable<string>, isJson: boolean): Promise<boolean> {
+  runPipe(lines: AsyncIterable<Line>, isJson: boolean): Promise<boolean> {
     const context = { ...this.#context, signal: this.#options.signal };
     this.#pipe = new Pipe(this.#commands, context, isJson);
     // An input that can't be read, as under `nohup`, counts as ended.

@@ -4,7 +4,7 @@ import * as path from "node:path";
 import { inspect } from "node:util";
 import { Chalk, type ChalkInstance, default as chalk, chalkStderr } from "chalk";
 import { escapeControls, onOneLine } from "../../../base/codec/escape.ts";
-import { invalidArgument, messageOf } from "../../../base/errors.ts";
+import { messageOf } from "../../../base/errors.ts";
 import { mayHaveSecret, REDACTED } from "../../../base/redact.ts";
 import type { LeaderInfo } from "../../../client.ts";
 
@@ -48,19 +48,8 @@ export function valueText(value: unknown): string {
   }
 }
 
-/** Parses the value of a key: JSON, or else a string. A number that would lose digits, such as 1.10, is a string. */
-export function parseValue(word: string): unknown {
-  const value = parseJson(word);
-  if (value === undefined && /^(\{.*\}|\[.*\])$/s.test(word)) {
-    throw invalidArgument(
-      `The value is not valid JSON. Put its keys in double quotes, and all of it in single quotes, as in '{"name":"ann"}' or '"[text]"'.`,
-    );
-  }
-  return value === undefined || (typeof value === "number" && `${value}` !== word) ? word : value;
-}
-
 /** Returns undefined if the text is not JSON. */
-function parseJson(text: string): unknown {
+export function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch {
@@ -75,11 +64,18 @@ export function leaderText(leader: LeaderInfo | null): string {
   return `leader: ${colourOf(leader.id)(leader.id)}, term ${leader.term}, ${leader.url}`;
 }
 
-/** An error on one line, with its code. */
-export function errorText(error: unknown): string {
+/** An error on one line, with its code. @param place begins the message, such as "Line 3: " */
+export function errorText(error: unknown, place = ""): string {
   const code = error instanceof Error && "code" in error ? String(error.code) : "INTERNAL";
-  return `${errorColours.red(code)} ${onOneLine(redactArguments(messageOf(error)).replace(`${code}: `, ""))}`;
+  const message = redactArguments(messageOf(error)).replace(`${code}: `, "");
+  return `${errorColours.red(code)} ${onOneLine(`${place}${shorten(message)}`)}`;
 }
+
+const MAX_ERROR_CHARS = 4_000;
+
+/** Leaves out the middle of a message that quotes a huge argument. The cause and the remedy are at its ends. */
+const shorten = (message: string): string =>
+  message.length <= MAX_ERROR_CHARS ? message : `${message.slice(0, 500)}…${message.slice(-500)}`;
 
 /**
  * Hides the arguments of this process that might contain a secret. Errors of commander and of the operating system

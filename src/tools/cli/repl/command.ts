@@ -4,6 +4,7 @@ import { nearestName } from "../../../base/api/options.ts";
 import type { Clock, Disk } from "../../../base/environment.ts";
 import { hasCode, invalidArgument } from "../../../base/errors.ts";
 import type { Client } from "../../../client.ts";
+import type { Word } from "./values.ts";
 
 export type HelpTopic = "keys" | "queues" | "jobs" | "locks" | "topics" | "actors" | "cluster" | "demo" | "repl";
 
@@ -35,9 +36,16 @@ export interface ReplCommand extends CommandHelp {
 
 export interface Arguments {
   readonly words: readonly string[];
+  /** The words as they were typed, if the REPL has split the line. */
+  readonly written?: readonly (string | undefined)[];
   /** The given options with their values. The value of a flag is "". */
   readonly options: ReadonlyMap<string, string>;
 }
+
+export const wordAt = ({ words, written }: Arguments, index: number): Word => ({
+  text: words[index] ?? "",
+  written: written?.[index],
+});
 
 /** The client and the terminal for a command. */
 export interface ReplContext {
@@ -103,20 +111,23 @@ export function parseInteger(text: string, name: string): number {
  *
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
-export function parseArguments(command: Omit<ReplCommand, "run">, given: readonly string[]): Arguments {
+export function parseArguments(
+  command: Omit<ReplCommand, "run">,
+  given: readonly string[],
+  written: readonly string[] = [],
+): Arguments {
   const { name, usage, options: known = {} } = command;
-  const words: string[] = [];
+  const indexes: number[] = [];
   const options = new Map<string, string>();
+  let hasOptions = true;
   for (let i = 0; i < given.length; i++) {
     const word = given[i] ?? "";
-    if (word === "--") {
-      words.push(...given.slice(i + 1));
-      break;
-    }
-    if (!word.startsWith("--")) {
-      words.push(word);
+    if (!hasOptions || !word.startsWith("--")) {
+      indexes.push(i);
       continue;
     }
+    hasOptions = word !== "--";
+    if (!hasOptions) continue;
     const option = Object.hasOwn(known, word) ? known[word] : undefined;
     if (option === undefined) {
       const nearest = nearestName(word, Object.keys(known));
@@ -131,17 +142,41 @@ export function parseArguments(command: Omit<ReplCommand, "run">, given: readonl
     options.set(word, value);
   }
   const [min, max] = command.words;
-  const hint = words.length > max && /VALUE|TEXT/.test(usage) ? ". Put a text with spaces in quotes." : "";
-  if (words.length < min || words.length > max) throw invalidArgument(`Usage: ${usageOf(command)}${hint}`);
-  return { words, options };
+  const words = indexes.map((i) => given[i] ?? "");
+  if (words.length < min || words.length > max) {
+    throw invalidArgument(`Usage: ${usageOf(command)}${explainCount(words, usage, words.length > max)}`);
+  }
+  return { words, written: indexes.map((i) => written[i]), options };
 }
 
-/** Splits a line into words. @throws ConclaveError `INVALID_ARGUMENT` if a quote is not closed */
-export function splitLine(line: string): string[] {
-  const { words, openQuote } = splitPartialLine(line);
-  if (openQuote === null) return words;
+/** Returns the likely reason for a wrong number of arguments, to follow the usage. */
+function explainCount(words: readonly string[], usage: string, isTooMany: boolean): string {
+  const has = (pattern: RegExp): boolean => words.some((word) => pattern.test(word));
+  if (!isTooMany) return has(UNUSUAL_SPACE) ? `. ${USE_PLAIN_SPACES}` : "";
+  if (has(/^#/)) return ". A comment needs a line of its own, and a text with spaces needs quotes.";
+  if (has(/^[“„‘]/)) return ". Replace the curly quotes by straight ones.";
+  return /VALUE|TEXT/.test(usage) ? ". Put a text with spaces in quotes." : "";
+}
+
+/** Text from a web page or a document can have spaces that do not separate words. */
+export const UNUSUAL_SPACE = /[^\S \t\r\n]|\u200B/;
+export const USE_PLAIN_SPACES = "Replace the no-break or invisible spaces by plain ones.";
+
+interface SplitLine {
+  readonly words: string[];
+  /** Each word with its quotes and backslashes. */
+  readonly written: string[];
+}
+
+/** Splits a line into words. A comment has none. @throws ConclaveError `INVALID_ARGUMENT` if a quote is not closed */
+export function parseLine(line: string): SplitLine {
+  const { openQuote, ...split } = splitPartialLine(/^\s*(#|$)/.test(line) ? "" : line);
+  if (openQuote === null) return split;
   throw invalidArgument(`The quote ${openQuote} is not closed. To write the character itself, type \\${openQuote}.`);
 }
+
+/** @throws as `parseLine` */
+export const splitLine = (line: string): string[] => parseLine(line).words;
 
 /** Returns the line that `splitLine` splits into these words. */
 export const joinLine = (words: readonly string[]): string =>
@@ -151,10 +186,20 @@ export const joinLine = (words: readonly string[]): string =>
 const ESCAPED = /^[ \t"'\\]/;
 
 /** Splits a line as a shell does: quotes keep spaces, and a backslash keeps a space, a quote or a backslash. */
-export function splitPartialLine(line: string): { readonly words: string[]; readonly openQuote: string | null } {
+export function splitPartialLine(line: string): SplitLine & { readonly openQuote: string | null } {
   const words: string[] = [];
+  const written: string[] = [];
+  let start = 0;
   let word: string | null = null;
   let quote: string | null = null;
+  const endWord = (end: number): void => {
+    if (word !== null) {
+      words.push(word);
+      written.push(line.slice(start, end));
+    }
+    word = null;
+    start = end + 1;
+  };
   for (let i = 0; i < line.length; i++) {
     const char = line[i] ?? "";
     if (char === "\\" && quote !== "'" && ESCAPED.test(line[i + 1] ?? "")) {
@@ -166,14 +211,13 @@ export function splitPartialLine(line: string): { readonly words: string[]; read
       quote = char;
       word ??= "";
     } else if (char === " " || char === "\t") {
-      if (word !== null) words.push(word);
-      word = null;
+      endWord(i);
     } else {
       word = (word ?? "") + char;
     }
   }
-  if (word !== null) words.push(word);
-  return { words, openQuote: quote };
+  endWord(line.length);
+  return { words, written, openQuote: quote };
 }
 
 /** The option of commands that any single node can serve. */

@@ -5,7 +5,15 @@ import { type ConclaveError, invalidArgument } from "../../../base/errors.ts";
 import { translateRejections } from "../../../features/shared/rejections.ts";
 import { ACTOR_COMMANDS, ACTOR_LISTINGS } from "./actor-commands.ts";
 import { CLUSTER_COMMANDS } from "./cluster-commands.ts";
-import { findCommand, parseArguments, type ReplCommand, type ReplContext } from "./command.ts";
+import {
+  findCommand,
+  parseArguments,
+  parseLine,
+  type ReplCommand,
+  type ReplContext,
+  UNUSUAL_SPACE,
+  USE_PLAIN_SPACES,
+} from "./command.ts";
 import { listTopics, overviewText, pageText, withBuiltIn } from "./help.ts";
 import { JOB_LISTINGS } from "./job-listings.ts";
 import { KEY_VALUE_COMMANDS } from "./key-value-commands.ts";
@@ -43,18 +51,19 @@ const HOW_TO_RESTORE =
   "A backup is not restored into a running cluster. Stop all nodes, move their data directories aside, and start them " +
   'with "conclave node --restore FILE", or with the option "restore" of join.';
 
-/** Runs the command that the words name. @returns its result for `--json` @throws ConclaveError */
+/** Runs a line, or the words into which a shell has split one. @returns its result for `--json` @throws ConclaveError */
 export async function runCommand(
   commands: readonly ReplCommand[],
-  words: readonly string[],
+  line: string | readonly string[],
   context: ReplContext,
 ): Promise<unknown> {
+  const { words, written } = typeof line === "string" ? parseLine(line) : { words: line, written: [] };
   const help = findHelp(commands, words, context);
   if (help !== null) return void context.print(help);
   const [name = "", ...args] = words;
   const command = findCommand(commands, name);
   if (command === undefined) throw unknownCommand(commands, name);
-  return translateRejections(command.run(parseArguments(command, args), context));
+  return translateRejections(command.run(parseArguments(command, args, written.slice(1)), context));
 }
 
 /**
@@ -83,6 +92,7 @@ function unknownCommand(commands: readonly ReplCommand[], name: string, topics: 
   if (DEMO_COMMANDS.includes(name)) {
     return invalidArgument(`Only the demo has "${name}". Type it in the terminal that has started the demo.`);
   }
+  if (UNUSUAL_SPACE.test(name)) return invalidArgument(`Unknown command "${name}". ${USE_PLAIN_SPACES}`);
   const all = withBuiltIn(commands);
   const names = [...all.map((known) => known.name), ...topics, ...all.flatMap((known) => known.aliases ?? [])];
   const others = names.filter((known) => known !== name);

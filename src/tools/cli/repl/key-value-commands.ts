@@ -4,7 +4,7 @@ import { onOneLine } from "../../../base/codec/escape.ts";
 import { invalidArgument } from "../../../base/errors.ts";
 import type { Change, Client, KeyValueEntry, ReadOptions } from "../../../client.ts";
 import type { Comparable } from "../../../features/key-value/transactions.ts";
-import { colours, parseValue, revisionText, valueText } from "../output/text.ts";
+import { colours, revisionText, valueText } from "../output/text.ts";
 import {
   type Arguments,
   NODE_OPTION,
@@ -13,9 +13,11 @@ import {
   type ReplCommand,
   type ReplContext,
   untilCtrlC,
+  wordAt,
 } from "./command.ts";
 import { FULL_OPTION, isFull, printTables, toJson } from "./listing.ts";
 import { txn } from "./transaction.ts";
+import { parseText, parseValue } from "./values.ts";
 
 const READ_OPTIONS = {
   "--stale": { help: "read faster, and accept a value that may be old" },
@@ -46,10 +48,11 @@ const put: ReplCommand = {
   example: 'put greeting "hello world"',
   words: [2, 2],
   options: { "--ttl-ms": { value: "N", help: "delete the key after N milliseconds" } },
-  run: async ({ words: [key = "", value = ""], options }, { client, signal, print }) => {
-    const ttl = options.get("--ttl-ms");
+  run: async (args, { client, signal, print }) => {
+    const [key = ""] = args.words;
+    const ttl = args.options.get("--ttl-ms");
     const expiry = ttl === undefined ? {} : { ttlMs: parseInteger(ttl, "--ttl-ms") };
-    const result = await client.put(key, parseValue(value), { ...expiry, signal });
+    const result = await client.put(key, parseValue(wordAt(args, 1)), { ...expiry, signal });
     print(`ok, ${revisionText(result.revision)}`);
     return result;
   },
@@ -154,11 +157,13 @@ const cas: ReplCommand = {
   example: "cas color blue green",
   words: [2, 3],
   options: { "--revision": { value: "N", help: "expect this revision instead of EXPECTED; 0 for a new key" } },
-  run: async ({ words, options }, { client, signal, print }) => {
+  run: async (args, { client, signal, print }) => {
+    const { words, options } = args;
     const revision = options.get("--revision");
     if (words.length !== (revision === undefined ? 3 : 2))
       throw invalidArgument("Give either EXPECTED or --revision N, and then VALUE.");
-    const [key = "", second = "", third = ""] = words;
+    const [key = ""] = words;
+    const [second, third] = [wordAt(args, 1), wordAt(args, 2)];
     const result =
       revision === undefined
         ? await client.cas(key, { value: parseValue(second) as Comparable }, parseValue(third), { signal })
@@ -199,8 +204,8 @@ const append: ReplCommand = {
   help: "add text to the end of a value",
   example: 'append greeting "!"',
   words: [2, 2],
-  run: async ({ words: [key = "", text = ""] }, { client, signal, print }) => {
-    const result = await client.append(key, text, { signal });
+  run: async (args, { client, signal, print }) => {
+    const result = await client.append(args.words[0] ?? "", parseText(wordAt(args, 1)), { signal });
     print(`ok, ${result.bytes} bytes, ${revisionText(result.revision)}`);
     return result;
   },

@@ -7,6 +7,7 @@ import { widthOfStream, wrap, wrapError } from "../output/layout.ts";
 import { errorText, jsonText } from "../output/text.ts";
 import { isQuit, type ReplCommand, type ReplContext, splitLine } from "./command.ts";
 import { runCommand } from "./commands.ts";
+import type { Line } from "./input.ts";
 
 /** Writes results to the standard output, and errors to the standard error. */
 export class Pipe {
@@ -40,11 +41,7 @@ export class Pipe {
   /** Runs one command, and prints its error if it fails. @throws unexpected errors */
   async runWords(words: readonly string[]): Promise<void> {
     try {
-      const result = await runCommand(this.#commands, words, {
-        ...this.#context,
-        width: widthOfStream(process.stdout),
-      });
-      if (result !== undefined) this.#context.emit?.(result);
+      await this.#run(words);
     } catch (error) {
       if (!(error instanceof ConclaveError)) throw error;
       this.#report(error);
@@ -53,22 +50,31 @@ export class Pipe {
   }
 
   /** Runs each line after the previous one has ended. Returns whether it has stopped at `quit`. @throws read errors */
-  async runLines(lines: AsyncIterable<string>): Promise<boolean> {
+  async runLines(lines: AsyncIterable<Line>): Promise<boolean> {
+    let number = 0;
     for await (const line of lines) {
       if (this.#context.signal.aborted) break;
+      number++;
       try {
+        if (typeof line !== "string") throw line;
         const words = splitLine(line);
         if (isQuit(words)) return true;
-        if (words.length > 0) await this.runWords(words);
+        if (words.length > 0) await this.#run(line);
       } catch (error) {
-        this.#report(error);
+        this.#report(error, `Line ${number}: `);
       }
+      await this.#flush();
     }
     return false;
   }
 
-  #report(error: unknown): void {
-    process.stderr.write(`${wrapError(errorText(error))}\n`);
+  async #run(line: string | readonly string[]): Promise<void> {
+    const result = await runCommand(this.#commands, line, { ...this.#context, width: widthOfStream(process.stdout) });
+    if (result !== undefined) this.#context.emit?.(result);
+  }
+
+  #report(error: unknown, place?: string): void {
+    process.stderr.write(`${wrapError(errorText(error, place))}\n`);
     if (!this.#context.signal.aborted) this.#hasFailed = true;
   }
 

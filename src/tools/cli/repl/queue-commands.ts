@@ -5,8 +5,7 @@ import { invalidArgument } from "../../../base/errors.ts";
 import type { JobInfo } from "../../../features/queue/caller/reader.ts";
 import { type JobLimits, namesLimit } from "../../../features/queue/records.ts";
 import type { RateLimit } from "../../../features/rate-limit/machine.ts";
-import { parseValue } from "../output/text.ts";
-import { parseInteger, type ReplCommand, type ReplContext } from "./command.ts";
+import { parseInteger, type ReplCommand, type ReplContext, wordAt } from "./command.ts";
 import { completeJob, parseState } from "./job-listings.ts";
 import { timeText } from "./listing.ts";
 import {
@@ -23,6 +22,7 @@ import {
   withReason,
 } from "./queue-listings.ts";
 import { isAwaited } from "./step-listings.ts";
+import { parseJsonValue, parseValue } from "./values.ts";
 
 const REMOVABLE_STATES = STATES.filter((state) => state !== "active");
 
@@ -40,8 +40,9 @@ export const push: ReplCommand = {
   example: `push mails '{"to":"ann"}'`,
   words: [2, 2],
   complete: completeQueue,
-  run: async ({ words: [queue = "", value = ""] }, { client, signal, print }) => {
-    const id = await client.queue(queue).push(parseValue(value), { signal });
+  run: async (args, { client, signal, print }) => {
+    const [queue = ""] = args.words;
+    const id = await client.queue(queue).push(parseValue(wordAt(args, 1)), { signal });
     print(onOneLine(`added job ${id} to ${queue}`));
     return { queue, id };
   },
@@ -149,15 +150,6 @@ const removeJob = jobCommand({
   change: (queue, id, { client, signal }) => client.queue(queue).remove(id, { signal }),
 });
 
-/** @throws ConclaveError `INVALID_ARGUMENT` */
-function parseMessage(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    throw invalidArgument(`VALUE has to be JSON in single quotes, such as '{"by":"ann"}', '"yes"' or true.`);
-  }
-}
-
 const sendMessage: ReplCommand = {
   name: "send-message",
   aliases: ["send"],
@@ -174,10 +166,11 @@ const sendMessage: ReplCommand = {
     const steps = (await context.client.queue(queue).getJobSteps(id, { signal: context.signal })) ?? [];
     return steps.filter(({ type, finishedAt }) => type === "receive" && finishedAt === null).map(({ name }) => name);
   },
-  run: async ({ words: [queue = "", id = "", name = "", text = ""], options }, { client, signal, print }) => {
+  run: async (args, { client, signal, print }) => {
+    const [queue = "", id = "", name = ""] = args.words;
     const jobs = client.queue(queue);
-    const messageId = options.get("--id");
-    const value = parseMessage(text);
+    const messageId = args.options.get("--id");
+    const value = parseJsonValue(wordAt(args, 3));
     // Tells the user what the job has waited for, because the cluster also accepts a misspelt name.
     const steps = (await jobs.getJobSteps(id, { signal })) ?? [];
     const awaited = new Set(steps.filter((step) => isAwaited(step) && step.type === "receive").map(({ name }) => name));

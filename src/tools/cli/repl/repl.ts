@@ -113,7 +113,7 @@ export function startRepl(options: ReplOptions): Repl {
       const words = splitLine(line);
       if (isQuit(words)) input.close();
       else if (words.length > 0)
-        await runCommand(commands, words, { ...context, width: widthOfStream(output), print, signal, onEndless });
+        await runCommand(commands, line, { ...context, width: widthOfStream(output), print, signal, onEndless });
     } catch (error) {
       print(errorText(error));
     }

@@ -2,9 +2,10 @@
 
 import { untilAborted } from "../../../base/async/wait.ts";
 import { onOneLine } from "../../../base/codec/escape.ts";
-import { colours, parseValue, valueText } from "../output/text.ts";
-import { type ReplCommand, untilCtrlC } from "./command.ts";
+import { colours, valueText } from "../output/text.ts";
+import { type ReplCommand, untilCtrlC, wordAt } from "./command.ts";
 import { toJson } from "./listing.ts";
+import { parseValue } from "./values.ts";
 
 const subscribe: ReplCommand = {
   name: "subscribe",
@@ -40,8 +41,9 @@ const publish: ReplCommand = {
   details: "VALUE is JSON or text.",
   example: 'publish news "hello world"',
   words: [2, 2],
-  run: async ({ words: [topic = "", value = ""] }, { client, signal, print }) => {
-    const subscribers = await client.publish(topic, parseValue(value), { signal });
+  run: async (args, { client, signal, print }) => {
+    const [topic = ""] = args.words;
+    const subscribers = await client.publish(topic, parseValue(wordAt(args, 1)), { signal });
     const rest = subscribers === 0 ? ", and a topic stores no messages" : "";
     print(`sent to ${subscribers} ${subscribers === 1 ? "subscriber" : "subscribers"}${rest}`);
     return { topic, subscribers };

@@ -5,9 +5,10 @@ import { onOneLine } from "../../../base/codec/escape.ts";
 import { invalidArgument } from "../../../base/errors.ts";
 import type { Comparison, TransactionOperation } from "../../../client.ts";
 import type { OperationResult } from "../../../features/key-value/transactions.ts";
-import { colours, parseValue, revisionText, valueText } from "../output/text.ts";
-import { parseInteger, type ReplCommand } from "./command.ts";
+import { colours, revisionText, valueText } from "../output/text.ts";
+import { parseInteger, type ReplCommand, wordAt } from "./command.ts";
 import { toJson } from "./listing.ts";
+import { parseText, parseValue, type Word } from "./values.ts";
 
 const GRAMMAR = "txn [if COMPARISON...] then OPERATION [; ...] [else OPERATION [; ...]]";
 const COMPARISONS = "KEY=VALUE, !=, < or > for values, and KEY@N, @!=N, @<N or @>N for revisions";
@@ -22,8 +23,8 @@ export const txn: ReplCommand = {
   details: `In full:\n${GRAMMAR}\nA COMPARISON is ${COMPARISONS}. An OPERATION is ${OPERATIONS}.`,
   example: "txn if a=1 b@0 then put a 2 ; del c else get a",
   words: [0, MAX_WORDS],
-  run: async ({ words }, { client, signal, print }) => {
-    const transaction = parseTransaction(words);
+  run: async (args, { client, signal, print }) => {
+    const transaction = parseTransaction(args.words.map((_, i) => wordAt(args, i)));
     const { succeeded, results, revision } = await client.transaction(transaction, { signal });
     const operations = succeeded ? transaction.then : transaction.else;
     const lines = operations.map((operation, i) => resultText(operation, results[i] ?? null));
@@ -38,30 +39,32 @@ interface ParsedTransaction {
   readonly else: readonly TransactionOperation[];
 }
 
-function parseTransaction(given: readonly string[]): ParsedTransaction {
+function parseTransaction(given: readonly Word[]): ParsedTransaction {
   const words = [...given];
   const comparisons: Comparison[] = [];
-  if (words[0] === "if") {
+  if (words[0]?.text === "if") {
     words.shift();
-    for (let word = words.at(0); word !== undefined && word !== "then"; word = words.at(0)) {
+    for (let word = words.at(0); word !== undefined && word.text !== "then"; word = words.at(0)) {
       comparisons.push(parseComparison(word));
       words.shift();
     }
   }
-  if (words.shift() !== "then") throw invalidArgument(`Usage: ${GRAMMAR}`);
+  if (words.shift()?.text !== "then") throw invalidArgument(`Usage: ${GRAMMAR}`);
   const then = takeOperations(words);
-  const otherwise = words.shift() === "else" ? takeOperations(words) : [];
+  const otherwise = words.shift()?.text === "else" ? takeOperations(words) : [];
   if (words.length > 0) throw invalidArgument(`Usage: ${GRAMMAR}`);
   return { if: comparisons, then, else: otherwise };
 }
 
-function parseComparison(word: string): Comparison {
+function parseComparison({ text: word, written }: Word): Comparison {
   const match = /^(?<key>.+?)(?:@(?<by>=|!=|<|>)?(?<revision>\d+)|(?<relation>=|!=|<|>)(?<value>.*))$/s.exec(word);
   const { key = "", by, revision, relation, value = "" } = match?.groups ?? {};
   if (match === null) throw invalidArgument(`"${word}" is not a comparison. Use ${COMPARISONS}.`);
   if (revision !== undefined) return { key, revision: operand(by, parseInteger(revision, "A revision")) };
+  const start = `${key}${relation}`;
+  const operandWord = { text: value, written: written?.startsWith(start) ? written.slice(start.length) : undefined };
   // The cast is safe, because the client rejects a value that does not fit the relation.
-  return { key, value: operand(relation, parseValue(value) as number) };
+  return { key, value: operand(relation, parseValue(operandWord) as number) };
 }
 
 function operand(relation: string | undefined, value: number) {
@@ -71,11 +74,11 @@ function operand(relation: string | undefined, value: number) {
 }
 
 /** Removes and returns the operations at the start of `words`, up to `else` or the end. */
-function takeOperations(words: string[]): TransactionOperation[] {
+function takeOperations(words: Word[]): TransactionOperation[] {
   const operations = [takeOperation(words)];
-  while (words.length > 0 && words[0] !== "else") {
-    if (words[0] !== ";") {
-      throw invalidArgument(`Put a ";" between two operations, with spaces around it, before "${words[0]}".`);
+  while (words.length > 0 && words[0]?.text !== "else") {
+    if (words[0]?.text !== ";") {
+      throw invalidArgument(`Put a ";" between two operations, with spaces around it, before "${words[0]?.text}".`);
     }
     words.shift();
     operations.push(takeOperation(words));
@@ -87,8 +90,9 @@ function takeOperations(words: string[]): TransactionOperation[] {
  * Removes and returns one operation. Counts words instead of searching for separators, because a value can be ";" or
  * "else".
  */
-function takeOperation(words: string[]): TransactionOperation {
-  const [name = "", key, value] = words;
+function takeOperation(words: Word[]): TransactionOperation {
+  const [name = "", key, value] = words.slice(0, 3).map(({ text }) => text);
+  const [, , valueWord] = words;
   const remove = (count: number): void => void words.splice(0, count);
   if (key === undefined) throw invalidArgument(`An operation is ${OPERATIONS}.`);
   if (name === "get" || name === "del") {
@@ -104,9 +108,9 @@ function takeOperation(words: string[]): TransactionOperation {
     const hint = suggestName(name, ["get", "put", "del", "incr", "append"], `An operation is ${OPERATIONS}.`);
     throw invalidArgument(`Unknown operation "${name}". ${hint}`);
   }
-  if (value === undefined) throw invalidArgument(`An operation is ${OPERATIONS}.`);
+  if (valueWord === undefined) throw invalidArgument(`An operation is ${OPERATIONS}.`);
   remove(3);
-  return name === "put" ? { put: key, value: parseValue(value) } : { append: key, value };
+  return name === "put" ? { put: key, value: parseValue(valueWord) } : { append: key, value: parseText(valueWord) };
 }
 
 type Result = OperationResult<TransactionOperation>;

@@ -12,6 +12,7 @@ const test = suite("repl: command");
 const LINES: readonly (readonly [string, string, readonly string[]])[] = [
   ["an empty line has no words", "", []],
   ["spaces are not words", " \t  ", []],
+  ["a comment has no words", " # it's a comment", []],
   ["spaces separate words", "put a b", ["put", "a", "b"]],
   ["several spaces count as one", "  put \t a  ", ["put", "a"]],
   ["double quotes keep spaces", 'put "a key" b', ["put", "a key", "b"]],

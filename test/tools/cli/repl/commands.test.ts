@@ -13,7 +13,7 @@ import { clusterSaltOf } from "../../../../src/storage/identity.ts";
 import { encodeBackupHeader, SnapshotStore, verifyBackup } from "../../../../src/storage/index.ts";
 import { Remedies } from "../../../../src/tools/cli/demo/remedies.ts";
 import { errorText } from "../../../../src/tools/cli/output/text.ts";
-import { type ReplContext, splitLine } from "../../../../src/tools/cli/repl/command.ts";
+import type { ReplContext } from "../../../../src/tools/cli/repl/command.ts";
 import { CLIENT_COMMANDS, runCommand } from "../../../../src/tools/cli/repl/commands.ts";
 import { MemoryDisk } from "../../../../src/tools/testing/memory-disk.ts";
 import { suite } from "../../../support/suite.ts";
@@ -116,7 +116,7 @@ function start(line: string, response?: unknown, stub = new Stub(response), more
   const printed: string[] = [];
   const emitted: unknown[] = [];
   const abort = new AbortController();
-  const result = runCommand(CLIENT_COMMANDS, splitLine(line), {
+  const result = runCommand(CLIENT_COMMANDS, line, {
     client: stub as unknown as Client,
     clock: standardClock,
     disk: new MemoryDisk(),
@@ -312,6 +312,19 @@ for (const [word, value, printed] of [
   ["true", true, "true"],
   [`'{"name":"ann"}'`, { name: "ann" }, "{ name: 'ann' }"],
   [`'"[text]"'`, "[text]", "[text]"],
+  ['"10115"', "10115", '"10115"'],
+  ['"true"', "true", '"true"'],
+  ['["10115"]', ["10115"], "[ '10115' ]"],
+  ['{"name":"a b"}', { name: "a b" }, "{ name: 'a b' }"],
+  ['"{\\"a\\":1}"', { a: 1 }, "{ a: 1 }"],
+  [
+    `'[1.10,1e21,0.0,"12345678901234567890"]'`,
+    [1.1, 1e21, 0, "12345678901234567890"],
+    "[ 1.1, 1e+21, 0, '12345678901234567890' ]",
+  ],
+  ["1234567890123456789", "1234567890123456789", '"1234567890123456789"'],
+  ["#fff", "#fff", "#fff"],
+  [`'it'\\''s'`, "it's", "it's"],
 ] as const) {
   test(`put k ${word} stores a ${typeof value}, which get prints as ${printed}`, async () => {
     const [put, get] = [start(`put k ${word}`, { revision: 4 }), start("get k", { key: "k", value, revision: 4 })];
@@ -320,8 +333,29 @@ for (const [word, value, printed] of [
   });
 }
 
-test("put rejects JSON whose quotes were taken for the quotes of a word", async () => {
-  assert.match(String(await start('put k {"name":"ann"}').result.catch(String)), /all of it in single quotes/);
+for (const [word, cause] of [
+  [`'{"id":1234567890123456789}'`, "1234567890123456789 would be stored as 1234567890123456800"],
+  ["[0.12345678901234567890123]", "would be stored as"],
+  ["[1e999]", "stored as Infinity"],
+  ["[1e-999]", "stored as 0"],
+  ["['10115']", "not valid JSON"],
+  ["O'Brien's", "lose the quotes"],
+  ['"say ""hi"""', "lose the quotes"],
+  [String.raw`\\host\share`, "lose a backslash"],
+] as const) {
+  test(`no command stores ${word} as another value`, async () => {
+    for (const command of ["put k", "cas k 1", "txn then put k", "publish t"]) {
+      const run = start(`${command} ${word}`);
+      assert.match(String(await run.result.catch(String)), cause);
+      assert.equal(run.stub.calls, []);
+    }
+  });
+}
+
+test("a transaction reads a number in double quotes as text, as put does", async () => {
+  const run = start('txn if a="1" then put a "2"', { succeeded: true, results: [{ revision: 1 }], revision: 1 });
+  await run.result;
+  assert.match(JSON.stringify(run.stub.calls), /"key":"a","value":"1".*"put":"a","value":"2"/);
 });
 
 for (const [line, response, called, printed, returned] of LINES) {
@@ -701,7 +735,7 @@ test("backup writes a file", async () => {
   const { client, disk, given } = await clientWithBackup();
   const printed: string[] = [];
   const run = (line: string): Promise<unknown> =>
-    runCommand(CLIENT_COMMANDS, splitLine(line), {
+    runCommand(CLIENT_COMMANDS, line, {
       client,
       clock: standardClock,
       disk,

@@ -143,7 +143,8 @@ test("send-message sends a value once, completes its name, and says if the job d
     assert.ok((await reader.run("job orders 7")).includes("Steps"));
     assert.match((await reader.run("send-message orders 7 approval true"))[0] ?? "", /^FORBIDDEN /);
     for (const [rest, response] of [
-      ['7 approval {"by":"ann"}', /^INVALID_ARGUMENT VALUE has to be JSON in single quotes/],
+      ["7 approval yes", /^INVALID_ARGUMENT VALUE has to be JSON in single quotes/],
+      ["7 approval 1234567890123456789", /^INVALID_ARGUMENT The number \d+ would be stored as/],
       ["7 approval null", /^INVALID_ARGUMENT /],
       ["8 approval true", /^JOB_NOT_FOUND /],
       ["7 aproval true --id a", /^sent "aproval" to job 7 of orders, which waits for "approval"\. /],
