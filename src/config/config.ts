@@ -3,13 +3,13 @@
 import { readFile } from "node:fs/promises";
 import * as path from "node:path";
 import * as v from "valibot";
+import { readPath, readSettings } from "../base/api/settings.ts";
 import { decodeTextFile } from "../base/codec/text-file.ts";
 import { ConclaveError, hasSystemCode, messageOf } from "../base/errors.ts";
 import { ownFields } from "../base/own-fields.ts";
 import { mayHaveSecret, REDACTED } from "../base/redact.ts";
 import { type FieldPath, parseJsonc } from "./jsonc.ts";
 import { type Config, configSchema, findProblem, nameOfField } from "./schema.ts";
-import { readPath, readSettings } from "./settings.ts";
 
 /**
  * Reads a configuration from a file, checks it, and fills in defaults.

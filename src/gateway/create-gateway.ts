@@ -4,13 +4,13 @@
 
 import { withAsyncStack } from "../base/api/async-stacks.ts";
 import { checkOptions, type OptionTypes } from "../base/api/options.ts";
+import { readSettings } from "../base/api/settings.ts";
 import { onAbort } from "../base/async/abort.ts";
 import { bindCallbacks, withoutContext } from "../base/async/async-context.ts";
 import { invalidArgument } from "../base/errors.ts";
 import { DEFAULT_LIMITS } from "../base/limits.ts";
 import { ownFields } from "../base/own-fields.ts";
 import { findInvalidOrigin, nameOfField } from "../config/schema.ts";
-import { readSettings } from "../config/settings.ts";
 import type { Client } from "../features/client.ts";
 import { acceptOn } from "../os/network/shared-server.ts";
 import { WITHOUT_SECRETS } from "../security/authenticator.ts";

@@ -2,9 +2,9 @@
 
 import { withAsyncStack } from "../base/api/async-stacks.ts";
 import { checkOptions, type OptionTypes } from "../base/api/options.ts";
+import { readSettings } from "../base/api/settings.ts";
 import type { Environment } from "../base/environment.ts";
 import { invalidArgument } from "../base/errors.ts";
-import { readSettings } from "../config/settings.ts";
 import { machineOf } from "../features/machines.ts";
 import { resolver as realResolver } from "../os/network/resolver.ts";
 import { realEnvironment } from "../os/real-environment.ts";

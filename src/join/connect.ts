@@ -2,10 +2,10 @@
 
 import { withAsyncStack } from "../base/api/async-stacks.ts";
 import { checkOptions } from "../base/api/options.ts";
+import { readSettings } from "../base/api/settings.ts";
 import { bindCallbacks, withoutContext } from "../base/async/async-context.ts";
 import { invalidArgument } from "../base/errors.ts";
 import { type Client, connect as connectToAddresses } from "../client.ts";
-import { readSettings } from "../config/settings.ts";
 import { CONNECT_OPTIONS, type ConnectOptions, rejectAccessToken } from "../features/options.ts";
 import { isNextBuild, joinNothing } from "./next-build.ts";
 import { connectToOneHost } from "./one-host/join.ts";

@@ -2,10 +2,10 @@
 
 import { realpath } from "node:fs/promises";
 import * as path from "node:path";
+import { readPath } from "../base/api/settings.ts";
 import { invalidArgument } from "../base/errors.ts";
 import { mayHaveSecret, REDACTED } from "../base/redact.ts";
 import { warn } from "../base/warning.ts";
-import { readPath } from "../config/settings.ts";
 import { exists } from "../os/process/host.ts";
 import { readOptionalVariable } from "../os/process/permissions.ts";
 

@@ -4,6 +4,7 @@
 
 import { addAsyncStacks, withAsyncStack } from "../base/api/async-stacks.ts";
 import { rejectCloseOptions } from "../base/api/options.ts";
+import { readSettings } from "../base/api/settings.ts";
 import { bindCallbacks, withoutContext } from "../base/async/async-context.ts";
 import type { Environment } from "../base/environment.ts";
 import { ConclaveError, hasCode } from "../base/errors.ts";
@@ -11,7 +12,6 @@ import { ownFields } from "../base/own-fields.ts";
 import { warn } from "../base/warning.ts";
 import { type Client, connect, type NodeStatus } from "../client.ts";
 import { type Config, portOf } from "../config/index.ts";
-import { readSettings } from "../config/settings.ts";
 import { requireFlushes } from "../os/process/permissions.ts";
 import { loadSecurityFiles } from "../security/create-security.ts";
 import type { ClusterNode } from "./cluster-node.ts";

@@ -3,9 +3,9 @@
  * list of processes.
  */
 
+import { readPath, readText, splitList } from "../base/api/settings.ts";
 import { ConclaveError } from "../base/errors.ts";
 import { ownField } from "../base/own-fields.ts";
-import { readPath, readText, splitList } from "../config/settings.ts";
 import { parseSecret } from "./secret.ts";
 import { readSecretFile } from "./secret-files.ts";
 

@@ -5,6 +5,7 @@
 import { addAsyncStacks } from "../../base/api/async-stacks.ts";
 import type { OptionTypes } from "../../base/api/options.ts";
 import { rejectCloseOptions } from "../../base/api/options.ts";
+import { readText } from "../../base/api/settings.ts";
 import { standardClock, standardRandom } from "../../base/async/clock.ts";
 import { invalidArgument } from "../../base/errors.ts";
 import { mayHaveSecret, redact } from "../../base/redact.ts";
@@ -12,7 +13,6 @@ import { SHORT_TIMEOUT_MS } from "../../client/call.ts";
 import { checkTtl, Leases } from "../../client/leases.ts";
 import type { ClientOptions } from "../../client/options.ts";
 import { checkMaxClose } from "../../client/started-work.ts";
-import { readText } from "../../config/settings.ts";
 import { BaseClient } from "../../features/base-client.ts";
 import { schedules } from "../../features/schedule/machine.ts";
 import { HttpClient } from "../../os/network/http.ts";

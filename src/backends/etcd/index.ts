@@ -13,7 +13,7 @@
  */
 
 import { checkOptions } from "../../base/api/options.ts";
-import { readSettings } from "../../config/settings.ts";
+import { readSettings } from "../../base/api/settings.ts";
 import { ETCD_OPTIONS, EtcdClient, type EtcdOptions } from "./client.ts";
 import { notOnEtcd } from "./unsupported.ts";
 

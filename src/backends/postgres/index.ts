@@ -27,7 +27,7 @@
  */
 
 import { checkOptions } from "../../base/api/options.ts";
-import { readText } from "../../config/settings.ts";
+import { readText } from "../../base/api/settings.ts";
 import type { NodeStorage } from "../../join/storage.ts";
 import type { PostgresPool } from "./driver.ts";
 import { connectToPostgres, joinPostgres } from "./join.ts";

@@ -2,8 +2,8 @@
  * The permissions of Deno, which asks at the terminal for each one that is missing, and the permission model of Node.
  */
 
+import { readText } from "../../base/api/settings.ts";
 import { ConclaveError } from "../../base/errors.ts";
-import { readText } from "../../config/settings.ts";
 
 type Permission =
   | { readonly name: "net" | "run" }

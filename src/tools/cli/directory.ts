@@ -1,9 +1,9 @@
 /** `conclave directory`: starts one directory of a cluster, a service that tells clients who leads. */
 
 import type { Command } from "commander";
+import { readUrl } from "../../base/api/settings.ts";
 import { invalidArgument } from "../../base/errors.ts";
 import { readConfig } from "../../config/index.ts";
-import { readUrl } from "../../config/settings.ts";
 import { startConfiguredDirectory } from "../../join/directories.ts";
 import { realEnvironment } from "../../os/real-environment.ts";
 import { CONFIG_FILE, CONFIG_OPTION, directoryName } from "./processes/cluster.ts";

@@ -3,8 +3,8 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import type { Command } from "commander";
+import { readPath, readText } from "../../base/api/settings.ts";
 import { invalidArgument } from "../../base/errors.ts";
-import { readPath, readText } from "../../config/settings.ts";
 import { TEMPLATES, TYPED_COMMAND } from "./processes/child.ts";
 
 export const define = (command: Command) =>

@@ -3,10 +3,10 @@
 import { readdir, stat } from "node:fs/promises";
 import * as path from "node:path";
 import type { Command } from "commander";
+import { readPath } from "../../base/api/settings.ts";
 import { type OnProgress, throttleProgress } from "../../base/async/progress.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../base/errors.ts";
 import { byteSize } from "../../base/units.ts";
-import { readPath } from "../../config/settings.ts";
 import { checkSnapshotVersion } from "../../machine/state-snapshot.ts";
 import { realEnvironment } from "../../os/real-environment.ts";
 import {

@@ -4,8 +4,8 @@
  */
 
 import { type Command, Option } from "commander";
+import { readText } from "../../base/api/settings.ts";
 import { invalidArgument } from "../../base/errors.ts";
-import { readText } from "../../config/settings.ts";
 import type { SecretGrant } from "../../security/rights.ts";
 import { createSecret, deriveSecret, idOfSecret, parseSecret } from "../../security/secret.ts";
 import { readOwnSecret } from "../../security/secret-variables.ts";

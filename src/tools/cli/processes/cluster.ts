@@ -1,8 +1,8 @@
 /** Default file names, options and process names for a configuration. */
 
 import { Option } from "commander";
+import { readPath, readText } from "../../../base/api/settings.ts";
 import type { Config } from "../../../config/index.ts";
-import { readPath, readText } from "../../../config/settings.ts";
 import { DEFAULT_DATA_DIR } from "../../../join/data-dir.ts";
 import { integerOption } from "./command.ts";
 

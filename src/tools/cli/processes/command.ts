@@ -2,8 +2,8 @@
 
 import * as os from "node:os";
 import { Command, type CommandUnknownOpts, InvalidArgumentError } from "commander";
+import { readList, readText } from "../../../base/api/settings.ts";
 import { ConclaveError, invalidArgument } from "../../../base/errors.ts";
-import { readList, readText } from "../../../config/settings.ts";
 import { errorText } from "../output/text.ts";
 import { HAS_SIGNALS, SUPERVISED } from "./child.ts";
 

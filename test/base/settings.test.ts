@@ -3,13 +3,13 @@
 import { homedir } from "node:os";
 import * as assert from "uvu/assert";
 import { connect as connectToEtcd } from "../../src/backends/etcd/index.ts";
+import { readList, readPath, readSettings, readText } from "../../src/base/api/settings.ts";
 import { parseConfig } from "../../src/config/index.ts";
-import { readList, readPath, readSettings, readText } from "../../src/config/settings.ts";
 import { createSecret } from "../../src/security/secret.ts";
 import { splitSecrets } from "../../src/security/secret-variables.ts";
 import { suite } from "../support/suite.ts";
 
-const test = suite("config: settings");
+const test = suite("base: settings");
 
 test("a text loses the white space and the quotes around it, and nothing else", () => {
   for (const text of ["a b\r", "\uFEFFa b", " a b\u00a0", '"a b"\r\n', "'a b '", "“a b”", "a b\u200B"]) {
