@@ -67,7 +67,7 @@ test("the command line accepts every `conclave` command in a document", async ()
     for (const form of [TYPED, MENTIONED]) {
       for (const [, command, option = ""] of textOf(document).matchAll(form)) {
         const line = `${command} ${option}`.replaceAll("\n", " ");
-        await parseCommand(splitLine(line)).catch(({ code, message }: CommanderError) => {
+        await parseCommand(splitLine(line).words).catch(({ code, message }: CommanderError) => {
           const isAbbreviated = form === MENTIONED && (INCOMPLETE.test(code) || INCOMPLETE.test(message));
           if (!isAbbreviated) rejected.push(`${document}: conclave ${line}: ${message}`);
         });

@@ -106,7 +106,8 @@ export const ACTIONS: Readonly<Record<string, Command>> = {
       signal,
       print: (text: string) => world.transcript.write(text),
     };
-    const run = (client: Client) => runCommand(CLIENT_COMMANDS, typed, { ...context, client }).then(() => "");
+    const run = (client: Client) =>
+      runCommand(CLIENT_COMMANDS, { words: typed }, { ...context, client }).then(() => "");
     world.transcript.write(await world.call(run));
   },
 };

@@ -5,7 +5,7 @@ import { onOneLine } from "../../../base/codec/escape.ts";
 import { SHORT_TIMEOUT_MS } from "../../../client/call.ts";
 import { colours, valueText } from "../output/text.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
-import { type ReplCommand, type ReplContext, splitLine, untilCtrlC } from "../repl/command.ts";
+import { type ReplCommand, type ReplContext, type SplitLine, splitLine, untilCtrlC } from "../repl/command.ts";
 import { CLIENT_COMMANDS, runCommand } from "../repl/commands.ts";
 import { toJson } from "../repl/listing.ts";
 import { completeQueue, readQueue } from "../repl/queue-listings.ts";
@@ -20,7 +20,7 @@ export function demoCommands(supervisor: Supervisor, dataDir: string): ReplComma
 }
 
 /** Runs the command of `--then`. */
-type RunNext = (line: string, context: ReplContext) => Promise<unknown>;
+type RunNext = (line: SplitLine, context: ReplContext) => Promise<unknown>;
 
 /** Only the demo has this command, because it would destroy real jobs. */
 const work: ReplCommand = {
@@ -63,12 +63,11 @@ function failureCommands(supervisor: Supervisor, runNext: RunNext): ReplCommand[
     example: `${name} leader`,
     words: [1, 1],
     run: async ({ words: [target = ""], options }, context) => {
-      const next = options.get("--then") ?? "";
-      const hasNext = splitLine(next).length > 0;
+      const next = splitLine(options.get("--then") ?? "");
       const process = target === "leader" ? await findLeader(context) : target;
       await supervisor[name](process);
       context.print(done(process));
-      if (hasNext) await runNext(next, context);
+      if (next.words.length > 0) await runNext(next, context);
       return { process };
     },
   });

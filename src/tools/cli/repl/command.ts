@@ -162,21 +162,18 @@ function explainCount(words: readonly string[], usage: string, isTooMany: boolea
 export const UNUSUAL_SPACE = /[^\S \t\r\n]|\u200B/;
 export const USE_PLAIN_SPACES = "Replace the no-break or invisible spaces by plain ones.";
 
-interface SplitLine {
-  readonly words: string[];
-  /** Each word with its quotes and backslashes. */
-  readonly written: string[];
+export interface SplitLine {
+  readonly words: readonly string[];
+  /** Each word with its quotes and backslashes. It is missing if a shell has split the line. */
+  readonly written?: readonly string[];
 }
 
 /** Splits a line into words. A comment has none. @throws ConclaveError `INVALID_ARGUMENT` if a quote is not closed */
-export function parseLine(line: string): SplitLine {
+export function splitLine(line: string): SplitLine {
   const { openQuote, ...split } = splitPartialLine(/^\s*(#|$)/.test(line) ? "" : line);
   if (openQuote === null) return split;
   throw invalidArgument(`The quote ${openQuote} is not closed. To write the character itself, type \\${openQuote}.`);
 }
-
-/** @throws as `parseLine` */
-export const splitLine = (line: string): string[] => parseLine(line).words;
 
 /** Returns the line that `splitLine` splits into these words. */
 export const joinLine = (words: readonly string[]): string =>
@@ -186,7 +183,7 @@ export const joinLine = (words: readonly string[]): string =>
 const ESCAPED = /^[ \t"'\\]/;
 
 /** Splits a line as a shell does: quotes keep spaces, and a backslash keeps a space, a quote or a backslash. */
-export function splitPartialLine(line: string): SplitLine & { readonly openQuote: string | null } {
+export function splitPartialLine(line: string): { words: string[]; written: string[]; openQuote: string | null } {
   const words: string[] = [];
   const written: string[] = [];
   let start = 0;

@@ -8,9 +8,9 @@ import { CLUSTER_COMMANDS } from "./cluster-commands.ts";
 import {
   findCommand,
   parseArguments,
-  parseLine,
   type ReplCommand,
   type ReplContext,
+  type SplitLine,
   UNUSUAL_SPACE,
   USE_PLAIN_SPACES,
 } from "./command.ts";
@@ -51,13 +51,12 @@ const HOW_TO_RESTORE =
   "A backup is not restored into a running cluster. Stop all nodes, move their data directories aside, and start them " +
   'with "conclave node --restore FILE", or with the option "restore" of join.';
 
-/** Runs a line, or the words into which a shell has split one. @returns its result for `--json` @throws ConclaveError */
+/** Runs the command that the words name. @returns its result for `--json` @throws ConclaveError */
 export async function runCommand(
   commands: readonly ReplCommand[],
-  line: string | readonly string[],
+  { words, written = [] }: SplitLine,
   context: ReplContext,
 ): Promise<unknown> {
-  const { words, written } = typeof line === "string" ? parseLine(line) : { words: line, written: [] };
   const help = findHelp(commands, words, context);
   if (help !== null) return void context.print(help);
   const [name = "", ...args] = words;

@@ -5,7 +5,7 @@ import { rejectOnAbort } from "../../../base/async/wait.ts";
 import { ConclaveError } from "../../../base/errors.ts";
 import { widthOfStream, wrap, wrapError } from "../output/layout.ts";
 import { errorText, jsonText } from "../output/text.ts";
-import { isQuit, type ReplCommand, type ReplContext, splitLine } from "./command.ts";
+import { isQuit, type ReplCommand, type ReplContext, type SplitLine, splitLine } from "./command.ts";
 import { runCommand } from "./commands.ts";
 import type { Line } from "./input.ts";
 
@@ -41,7 +41,7 @@ export class Pipe {
   /** Runs one command, and prints its error if it fails. @throws unexpected errors */
   async runWords(words: readonly string[]): Promise<void> {
     try {
-      await this.#run(words);
+      await this.#run({ words });
     } catch (error) {
       if (!(error instanceof ConclaveError)) throw error;
       this.#report(error);
@@ -57,9 +57,9 @@ export class Pipe {
       number++;
       try {
         if (typeof line !== "string") throw line;
-        const words = splitLine(line);
-        if (isQuit(words)) return true;
-        if (words.length > 0) await this.#run(line);
+        const split = splitLine(line);
+        if (isQuit(split.words)) return true;
+        if (split.words.length > 0) await this.#run(split);
       } catch (error) {
         this.#report(error, `Line ${number}: `);
       }
@@ -68,7 +68,7 @@ export class Pipe {
     return false;
   }
 
-  async #run(line: string | readonly string[]): Promise<void> {
+  async #run(line: SplitLine): Promise<void> {
     const result = await runCommand(this.#commands, line, { ...this.#context, width: widthOfStream(process.stdout) });
     if (result !== undefined) this.#context.emit?.(result);
   }

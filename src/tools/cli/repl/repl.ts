@@ -110,10 +110,10 @@ export function startRepl(options: ReplOptions): Repl {
       return signal;
     };
     try {
-      const words = splitLine(line);
-      if (isQuit(words)) input.close();
-      else if (words.length > 0)
-        await runCommand(commands, line, { ...context, width: widthOfStream(output), print, signal, onEndless });
+      const split = splitLine(line);
+      if (isQuit(split.words)) input.close();
+      else if (split.words.length > 0)
+        await runCommand(commands, split, { ...context, width: widthOfStream(output), print, signal, onEndless });
     } catch (error) {
       print(errorText(error));
     }

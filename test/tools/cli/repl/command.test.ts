@@ -31,7 +31,7 @@ const LINES: readonly (readonly [string, string, readonly string[]])[] = [
 ];
 
 for (const [name, line, words] of LINES) {
-  test(`${name}: ${line}`, () => assert.equal(splitLine(line), words));
+  test(`${name}: ${line}`, () => assert.equal(splitLine(line).words, words));
 }
 
 for (const line of ['put a "b', "put a 'b", `put a "it's`, 'put a b"', 'a "b\\"']) {

@@ -13,7 +13,7 @@ import { clusterSaltOf } from "../../../../src/storage/identity.ts";
 import { encodeBackupHeader, SnapshotStore, verifyBackup } from "../../../../src/storage/index.ts";
 import { Remedies } from "../../../../src/tools/cli/demo/remedies.ts";
 import { errorText } from "../../../../src/tools/cli/output/text.ts";
-import type { ReplContext } from "../../../../src/tools/cli/repl/command.ts";
+import { type ReplContext, splitLine } from "../../../../src/tools/cli/repl/command.ts";
 import { CLIENT_COMMANDS, runCommand } from "../../../../src/tools/cli/repl/commands.ts";
 import { MemoryDisk } from "../../../../src/tools/testing/memory-disk.ts";
 import { suite } from "../../../support/suite.ts";
@@ -116,7 +116,7 @@ function start(line: string, response?: unknown, stub = new Stub(response), more
   const printed: string[] = [];
   const emitted: unknown[] = [];
   const abort = new AbortController();
-  const result = runCommand(CLIENT_COMMANDS, line, {
+  const result = runCommand(CLIENT_COMMANDS, splitLine(line), {
     client: stub as unknown as Client,
     clock: standardClock,
     disk: new MemoryDisk(),
@@ -735,7 +735,7 @@ test("backup writes a file", async () => {
   const { client, disk, given } = await clientWithBackup();
   const printed: string[] = [];
   const run = (line: string): Promise<unknown> =>
-    runCommand(CLIENT_COMMANDS, line, {
+    runCommand(CLIENT_COMMANDS, splitLine(line), {
       client,
       clock: standardClock,
       disk,
@@ -770,14 +770,18 @@ test("an error of the client is one line with its code", async () => {
 test("a value cannot control the terminal", async () => {
   const evil = "v\u001b[2J\u0007";
   const run = { printed: [] as string[], stub: new Stub({ key: "k", value: evil, revision: 1 }) };
-  await runCommand(CLIENT_COMMANDS, ["get", "k"], {
-    client: run.stub as unknown as Client,
-    clock: standardClock,
-    disk: new MemoryDisk(),
-    nodes: ["n1", "n2"],
-    print: (text) => run.printed.push(text),
-    signal: new AbortController().signal,
-  });
+  await runCommand(
+    CLIENT_COMMANDS,
+    { words: ["get", "k"] },
+    {
+      client: run.stub as unknown as Client,
+      clock: standardClock,
+      disk: new MemoryDisk(),
+      nodes: ["n1", "n2"],
+      print: (text) => run.printed.push(text),
+      signal: new AbortController().signal,
+    },
+  );
   assert.not(run.printed.join("").includes("\u001b[2J"), "an escape sequence reached the terminal");
 });
 

@@ -17,7 +17,7 @@ const COMMANDS = [...CLIENT_COMMANDS, ...ONLY_IN_DEMO];
 const demo = new Remedies("node scripts/client.ts", () => ({}));
 
 const helpOf = (line: string): string =>
-  stripVTControlCharacters(findHelp(COMMANDS, splitLine(line), { width: 80, demo }) ?? "");
+  stripVTControlCharacters(findHelp(COMMANDS, splitLine(line).words, { width: 80, demo }) ?? "");
 
 test("each page fits 24 lines of 80 columns, together with the typed line and the next prompt", () => {
   for (const word of ["", ...listTopics(COMMANDS), ...COMMANDS.map(({ name }) => name)]) {
@@ -53,7 +53,7 @@ test("the page of a command shows its usage, its options, and an example that th
     const text = helpOf(`help ${name}`);
     assert.ok(text.startsWith(`Usage: ${usage}`) && text.includes(`\nExample: ${example}`), text);
     for (const option of Object.keys(options)) assert.match(text, `\n  ${option} `);
-    const [first, ...args] = splitLine(example);
+    const [first, ...args] = splitLine(example).words;
     assert.is(first, name);
     parseArguments(command, args);
     assert.is(helpOf(`${name} x --help`), text);

@@ -1,6 +1,7 @@
-/** Prints as many bytes as its argument says through a `Pipe`, and exits as `conclave client` does. */
+/** Runs `fill` with its argument, or else its input, through a `Pipe`, and exits as `conclave client` does. */
 
 import type { ReplCommand, ReplContext } from "../../../../src/tools/cli/repl/command.ts";
+import { readLines } from "../../../../src/tools/cli/repl/input.ts";
 import { Pipe } from "../../../../src/tools/cli/repl/pipe.ts";
 
 const fill: ReplCommand = {
@@ -15,5 +16,7 @@ const fill: ReplCommand = {
 
 // The command needs no client.
 const context = { signal: new AbortController().signal } as ReplContext;
-await new Pipe([fill], context, false).runWords(["fill", ...process.argv.slice(2)]);
+const pipe = new Pipe([fill], context, false);
+const args = process.argv.slice(2);
+await (args.length > 0 ? pipe.runWords(["fill", ...args]) : pipe.runLines(readLines(context.signal)));
 process.exit(0);

@@ -7,7 +7,7 @@ import type { FixedHostsOptions } from "../../../../src/index.ts";
 import { demoCommands } from "../../../../src/tools/cli/demo/commands.ts";
 import { jsonText } from "../../../../src/tools/cli/output/text.ts";
 import { Supervisor } from "../../../../src/tools/cli/processes/supervisor.ts";
-import type { ReplContext } from "../../../../src/tools/cli/repl/command.ts";
+import { type ReplContext, splitLine } from "../../../../src/tools/cli/repl/command.ts";
 import { CLIENT_COMMANDS, runCommand } from "../../../../src/tools/cli/repl/commands.ts";
 import { complete } from "../../../../src/tools/cli/repl/repl.ts";
 import { MemoryDisk } from "../../../../src/tools/testing/memory-disk.ts";
@@ -48,7 +48,7 @@ function start(line: string, context: ReplContext): Started {
   const ctrlC = new AbortController();
   const printed: string[] = [];
   const emitted: unknown[] = [];
-  const ended = runCommand(commands, line, {
+  const ended = runCommand(commands, splitLine(line), {
     ...context,
     signal: ctrlC.signal,
     print: (text) => printed.push(withoutColours(text)),
@@ -82,12 +82,12 @@ export const withRepl = (
         run: async (line) => {
           const outputs: string[] = [];
           const print = (text: string) => outputs.push(withoutColours(text));
-          await runCommand(CLIENT_COMMANDS, line, { ...context, print }).catch(({ code, message }) =>
+          await runCommand(CLIENT_COMMANDS, splitLine(line), { ...context, print }).catch(({ code, message }) =>
             outputs.push(`${code} ${message}`),
           );
           return outputs.join("\n").replace(THIS_PROCESS, "PROCESS").replace(/ {2,}/g, " | ").split("\n");
         },
-        json: async (line) => JSON.parse(jsonText(await runCommand(CLIENT_COMMANDS, line, context))),
+        json: async (line) => JSON.parse(jsonText(await runCommand(CLIENT_COMMANDS, splitLine(line), context))),
         complete: async (line) => (await complete(CLIENT_COMMANDS, [], line, context))[0],
         start: (line) => start(line, context),
       };
