@@ -30,7 +30,7 @@ test("a list has the same items however it is quoted and separated", () => {
   }
 });
 
-test("a list of blank texts does not become an empty list", () => {
+test("a list of blank strings does not become an empty list", () => {
   assert.equal([[], [""], ["\r", " "], ['""']].map(readList), [[], [""], [""], [""]]);
 });
 

@@ -242,7 +242,7 @@ const OUR_NAMES = new Map([
  * is ignored.
  */
 export function nearestName(word: string, names: readonly string[]): string | null {
-  // Such a word is too far from each name, and its distance would take long to compute.
+  // A word of this length is too far from each name, and its distance would take long to compute.
   if (names.every((name) => word.length > 2 * name.length)) return null;
   const lower = word.toLowerCase();
   const distanceTo = (name: string): number => (word !== "" && name.startsWith(lower) ? 0 : editDistance(lower, name));

@@ -1,5 +1,5 @@
 /**
- * Reads the settings that people write into environment files, scripts and flags: texts, lists and paths. Docker and
+ * Reads the settings that people write into environment files, scripts and flags: strings, lists and paths. Docker and
  * other tools keep the quotes, spaces and carriage returns of such files, and only a shell expands `~`.
  */
 
@@ -28,12 +28,12 @@ export const splitList = (text: string): string[] =>
   trim(trim(text).replace(LIST_BRACKETS, "").replace(QUOTES, " ")).split(/\s*,\s*|\s+/);
 
 /**
- * Returns the items in the texts, which a program might have split already. If all texts are blank, the result is one
+ * Returns the items in the strings, which a program might have split already. If all strings are blank, the result is one
  * empty item, which the caller rejects: with an empty list of `joinUrls`, a node would start a cluster of its own.
  */
-export function readList(texts: readonly string[]): string[] {
-  const items = splitList(texts.join(",")).filter((item) => item !== "");
-  return items.length === 0 && texts.length > 0 ? [""] : items;
+export function readList(strings: readonly string[]): string[] {
+  const items = splitList(strings.join(",")).filter((item) => item !== "");
+  return items.length === 0 && strings.length > 0 ? [""] : items;
 }
 
 /** Like `readText`, and removes the slash that browsers add to an address. */
@@ -85,7 +85,7 @@ const READERS = new Map<string, Reader>(
   }),
 );
 
-/** Reads the texts, lists and paths in a configuration, or in the options of a function such as `join`. */
+/** Reads the strings, lists and paths in a configuration, or in the options of a function such as `join`. */
 export function readSettings<Options>(options: Options): Options {
   if (!isRecord(options)) return options;
   let read = options;
