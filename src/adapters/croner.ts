@@ -92,7 +92,7 @@ export function runInOneProcess<Job extends CronerJob>(
     name,
     next,
     run: (one) => run(job, context, one),
-    mayOverlap: protect === undefined || protect === false,
+    mayOverlap: !protect,
     ...options,
   });
   if (hasOnlySkippedTimes(job, scheduled.timeMs)) {

@@ -32,6 +32,7 @@ import {
 } from "../features/schedule/client.ts";
 import { isName } from "../features/shared/checks.ts";
 import { checkPackageVersion, unsupportedVersion } from "../os/process/package-versions.ts";
+import { toNumber } from "./shared/numbers.ts";
 
 export type { OneProcessOptions, ScheduledRun } from "../features/schedule/client.ts";
 
@@ -214,7 +215,7 @@ export const InOneProcess = (options: OneProcessOptions = {}): MethodDecorator =
         Object.defineProperty(this, `${String(key)} in one process`, { value: () => {} });
       } else if (interval === undefined) {
         schedule(this, name, canHaveMissed(options), scheduler.addCron(name, run, options, cron ?? {}));
-      } else schedule(this, name, false, scheduler.addInterval(name, run, options, interval.timeout));
+      } else schedule(this, name, false, scheduler.addInterval(name, run, options, toNumber(interval.timeout)));
     }
     const schedulerKey = `oneProcessModule for ${String(key)}`;
     Object.defineProperty(prototype, schedulerKey, { set: setScheduler });
@@ -261,7 +262,7 @@ class OneProcessScheduler {
     return async () => {
       // The option `runOnInit` calls this before the job is registered.
       const hasStarted = this.#registry.doesExist("cron", name);
-      if (!hasStarted) await sleep(standardClock, initialDelay);
+      if (!hasStarted) await sleep(standardClock, toNumber(initialDelay));
       const job = this.#registry.getCronJob(name);
       next = nextOf(job); // `setTime` changes the times of a job.
       const latestMs = findLatest(next, job.lastDate()?.getTime() ?? scheduled.timeMs);

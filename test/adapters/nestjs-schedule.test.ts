@@ -66,7 +66,8 @@ test("advanceTime of a test cluster runs methods with @Cron and @Interval", asyn
     }
   }
   decorate(Reports, "send", InOneProcess(), Cron("0 9 * * *", { timeZone: "UTC" }));
-  decorate(Reports, "poll", InOneProcess(), Interval(10 * 3_600_000));
+  // The interval is a string, as if it came from the environment.
+  decorate(Reports, "poll", InOneProcess(), Interval("poll", `${10 * 3_600_000}` as never));
   await withApplications(Reports, [cluster.client, await cluster.connect()], () => cluster.advanceTime(26 * 3_600_000));
   assert.equal(runs, ["send at 9", "poll at 18", "poll at 4", "send at 9"]);
 });
