@@ -16,6 +16,7 @@
 import { checkOptions } from "../base/api/options.ts";
 import { DEFAULT_TIMEOUT_MS } from "../client/call.ts";
 import type { Client } from "../client.ts";
+import { toNumber, withNumbers } from "./shared/numbers.ts";
 import { extendAdapter, findLocalAdapter, type Namespace } from "./socket.io/cluster-adapter.ts";
 import { ServerGroup, type ServerGroupOptions } from "./socket.io/server-group.ts";
 
@@ -49,9 +50,10 @@ export interface AdapterOptions {
  * @throws ConclaveError `NOT_SUPPORTED` with a client of `conclave/etcd`
  */
 export function createAdapter(client: Client, options: AdapterOptions = {}): (namespace: object) => never {
-  checkOptions("createAdapter", options, { name: "string?", timeoutMs: "number?" });
+  const given = withNumbers(options, ["timeoutMs"]);
+  checkOptions("createAdapter", given, { name: "string?", timeoutMs: "number?" });
   void client.subscribe; // Makes a client of etcd throw `NOT_SUPPORTED` now, and not when the first socket connects.
-  const { name = "socket.io", timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+  const { name = "socket.io", timeoutMs = DEFAULT_TIMEOUT_MS } = given;
   const groups = new WeakMap<object, ServerGroup>();
   let ClusterAdapter: ReturnType<typeof extendAdapter> | undefined;
   /** Socket.IO calls this with `new`, so it can't be an arrow function. */
@@ -70,7 +72,7 @@ export function createAdapter(client: Client, options: AdapterOptions = {}): (na
 
 function historyOf({ opts }: Namespace["server"]): ServerGroupOptions["history"] {
   const { connectionStateRecovery: recovery, pingInterval = 25_000, pingTimeout = 20_000 } = opts;
-  if (recovery === undefined) return null;
-  const sessionMs = recovery.maxDisconnectionDuration;
-  return { sessionMs, eventMs: sessionMs + pingInterval + pingTimeout };
+  if (!recovery) return null;
+  const sessionMs = toNumber(recovery.maxDisconnectionDuration ?? 120_000);
+  return { sessionMs, eventMs: sessionMs + toNumber(pingInterval) + toNumber(pingTimeout) };
 }

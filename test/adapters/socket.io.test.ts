@@ -204,6 +204,92 @@ test("clients of all servers acknowledge a broadcast, also with binary data", ()
     assert.is(responses?.length, 3, "the responses that arrived in time");
   }));
 
+test("events that ask for an acknowledgement keep their order among other calls", () =>
+  withServers(2, async (a, b) => {
+    const socket = await b.connect();
+    const events: unknown[] = [];
+    socket.onAny((event, ack) => {
+      events.push(event);
+      ack?.();
+    });
+    b.io.on("server", (text, ack) => {
+      b.io.emit(text);
+      ack?.();
+    });
+    b.io.socketsJoin("room");
+    const disconnected = eventOf(socket, "disconnect");
+    const acks = [a.io.to("room").timeout(60_000).emitWithAck("first"), a.io.serverSideEmitWithAck("server", "second")];
+    const fetched = a.io.in("room").fetchSockets();
+    a.io.socketsLeave("room");
+    a.io.emit("third");
+    assert.equal([(await Promise.all(acks)).flat().length, (await fetched).length], [2, 1]);
+    a.io.timeout(1).emit("goodbye", () => {});
+    a.io.disconnectSockets();
+    await disconnected;
+    assert.equal(events, ["first", "second", "third", "goodbye"]);
+  }));
+
+test("a server that has just started sends its events in their order, also if it closes immediately", () =>
+  withServers(
+    1,
+    async ({ client, connect }) => {
+      const socket = await connect();
+      socket.on("first", (ack) => ack("yes"));
+      for (const closesEarly of [false, true]) {
+        const received = eventsOf(socket);
+        const io = new Server(createServer(), { adapter: createAdapter(client, { name: "starting" }) });
+        const acks = io
+          .timeout(closesEarly ? 1 : 60_000)
+          .emitWithAck("first")
+          .catch(() => []);
+        io.emit("second");
+        io.emit("end");
+        if (!closesEarly) assert.equal(await acks, ["yes"]);
+        await io.close();
+        assert.equal(
+          (await received).map(([event]) => event),
+          ["first", "second"],
+        );
+      }
+    },
+    { adapter: { name: "starting" } },
+  ));
+
+test("`connectionStateRecovery: false` adds no argument to events, and timeouts can be strings", () =>
+  withServers(
+    2,
+    async (a, b) => {
+      const sockets = await Promise.all([a.connect(), b.connect()]);
+      const received = sockets.map(eventsOf);
+      a.io.emit("plain", 1);
+      a.io.timeout("60000" as never).emit("end");
+      assert.equal(await Promise.all(received), [[["plain", 1]], [["plain", 1]]]);
+      assert.is((await a.io.timeout("60000" as never).fetchSockets()).length, 2);
+    },
+    { server: { connectionStateRecovery: false as never }, adapter: { timeoutMs: "60000" as never } },
+  ));
+
+test("`allRooms` returns the rooms of all servers, also of a server of release 0.1.0", () =>
+  withServers(
+    2,
+    async (a, b) => {
+      const ids = (await Promise.all([a.connect(), b.connect()])).map(({ id }) => id);
+      a.io.local.socketsJoin(["red", "green"]);
+      b.io.local.socketsJoin(["green", "blue"]);
+      const respond = ({ from, content }: { from: string; content: [string] }): void => {
+        const values = [{ id: "old", handshake: {}, rooms: ["old", "gray"], data: {} }];
+        const response = { ...JSON.parse(content[0]), type: "response", values, isLast: true };
+        void b.client.publish(`rooms#${from}`, { from: "old", content: [JSON.stringify(response)] });
+      };
+      await using _requests = await b.client.subscribe("rooms", respond);
+      await using _member = await b.client.presence("rooms", { value: "old" });
+      const adapter = a.io.of("/").adapter as Server["sockets"]["adapter"] & { allRooms(): Promise<Set<string>> };
+      while ((await adapter.serverCount()) < 3) await setImmediate();
+      assert.equal(await adapter.allRooms(), new Set([...ids, "red", "green", "blue", "old", "gray"]));
+    },
+    { adapter: { name: "rooms" } },
+  ));
+
 test("sockets of all servers can be listed, moved between rooms, and disconnected", () =>
   withServers(2, async (a, b) => {
     const [own, other] = await Promise.all([a.connect(), b.connect()]);

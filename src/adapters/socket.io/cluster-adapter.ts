@@ -2,9 +2,11 @@
 
 import { bindCallbacks } from "../../base/async/async-context.ts";
 import { unsupportedVersion } from "../../os/process/package-versions.ts";
+import { withNumbers } from "../shared/numbers.ts";
 import type { RestoredSession } from "./history.ts";
 import {
   type AdapterRequest,
+  type FetchRequest,
   isSmall,
   type Room,
   type RoomChanges,
@@ -39,7 +41,7 @@ export interface Namespace {
   readonly server: {
     of(name: IsAllowed): { readonly adapter: object };
     readonly opts: {
-      readonly connectionStateRecovery?: { readonly maxDisconnectionDuration: number };
+      readonly connectionStateRecovery?: { readonly maxDisconnectionDuration?: number } | false;
       readonly pingInterval?: number;
       readonly pingTimeout?: number;
     };
@@ -49,6 +51,7 @@ export interface Namespace {
 
 interface LocalAdapter {
   readonly nsp: Namespace;
+  readonly rooms: ReadonlyMap<Room, unknown>;
   addAll(id: string, rooms: Set<Room>): void;
   del(id: string, room: Room): void;
   delAll(id: string): void;
@@ -93,7 +96,7 @@ const EVENT = 2;
 const encodeTarget = ({ rooms, except = new Set(), flags = {} }: SocketTarget): SocketTarget<Room[]> => ({
   rooms: [...rooms],
   except: [...except],
-  flags,
+  flags: withNumbers(flags, ["timeout"]),
 });
 
 const decodeTarget = ({ rooms, except, flags = {} }: SocketTarget<Room[]>): SocketTarget => ({
@@ -154,7 +157,7 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
       const onResponse = ([clients = 0]: readonly unknown[]): void => onCount(clients as number);
       const request = { type: "broadcast-with-ack", target: encodeTarget(target), data: packet.data } as const;
       // Ignores the timeout, because Socket.IO has the same time limit, and reports missing responses itself.
-      this.#ask(request, { timeoutMs: target.flags?.timeout, onResponse, onAck }).catch(() => {});
+      this.#ask(request, { timeoutMs: request.target.flags?.timeout, onResponse, onAck }).catch(() => {});
       super.broadcastWithAck(packet, target, onCount, onAck);
     }
 
@@ -174,13 +177,18 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
     }
 
     override async fetchSockets(target: SocketTarget): Promise<SocketDetails[]> {
-      const sockets = await super.fetchSockets(target);
-      const onResponse = (values: readonly unknown[]): void => void sockets.push(...(values as SocketDetails[]));
-      await this.#ask(
-        { type: "fetch", target: encodeTarget(target) },
-        { timeoutMs: target.flags?.timeout, onResponse },
-      );
-      return sockets;
+      const [own, others] = await Promise.all([
+        super.fetchSockets(target),
+        this.#fetch({ target: encodeTarget(target) }),
+      ]);
+      return [...own, ...others];
+    }
+
+    /** Returns the rooms of all servers, like the method of `@socket.io/redis-adapter`. */
+    async allRooms(): Promise<Set<Room>> {
+      const own = [...this.rooms.keys()];
+      const others = await this.#fetch({ target: { rooms: [] }, onlyRooms: true });
+      return new Set([...own, ...others.flatMap(({ rooms }) => [...rooms])]);
     }
 
     /** Returns the ids of the sockets in these rooms, for `allSockets`. */
@@ -229,6 +237,13 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
       return this.#group.ask(this.nsp.name, request, bindCallbacks(handlers));
     }
 
+    async #fetch(request: Omit<FetchRequest, "type">): Promise<SocketDetails[]> {
+      const responses: (readonly unknown[])[] = [];
+      const onResponse = (values: readonly unknown[]): void => void responses.push(values);
+      await this.#ask({ ...request, type: "fetch" }, { timeoutMs: request.target.flags?.timeout, onResponse });
+      return responses.flat() as SocketDetails[];
+    }
+
     #handle(request: AdapterRequest, { respond, ack }: Replies): void {
       if (request.type === "emit" || request.type === "emit-with-ack") {
         const callback = request.type === "emit" ? [] : [(value: unknown) => respond([value])];
@@ -254,7 +269,8 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
           super.disconnectSockets(target, request.close);
           break;
         case "fetch":
-          void super.fetchSockets(target).then((sockets) => respond(sockets.map(describeSocket), shrinkSocket));
+          if (request.onlyRooms === true) respond(Array.from(this.rooms.keys(), (room) => ({ rooms: [room] })));
+          else void super.fetchSockets(target).then((sockets) => respond(sockets.map(describeSocket), shrinkSocket));
       }
     }
   };

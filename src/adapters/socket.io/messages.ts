@@ -46,8 +46,15 @@ export type AdapterRequest =
     }
   | { readonly type: "join" | "leave"; readonly target: SocketTarget<Room[]>; readonly rooms: Room[] }
   | { readonly type: "disconnect"; readonly target: SocketTarget<Room[]>; readonly close: boolean }
-  | { readonly type: "fetch"; readonly target: SocketTarget<Room[]> }
+  | FetchRequest
   | { readonly type: "emit" | "emit-with-ack"; readonly args: unknown[] };
+
+export interface FetchRequest {
+  readonly type: "fetch";
+  readonly target: SocketTarget<Room[]>;
+  /** Each value of the response then needs only the field `rooms`. Servers of release 0.1.0 describe whole sockets. */
+  readonly onlyRooms?: boolean;
+}
 
 /**
  * Sent to all other servers when a client has lost its connection, and without a session when it has connected again.

@@ -33,6 +33,8 @@ export class PacedSender {
   #waitingBytes = 0;
   #unprobedBytes = 0;
   #openProbeCount = 0;
+  /** Messages wait while this has members, see `hold`. */
+  readonly #holds = new Set<string>();
   #drained: PromiseWithResolvers<void> | null = null;
 
   constructor(options: PacedSenderOptions) {
@@ -44,8 +46,21 @@ export class PacedSender {
     return this.#drained?.promise ?? null;
   }
 
+  get #isBlocked(): boolean {
+    return this.#holds.size > 0 || this.#openProbeCount >= MAX_OPEN_PROBES;
+  }
+
+  /** Makes all further messages wait until `release` is called with the same id. */
+  hold(id: string): void {
+    this.#holds.add(id);
+  }
+
+  release(id: string): void {
+    if (this.#holds.delete(id)) this.#drain();
+  }
+
   send(topic: string, envelope: ServerEnvelope, bytes = measureEnvelope(envelope)): Promise<number> {
-    if (this.#openProbeCount < MAX_OPEN_PROBES) return this.#publish(topic, envelope, bytes);
+    if (!this.#isBlocked) return this.#publish(topic, envelope, bytes);
     if (this.#drained === null) {
       this.#drained = Promise.withResolvers();
       void this.#drained.promise.then(this.#options.onWaiting());
@@ -75,7 +90,7 @@ export class PacedSender {
 
   #drain(): void {
     for (let node = this.#waiting.firstNode; node !== null; node = this.#waiting.firstNode) {
-      if (this.#openProbeCount >= MAX_OPEN_PROBES && this.#waitingBytes <= MAX_WAITING_BYTES) return;
+      if (this.#isBlocked && this.#waitingBytes <= MAX_WAITING_BYTES) return;
       this.#waiting.remove(node);
       this.#waitingBytes -= node.item.bytes;
       node.item.publish();

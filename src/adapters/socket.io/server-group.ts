@@ -3,6 +3,7 @@
 import { isAborted, onAbort } from "../../base/async/abort.ts";
 import { standardClock, standardRandom } from "../../base/async/clock.ts";
 import { isRetryable, RetryBackoff } from "../../base/async/retry.ts";
+import { waitAtMost } from "../../base/async/wait.ts";
 import type { Timer } from "../../base/environment.ts";
 import { ConclaveError, hasCode, messageOf } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
@@ -116,7 +117,9 @@ export class ServerGroup {
   /** Removes a namespace. After the last one, sends the waiting messages, and closes the connection to the other servers. */
   async removeNamespace(name: string): Promise<void> {
     this.#handlers.delete(name);
-    if (this.#handlers.size === 0 && this.#sender.drained !== null) await this.#sender.drained;
+    if (this.#handlers.size > 0) return;
+    for (const id of this.#pending.keys()) this.#sender.release(id);
+    if (this.#sender.drained !== null) await this.#sender.drained;
     if (this.#handlers.size > 0) return;
     this.#closing.abort();
     this.#stopWaiting();
@@ -132,6 +135,10 @@ export class ServerGroup {
   async count(): Promise<number> {
     await this.#ready.catch(() => {});
     return 1 + this.#others.length;
+  }
+
+  get #hasJoined(): boolean {
+    return this.#presence !== null;
   }
 
   /** The ids of the other servers. */
@@ -171,7 +178,7 @@ export class ServerGroup {
   }
 
   /**
-   * Sends a request, and resolves when all other servers have responded.
+   * Sends a request in its order among the other messages, and resolves when all other servers have responded.
    *
    * @throws Error if some have not responded in time
    */
@@ -186,6 +193,7 @@ export class ServerGroup {
       const end = (): void => {
         timer.cancel();
         this.#pending.delete(id);
+        this.#sender.release(id);
         if (isProbe) for (const server of missing) this.#silent.add(server);
         if (missing.size === 0) resolve();
         // Socket.IO's own adapters have the same message.
@@ -193,20 +201,37 @@ export class ServerGroup {
       };
       const timer = standardClock.setTimer(handlers.timeoutMs ?? this.#timeoutMs, end);
       this.#pending.set(id, { ...handlers, asked, missing, end });
-      this.#ready.then(() => {
-        if (!this.#pending.has(id)) return;
+      const start = (): void => {
         for (const other of this.#others) {
           asked.add(other);
           if (!isProbe || !this.#silent.has(other)) missing.add(other);
         }
-        if (asked.size > 0) this.#publish(send);
+        this.#sender.release(id);
         this.#endResponse(this.#id, id);
-      }, reject);
+      };
+      // Until this server has joined, it would miss the responses. So the request waits, and later messages wait behind it.
+      if (!this.#hasJoined) this.#sender.hold(id);
+      // An event is always sent, because a server that has just started can have clients before it is listed here.
+      if (request.type !== "fetch" || !this.#hasJoined || this.#others.length > 0) this.#publish(send);
+      if (this.#hasJoined) start();
+      else {
+        this.#ready.then(start, (error) => {
+          reject(error);
+          end();
+        });
+      }
     });
   }
 
-  #probe(): Promise<void> {
-    return this.ask(NO_NAMESPACE, PROBE, { timeoutMs: MAX_PROBE_MS, onResponse: () => {} }).catch(() => {});
+  async #probe(): Promise<void> {
+    if (!this.#hasJoined)
+      await waitAtMost(
+        standardClock,
+        MAX_PROBE_MS,
+        this.#ready.catch(() => {}),
+      );
+    if (!this.#hasJoined) return;
+    await this.ask(NO_NAMESPACE, PROBE, { timeoutMs: MAX_PROBE_MS, onResponse: () => {} }).catch(() => {});
   }
 
   async #join(): Promise<void> {
