@@ -17,6 +17,9 @@ import { standardClock } from "../base/async/clock.ts";
 import type { Client } from "../client.ts";
 import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
+import { toNumber } from "./shared/numbers.ts";
+
+const DEFAULT_PREFIX = "express-rate-limit";
 
 /** The number of requests in the current window, and the end of the window. */
 interface ClientRateLimitInfo {
@@ -55,14 +58,14 @@ export class RateLimitStore {
 
   constructor(client: Client | EtcdClient, options: RateLimitStoreOptions = {}) {
     checkOptions("RateLimitStore", options, { prefix: "string?" });
-    const { prefix = "express-rate-limit" } = options;
-    this.#windows = new Windows(client.space(RATE_LIMITS), prefix);
+    const { prefix = DEFAULT_PREFIX } = options;
+    this.#windows = new Windows(client.space(RATE_LIMITS), prefix || DEFAULT_PREFIX);
     this.prefix = prefix;
   }
 
   /** Called by `rateLimit`. */
   init({ windowMs }: { readonly windowMs: number }): void {
-    this.#windowMs = windowMs;
+    this.#windowMs = toNumber(windowMs);
   }
 
   async get(key: unknown): Promise<ClientRateLimitInfo | undefined> {

@@ -8,17 +8,19 @@
  * import { rateLimitStore } from "conclave/adapters/fastify-rate-limit";
  *
  * const app = Fastify();
- * await app.register(rateLimit, { max: 100, timeWindow: 60_000, store: rateLimitStore(client) });
+ * await app.register(rateLimit, { max: 100, timeWindow: 60_000, store: rateLimitStore(client, "shop") });
  * await app.close();
  * ```
  */
 
 import type { EtcdClient } from "../backends/etcd/client.ts";
 import { checkOptions } from "../base/api/options.ts";
+import { invalidArgument } from "../base/errors.ts";
 import type { Client } from "../client.ts";
 import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
 import { checkPackageVersion } from "../os/process/package-versions.ts";
+import { toNumber } from "./shared/numbers.ts";
 
 type Callback = (error: Error | null, result?: { readonly current: number; readonly ttl: number }) => void;
 
@@ -26,7 +28,6 @@ type Callback = (error: Error | null, result?: { readonly current: number; reado
 interface StoreOptions {
   readonly continueExceeding?: boolean;
   readonly exponentialBackoff?: boolean;
-  readonly nameSpace?: string;
   readonly routeInfo?: { readonly method?: string | readonly string[]; readonly url?: string };
 }
 
@@ -45,7 +46,8 @@ interface Store {
  * Returns a class for the option `store` of `@fastify/rate-limit`. It supports `continueExceeding` and
  * `exponentialBackoff`.
  *
- * @param name processes with the same name share their counters
+ * @param name processes with the same name share their counters. It replaces the option `nameSpace`, which the plugin
+ * does not pass to a store
  *
  * @example
  * ```ts
@@ -59,28 +61,29 @@ interface Store {
  * await app.close();
  * ```
  */
-export function rateLimitStore(
-  client: Client | EtcdClient,
-  name = "fastify-rate-limit",
-): new (
-  options: StoreOptions,
-) => Store {
+export function rateLimitStore(client: Client | EtcdClient, name: string): new (options: StoreOptions) => Store {
+  if (name === undefined) {
+    throw invalidArgument(
+      "rateLimitStore needs a name, so that two applications do not share their counters. @fastify/rate-limit does not " +
+        'pass its option `nameSpace` to a store. Write `rateLimitStore(client, "shop")`, with the name of your application.',
+    );
+  }
   checkOptions("rateLimitStore", { name }, { name: "string" });
   checkPackageVersion("@fastify/rate-limit", "10"); // Earlier versions pass `max` in the place of `timeWindow`.
   const windows = new Windows(client.space(RATE_LIMITS), name);
   return class ClusterStore implements Store {
     readonly #options: StoreOptions;
-    /** Routes with limits of their own have counters of their own. */
+    /** Each route with its own limit has its own counters. So have all calls of `createRateLimit` together. */
     readonly #windows: Windows;
 
     constructor(options: StoreOptions) {
       this.#options = options;
-      const { method = "", url = "" } = options.routeInfo ?? {};
-      this.#windows = windows.child(`${method}${url}`);
+      const { routeInfo } = options;
+      this.#windows = windows.child(routeInfo === undefined ? "" : `${routeInfo.method}${routeInfo.url}`);
     }
 
     incr(key: unknown, callback: Callback, timeWindow: number, max: number): void {
-      respond(callback, this.#add(key, timeWindow, max));
+      respond(callback, this.#add(key, toNumber(timeWindow), toNumber(max)));
     }
 
     read(key: unknown, callback: Callback): void {
@@ -96,7 +99,10 @@ export function rateLimitStore(
     }
 
     async #add(key: unknown, windowMs: number, max: number): Promise<Window> {
-      const { continueExceeding = false, exponentialBackoff = false } = this.#options;
+      if (windowMs === 0) return { count: 1, leftMs: 0 };
+      // The plugin does not check the options of a route, so these can be strings.
+      const continueExceeding = String(this.#options.continueExceeding) === "true";
+      const exponentialBackoff = String(this.#options.exponentialBackoff) === "true";
       const window = await this.#windows.add(key, 1, windowMs);
       const { count } = window;
       if (count <= max || !(continueExceeding || exponentialBackoff)) return window;

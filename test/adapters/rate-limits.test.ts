@@ -2,8 +2,17 @@
 
 // @other-packages
 
-import { RateLimiterMemory, RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
+import fastifyRateLimit from "@fastify/rate-limit";
+import Fastify from "fastify";
+import {
+  RateLimiterMemory,
+  RateLimiterRedis,
+  RateLimiterRedisNonAtomic,
+  RateLimiterRes,
+  RateLimiterValkey,
+} from "rate-limiter-flexible";
 import * as assert from "uvu/assert";
+import { RateLimitStore } from "../../src/adapters/express-rate-limit.ts";
 import { rateLimitStore } from "../../src/adapters/fastify-rate-limit.ts";
 import { rateLimitClient } from "../../src/adapters/rate-limiter-flexible.ts";
 import type { Client } from "../../src/index.ts";
@@ -64,5 +73,79 @@ test("rate-limiter-flexible starts again after the duration, and uses the insura
   assert.is((await limiter.consume("ann")).remainingPoints, 0);
   assert.instance(await limiter.consume("ann").catch((reason: unknown) => reason), RateLimiterRes);
 });
+
+for (const [Limiter, option] of [
+  [RateLimiterRedis, {}],
+  [RateLimiterRedis, { useRedisPackage: true }],
+  [RateLimiterRedis, { useRedis3AndLowerPackage: true }],
+  [RateLimiterRedisNonAtomic, {}],
+  [RateLimiterRedisNonAtomic, { useRedisPackage: true }],
+  [RateLimiterValkey, {}],
+] as const) {
+  test(`${Limiter.name} with ${JSON.stringify(option)} has the results that it has with Redis`, async () => {
+    await using cluster = await testCluster({ nodes: 1 });
+    const open = (duration: number) =>
+      new Limiter({ storeClient: rateLimitClient(cluster.client), points: 5, duration, ...option });
+    const [one, other, endless] = [open(60), open(60), open(0)];
+    const results = [
+      await one.get("ann"),
+      await one.consume("ann", 2),
+      await other.consume("ann", "2" as never),
+      await other.consume("ann", 2).catch((reason: RateLimiterRes) => reason),
+      await one.set("bob", 3, 20).then(() => other.get("bob")),
+      await one.block("eve", 2 ** 31).then(() => other.get("eve")),
+      await endless.consume("kim").then(() => endless.consume("kim", "2" as never)),
+    ];
+    assert.equal(
+      results.map((result) => result && [result.consumedPoints, Math.round(result.msBeforeNext / 10_000) * 10 + 0]),
+      [null, [2, 60], [4, 60], [6, 60], [3, 20], [6, 2_147_483_650], [3, 0]],
+    );
+    assert.equal([await one.delete("ann"), await other.delete("ann")], [true, false]);
+  });
+}
+
+test("a limiter of rate-limiter-flexible with its own script is rejected when it is created", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const options = { storeClient: rateLimitClient(cluster.client), points: 5, duration: 60 };
+  for (const useRedisPackage of [false, true]) {
+    const create = () => new RateLimiterRedis({ ...options, useRedisPackage, customIncrTtlLuaScript: "return {0, 0}" });
+    assert.throws(create, /Remove the option `customIncrTtlLuaScript`/);
+  }
+});
+
+test("express-rate-limit can have a string as `windowMs`, and keys with the same text share a counter", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const store = new RateLimitStore(cluster.client, { prefix: "" });
+  store.init({ windowMs: "60000" as never });
+  const hits: number[] = [];
+  for (const key of [7, "7", ["7"], { toString: () => "7" }, { id: 1 }, { id: 2 }, { toString: 1 }]) {
+    hits.push((await store.increment(key)).totalHits);
+  }
+  assert.equal(hits, [1, 2, 3, 4, 1, 1, 1]);
+  await store.resetKey(7);
+  assert.is(await store.get("7"), undefined);
+  await sleep(60_010);
+  assert.is(await store.get({ id: 1 }), undefined);
+});
+
+test.real(
+  "applications, routes and decorators of Fastify count by themselves, also with strings for numbers",
+  async () => {
+    await using cluster = await testCluster({ nodes: 1 });
+    const statusesOf = async (name: string, urls: readonly string[]): Promise<number[]> => {
+      await using app = Fastify();
+      const strings = { max: () => "1" as never, timeWindow: () => "60000" as never };
+      await app.register(fastifyRateLimit, { ...strings, store: rateLimitStore(cluster.client, name) });
+      app.get("/", () => "hello");
+      app.get("/decorated", { config: { rateLimit: false }, preHandler: app.rateLimit({ max: 1 }) }, () => "hello");
+      app.get("/unlimited", { config: { rateLimit: { timeWindow: 0 } } }, () => "hello");
+      const statuses: number[] = [];
+      for (const url of urls) statuses.push((await app.inject(url)).statusCode);
+      return statuses;
+    };
+    assert.equal(await statusesOf("shop", ["/", "/", "/decorated", "/decorated"]), [200, 429, 200, 429]);
+    assert.equal(await statusesOf("blog", ["/", "/unlimited", "/unlimited"]), [200, 200, 200]);
+  },
+);
 
 test.run();

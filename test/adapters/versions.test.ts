@@ -69,7 +69,7 @@ class Registry {
 const ADAPTERS: readonly [name: string, old: string, suitable: string, start: (client: Client) => unknown][] = [
   ["bullmq", "5.81.6", "6.0.0-beta.1", (client) => createBackend(client)],
   ["node-cron", "4.3.0", "4.10.0", cronCoordinator],
-  ["@fastify/rate-limit", "9.1.0", "10.0.1", rateLimitStore],
+  ["@fastify/rate-limit", "9.1.0", "10.0.1", (client) => rateLimitStore(client, "shop")],
   ["rate-limiter-flexible", "2.4.2", "11.0.0", rateLimitClient],
   [
     "@nestjs/schedule",

@@ -3,7 +3,7 @@
  * `client.rateLimiter` has a better algorithm. Each counter is a key, and its window is the key's time to live.
  */
 
-import { expiryOf } from "../key-value/checks.ts";
+import { invalidArgument } from "../../base/errors.ts";
 import type { KeySpace } from "../key-value/client.ts";
 import { MAX_KEY_TTL_MS } from "../key-value/commands.ts";
 import { prefixOf } from "../key-value/spaces.ts";
@@ -58,7 +58,7 @@ export class Windows {
 
   /** Deletes a counter. Returns false if the key has no counter, or only one that it shares with other keys. */
   async delete(key: unknown): Promise<boolean> {
-    return (await this.#store.delete(this.#prefix + hashKey(key))).existed;
+    return (await this.#store.delete(this.#prefix + hashKey(textOf(key)))).existed;
   }
 
   /** Deletes all counters. */
@@ -67,10 +67,26 @@ export class Windows {
   }
 
   #update<Result>(key: unknown, request: RateLimitRequest): Promise<Result> {
-    return this.#store.update(this.#prefix + hashKey(key), request) as Promise<Result>;
+    return this.#store.update(this.#prefix + hashKey(textOf(key)), request) as Promise<Result>;
   }
 }
 
-/** @throws ConclaveError `INVALID_ARGUMENT` */
-const ttlOf = (windowMs: number | null): number | null =>
-  windowMs === null ? null : Number(expiryOf({ ttlMs: windowMs }));
+/**
+ * Converts a key as the stores for Redis do, so that 7, "7" and ["7"] have one counter. An object without a text of its
+ * own stays as it is, because all such objects would share a counter.
+ */
+function textOf(key: unknown): unknown {
+  try {
+    const text = String(key);
+    return text.includes("[object ") ? key : text;
+  } catch {
+    return key; // Its `toString` is not a function, or it is nested too deeply.
+  }
+}
+
+/** Accepts any number of years, because programs use them for "forever". @throws ConclaveError `INVALID_ARGUMENT` */
+function ttlOf(windowMs: number | null): number | null {
+  if (windowMs === null) return null;
+  if (typeof windowMs === "number" && windowMs > 0) return Math.min(Math.ceil(windowMs), MAX_KEY_TTL_MS);
+  throw invalidArgument(`The window of a rate limit must be a positive number of milliseconds, not "${windowMs}".`);
+}

@@ -38,7 +38,9 @@ const KINDS = {
     return async (key) => (await store.increment(key)).totalHits <= LIMIT;
   },
   "@fastify/rate-limit": (client, id) => {
-    const store = new (rateLimitStore(client))({}).child({ routeInfo: { method: "GET", url: `/${id}` } });
+    const store = new (rateLimitStore(client, "fastify-rate-limit"))({}).child({
+      routeInfo: { method: "GET", url: `/${id}` },
+    });
     return (key) =>
       new Promise((resolve, reject) =>
         store.incr(key, (error, at) => (at ? resolve(at.current <= LIMIT) : reject(error)), WINDOW_MS, LIMIT),
@@ -142,18 +144,30 @@ test("keys of any type are counted, distinct ones separately, and long ones are 
     const client = await start(hosts);
     const long = "x".repeat(100_000);
     const strings = ["", "42", "null", "\0", "\0\0", "a\ud83d", "a\ud83e", "a\ufffd", `${long}a`, `${long}b`];
-    const createKeys = (): unknown[] => {
+    /** @param hasTypes adds keys that have the same text as another key, which the adapters count together */
+    const createKeys = (hasTypes: boolean): unknown[] => {
       const cycle: unknown[] = [];
       cycle.push(cycle);
       const bare = (id: number): unknown => Object.assign(Object.create(null), { id });
-      const objects = [{}, [], [42], { id: 1 }, { id: "1" }, bare(2), bare(3), { toString: 1 }, cycle];
-      const instances = [1, 2].flatMap((n) => [new Date(n), new URL(`http://host${n}`), new Set([n])]);
+      const objects = [{}, { id: 1 }, { id: "1" }, bare(2), bare(3), { toString: 1 }];
+      const instances = [1, 2].flatMap((n) => [new Date(n * 1_000), new URL(`http://host${n}`), new Set([n])]);
       const deep = JSON.parse("[".repeat(12_000) + "]".repeat(12_000));
-      return [...strings, 42, 42n, undefined, null, Symbol("a"), Symbol("b"), ...objects, ...instances, deep];
+      const twins = [42, 42n, [42], null, [], cycle, new Date(1_001)];
+      return [
+        ...strings,
+        undefined,
+        Symbol("a"),
+        Symbol("b"),
+        ...objects,
+        ...instances,
+        deep,
+        ...(hasTypes ? twins : []),
+      ];
     };
     for (const [kind, create] of Object.entries(KINDS)) {
       const take = create(client, 1);
-      const getKeys = kind === "rate-limiter-flexible" ? () => strings : createKeys; // That package stringifies keys.
+      // `rate-limiter-flexible` stringifies keys.
+      const getKeys = () => (kind === "rate-limiter-flexible" ? strings : createKeys(!kind.includes("rate-limit")));
       for (const key of getKeys()) assert.is(await countAllowed(take, key, LIMIT), LIMIT, kind);
       for (const key of getKeys()) assert.not(await take(key), kind);
     }
