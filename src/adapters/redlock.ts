@@ -25,6 +25,7 @@ import type { LockBackend } from "../features/lock/backend.ts";
 import { lockKey } from "../features/lock/client.ts";
 import type { LockOwner } from "../features/lock/machine.ts";
 import { ExpiringSignal } from "../features/shared/expiring-signal.ts";
+import { toNumber, withNumbers } from "./shared/numbers.ts";
 
 /** `using` extends a lock no more often than this, whatever its threshold. */
 const MIN_EXTEND_EVERY_MS = 50;
@@ -89,6 +90,20 @@ interface ExecutionStats {
   readonly votesAgainst: ReadonlyMap<unknown, Error>;
 }
 
+/** The result of `release`. */
+interface ExecutionResult {
+  /** The last attempt is the one that has succeeded. */
+  readonly attempts: readonly Promise<ExecutionStats>[];
+}
+
+/** @param error missing if the attempt has succeeded */
+const statsOf = async (error?: Error): Promise<ExecutionStats> => ({
+  membershipSize: 1,
+  quorumSize: 1,
+  votesFor: new Set(error === undefined ? ["cluster"] : []),
+  votesAgainst: new Map(error === undefined ? [] : [["cluster", error]]),
+});
+
 /**
  * All attempts to acquire, extend or release a lock have failed. `cause` is the error of the final attempt.
  *
@@ -113,9 +128,7 @@ export class ExecutionError extends Error {
 
   constructor(message: string, errors: readonly Error[]) {
     super(message, { cause: errors.at(-1) });
-    this.attempts = errors.map(async (error) => {
-      return { membershipSize: 1, quorumSize: 1, votesFor: new Set(), votesAgainst: new Map([["cluster", error]]) };
-    });
+    this.attempts = errors.map(statsOf);
   }
 }
 
@@ -144,6 +157,8 @@ export class Lock {
   readonly value: string;
   /** The time of day at which the lock expires, in milliseconds; 0 after its release. */
   expiration = 0;
+  /** The attempts of the call that has acquired or extended the lock. */
+  attempts: readonly Promise<ExecutionStats>[] = [];
   /** @internal When the lock expires, by the clock of this process. */
   expiresAtMs = 0;
   /** @internal Called when an extension has changed `expiresAtMs`. */
@@ -161,7 +176,7 @@ export class Lock {
   }
 
   /** @throws ExecutionError if the lock has expired */
-  release(): Promise<void> {
+  release(): Promise<ExecutionResult> {
     return this.redlock.release(this);
   }
 
@@ -216,7 +231,7 @@ export class Redlock extends EventEmitter {
    */
   constructor(client: LockClient, settings: Partial<Settings> = {}, scripts?: never) {
     super();
-    if (scripts !== undefined)
+    if (Object.values(scripts ?? {}).some((script) => script !== undefined))
       throw invalidArgument("Redlock does not support the scripts of Redis. Remove the third argument.");
     this.on("error", () => {}); // Without a listener, `emit` would throw the error.
     if (client?.lockBackend === undefined) throw new TypeError("Pass one client of Conclave, not an array.");
@@ -238,9 +253,13 @@ export class Redlock extends EventEmitter {
   async acquire(resources: string[], duration: number, settings: Partial<Settings> = {}): Promise<Lock> {
     const ttlMs = ttlOf(duration);
     const { lockBackend } = this.#client;
-    return this.#attempt(settings, async () => {
+    // Programs in JavaScript pass the id of a row as it is, because Redis converts it.
+    const names = new Set(
+      Array.from(resources, (name) => (Number.isFinite(name) || typeof name === "bigint" ? `${name}` : name)),
+    );
+    return this.#attemptLock(settings, async () => {
       // Each attempt has its own ids, because the release of the previous attempt might arrive late.
-      const owners = [...new Set(resources)].map((name) => ({ name: lockKey(name), owner: environment.random.id() }));
+      const owners = [...names].map((name) => ({ name: lockKey(name), owner: environment.random.id() }));
       const startMs = environment.clock.nowMs();
       /** The locks that this attempt might hold. */
       const acquired = new Set(owners);
@@ -269,8 +288,8 @@ export class Redlock extends EventEmitter {
   }
 
   /** Releases a lock. @throws ExecutionError if it has expired, or the cluster can't be reached */
-  async release(lock: Lock, settings: Partial<Settings> = {}): Promise<void> {
-    checkOptions("Redlock", settings, SETTINGS); // Checked first, before the lock counts as released.
+  async release(lock: Lock, settings: Partial<Settings> = {}): Promise<ExecutionResult> {
+    merge(this.settings, settings); // Checked first, before the lock counts as released.
     const { expiresAtMs } = lock;
     lock.expiration = 0;
     lock.expiresAtMs = 0;
@@ -278,13 +297,14 @@ export class Redlock extends EventEmitter {
       const released = await Promise.all(lock.owners.map((owner) => this.#client.lockBackend.release(owner)));
       if (released.includes(false)) throw new LostError();
     };
-    await this.#attempt(settings, release, expiresAtMs);
+    const { attempts } = await this.#attempt(settings, release, expiresAtMs);
+    return { attempts };
   }
 
   /** Restarts the time until a lock expires, and returns the lock. @throws ExecutionError if it has expired */
   async extend(lock: Lock, duration: number, settings: Partial<Settings> = {}): Promise<Lock> {
     const ttlMs = ttlOf(duration);
-    return this.#attempt(settings, async () => {
+    return this.#attemptLock(settings, async () => {
       const startMs = environment.clock.nowMs();
       if (startMs >= lock.expiresAtMs) throw new LostError();
       // A shorter duration applies at once, because the cluster might shorten the lock even if its response is lost.
@@ -304,13 +324,20 @@ export class Redlock extends EventEmitter {
    * @throws ExecutionError if the lock could not be acquired, or has expired before the function had ended
    */
   using<T>(resources: string[], duration: number, routine: Routine<T>): Promise<T>;
-  using<T>(resources: string[], duration: number, settings: Partial<Settings>, routine: Routine<T>): Promise<T>;
+  using<T>(
+    resources: string[],
+    duration: number,
+    settings: Partial<Settings> | undefined,
+    routine: Routine<T>,
+  ): Promise<T>;
   async using<T>(
     resources: string[],
     duration: number,
-    ...rest: readonly [Routine<T>] | readonly [Partial<Settings>, Routine<T>]
+    third: Partial<Settings> | Routine<T> | undefined,
+    fourth?: Routine<T>,
   ): Promise<T> {
-    const [settings, routine] = rest.length === 1 ? [{}, rest[0]] : rest;
+    const [settings = {}, routine] = typeof third === "function" ? [{}, fourth ?? third] : [third, fourth];
+    if (typeof routine !== "function") throw new TypeError("The last argument of `using` must be a function.");
     const { automaticExtensionThreshold } = merge(this.settings, settings);
     if (automaticExtensionThreshold > ttlOf(duration) - 100) {
       throw new RangeError("The duration must be at least 100 ms longer than `automaticExtensionThreshold`.");
@@ -367,6 +394,12 @@ export class Redlock extends EventEmitter {
     return lock;
   }
 
+  async #attemptLock(settings: Partial<Settings>, run: () => Promise<Lock>): Promise<Lock> {
+    const { value: lock, attempts } = await this.#attempt(settings, run);
+    lock.attempts = attempts;
+    return lock;
+  }
+
   /**
    * @param untilMs when further attempts are useless
    * @throws ExecutionError after the final attempt, or if another attempt would not help
@@ -375,19 +408,20 @@ export class Redlock extends EventEmitter {
     settings: Partial<Settings>,
     run: () => Promise<T>,
     untilMs = Number.POSITIVE_INFINITY,
-  ): Promise<T> {
+  ): Promise<ExecutionResult & { readonly value: T }> {
     const { retryCount, retryDelay, retryJitter } = merge(this.settings, settings);
     const errors: Error[] = [];
     for (let left = retryCount; ; left--) {
       try {
-        return await run();
+        return { value: await run(), attempts: [...errors, undefined].map(statsOf) };
       } catch (thrown) {
         const error = thrown instanceof Error ? thrown : new Error(messageOf(thrown));
         this.emit("error", error);
         if (retryCount === -1) errors.length = 0; // Keeps only the last error, because attempts are unlimited.
         errors.push(error);
         const isUseless = environment.clock.nowMs() >= untilMs || error instanceof LostError;
-        if (left === 0 || isUseless || hasCode(error, "CLOSED", "INVALID_ARGUMENT")) {
+        const isLast = retryCount !== -1 && left <= 0;
+        if (isLast || isUseless || hasCode(error, "CLOSED", "INVALID_ARGUMENT")) {
           throw new ExecutionError(`All attempts have failed. The last error: ${error.message}`, errors);
         }
       }
@@ -408,12 +442,14 @@ class LostError extends ResourceLockedError {
 }
 
 /** Overrides settings with those that are defined. @throws ConclaveError `INVALID_ARGUMENT` */
-function merge(settings: Settings, others: Partial<Settings>): Settings {
+function merge(settings: Settings, given: Partial<Settings> | null): Settings {
+  const others = withNumbers(given ?? {}, Object.keys(SETTINGS) as (keyof Settings)[]);
   checkOptions("Redlock", others, SETTINGS);
   return { ...settings, ...Object.fromEntries(Object.entries(others).filter(([, value]) => value !== undefined)) };
 }
 
-function ttlOf(duration: number): number {
+function ttlOf(given: number): number {
+  const duration = toNumber(given);
   if (!Number.isInteger(duration)) throw new TypeError("Duration must be an integer value in milliseconds.");
   if (duration >= 1 && duration <= Number.MAX_SAFE_INTEGER) return duration;
   throw new RangeError(`Duration must be from 1 to ${Number.MAX_SAFE_INTEGER} milliseconds, not ${duration}.`);

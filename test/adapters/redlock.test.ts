@@ -39,6 +39,41 @@ function addTests(
   const check = (name: string, body: (one: Implementation) => Promise<void>): void =>
     add(`${title}: ${name}`, () => use(body));
 
+  check("settings can be undefined or null, and a resource can be a number", async ({ create }) => {
+    const redlock = create({ retryCount: 0 });
+    const routine = async (): Promise<unknown> => errorOf(redlock.acquire(["7"], 10_000, null as never));
+    for (const rest of [
+      [undefined, routine],
+      [null, routine],
+      [routine, undefined],
+    ]) {
+      assert.match(String(await redlock.using([7 as never], 10_000, ...(rest as [never]))), "ExecutionError");
+    }
+  });
+
+  check("a lock and its release list their attempts", async ({ create }) => {
+    const lock = await create().acquire(["attempts"], 10_000);
+    const all = await Promise.all([...lock.attempts, ...(await lock.release()).attempts]);
+    assert.equal(
+      all.map(({ votesFor, votesAgainst }) => [votesFor.size, votesAgainst.size]),
+      [
+        [1, 0],
+        [1, 0],
+      ],
+    );
+  });
+
+  check("only a `retryCount` of -1 is unlimited", async ({ create }) => {
+    await create().acquire(["counted"], 10_000);
+    for (const [retryCount, attempts] of [
+      [1.5, 3],
+      [-2, 1],
+    ] as const) {
+      const error = await errorOf(create({ retryCount, retryDelay: 1, retryJitter: 0 }).acquire(["counted"], 10_000));
+      assert.is((error as ExecutionError | null)?.attempts.length, attempts);
+    }
+  });
+
   check("a lock is exclusive until it is released", async ({ create, ...errors }) => {
     const [one, other] = [create(), create({ retryCount: 2, retryDelay: 20, retryJitter: 5 })];
     const emitted: unknown[] = [];
@@ -288,6 +323,19 @@ test("`using` fails with the error of the function, also if the lock was lost", 
     }),
   );
   assert.is((error as Error).message, "no invoice");
+});
+
+test("settings and durations can be strings", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const redlock = new Redlock(cluster.client, { retryCount: "2", retryDelay: "10" } as never);
+  const lock = await redlock.acquire(["strings"], "5000" as never);
+  const error = await errorOf(
+    redlock.using(["strings"], "5000" as never, { retryJitter: "0" } as never, async () => {}),
+  );
+  assert.is((error as ExecutionError).attempts.length, 3);
+  await sleep(5_100);
+  assert.instance(await errorOf(lock.release()), ExecutionError);
+  assert.throws(() => new Redlock(cluster.client, { retryCount: "" } as never), /must have the type number/);
 });
 
 test.run();

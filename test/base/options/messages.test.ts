@@ -57,6 +57,7 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
   [(client) => client.queue("a", wrong({ maxItems: 1 })), 'Did you mean "maxJobs"?'],
   [(client) => client.on(wrong("leaders"), () => {}), 'A client has no event "leaders". Did you mean "leader"?'],
   [(client) => rateLimitStore(client, wrong({ name: "a" })), '"name" of rateLimitStore must have the type string'],
+  [(client) => rateLimitStore(client, wrong(undefined)), "does not pass its option `nameSpace` to a store"],
   [(client) => rateLimitClient(client, wrong({ name: "a" })), '"name" of rateLimitClient must have the type string'],
   [() => bootstrap(wrong({ ...node, forceNewCluster: "a" })), "bootstrap needs a node without data."],
   [() => bootstrap(wrong({ ...node, joinUrls: [url] })), 'bootstrap starts a new cluster, and "joinUrls" names'],
@@ -84,7 +85,10 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
   [(client) => client.transaction(wrong({ els: [] })), 'not "els". Did you mean "else"?'],
   [(client) => client.cluster.change([wrong({ type: "remov", id: "a" })]), 'Did you mean "remove"?'],
   [(client) => client.cluster.change([wrong({ type: "promote", id: "a", priority: 1 })]), 'Unknown option "priority"'],
-  [(client) => new Redlock(client, {}, wrong({})), "Redlock does not support the scripts of Redis."],
+  [
+    (client) => new Redlock(client, {}, wrong({ acquireScript: "return 1" })),
+    "Redlock does not support the scripts of Redis.",
+  ],
 ];
 
 test("each mistake in options is an error that names it", async () => {

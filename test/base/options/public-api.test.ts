@@ -201,7 +201,7 @@ const NOT_OPTIONS = [
   /^(\w+Options|Authenticator|Verifier|Security|Network|Timers|\w*Machines?)\./,
   /^(Client|BrowserClient|ClusterAdmin|etcd\.EtcdClient|KeyvStore|ConclaveError)\(/,
   // Other packages call these functions, or define them.
-  /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|recordSpans)/,
+  /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|Transaction\.set|recordSpans)/,
   // Implementations of interfaces, results of other functions.
   /\((client|database|root|job|task|definition|machine|failing|socket|type|request|response)\)$/,
 ];
@@ -231,14 +231,16 @@ for (const [mistake, options, message] of [
   test.virtual(`every public function rejects ${mistake}`, async () => {
     await using cluster = await startCluster();
     const { rejecting, throwing } = await createCalls(cluster);
-    for (const [name, call] of Object.entries(rejecting)) {
+    // The package `redlock` accepts null.
+    const isChecked = ([name]: readonly [string, unknown]): boolean => options !== null || !name.startsWith("Redlock");
+    for (const [name, call] of Object.entries(rejecting).filter(isChecked)) {
       const error = await Promise.resolve(call(options as never)).then(
         () => "it was not rejected",
         (reason: unknown) => reason,
       );
       assertInvalid(name, error, message);
     }
-    for (const [name, call] of Object.entries(throwing)) {
+    for (const [name, call] of Object.entries(throwing).filter(isChecked)) {
       assertInvalid(
         name,
         thrownBy(() => call(options as never)),
