@@ -20,6 +20,8 @@ import { MAX_TRANSACTION_LENGTH } from "../features/key-value/commands.ts";
 import { CACHES, prefixOf } from "../features/key-value/spaces.ts";
 import type { TransactionOperation } from "../features/key-value/transactions.ts";
 import { FIRST_PAGE_LIMIT, nextPageLimit } from "../features/shared/watch-state.ts";
+import { FailedWrites } from "./keyv/failed-writes.ts";
+import { toNumber } from "./shared/numbers.ts";
 
 /** The options of `keyvStore`. */
 export interface KeyvStoreOptions {
@@ -35,10 +37,19 @@ const MAX_CALLS = 1_000;
  */
 const MAX_TRANSACTION_TEXT = 100_000;
 
+/** A longer time to live means "never". The cluster would reject some such times, because they look like timestamps. */
+const MAX_TTL_MS = 50 * 365 * 24 * 60 * 60 * 1_000;
+
 const IS_SHARED =
   "Several namespaces share this store, and Keyv does not say which of them calls. Call keyvStore for each instance.";
 
 type ErrorListener = (error: ConclaveError) => void;
+
+interface Entry {
+  readonly key: string;
+  readonly value: unknown;
+  readonly ttl?: number | undefined;
+}
 
 export type { KeyvStore };
 
@@ -46,6 +57,8 @@ export type { KeyvStore };
  * A store for Keyv, as `keyvStore` returns it. Values are strings, because Keyv serializes them. The cluster deletes a
  * value when it expires. When the cluster's memory quota is full, it also evicts the least recently written values
  * of the largest namespace. etcd evicts nothing.
+ *
+ * If a write fails, the store deletes the old value as soon as it can, and does not return that value until then.
  *
  * Keyv 6 uses this store through its bridge for the interface of Keyv 5, so both versions pass a relative `ttl`.
  */
@@ -59,6 +72,10 @@ class KeyvStore {
   #instanceCount = 0;
   readonly #earlierNamespaces = new Set<string>();
   #isKeyv5 = false;
+  readonly #errorListeners: ErrorListener[] = [];
+  readonly #failedWrites = new FailedWrites((key) => this.#store.delete(key));
+  /** By the prefix of the namespace. */
+  readonly #failedClears = new FailedWrites((prefix) => this.#store.clear(prefix));
 
   static {
     addAsyncStacks(KeyvStore.prototype);
@@ -96,15 +113,31 @@ class KeyvStore {
   }
 
   async get<Value>(key: string): Promise<Value | undefined> {
-    return (await this.#store.get(this.#prefixOf(key) + key))?.value as Value | undefined;
+    try {
+      return await this.#read<Value>(key);
+    } catch (error) {
+      // Keyv 5 emits the errors of other methods, but treats this one as a miss.
+      if (this.#isKeyv5) for (const listener of this.#errorListeners) listener(error as ConclaveError);
+      throw error;
+    }
+  }
+
+  async #read<Value>(key: string): Promise<Value | undefined> {
+    const prefix = this.#prefixOf(key);
+    if (this.#isStale(prefix, prefix + key)) return undefined;
+    return (await this.#store.get(prefix + key))?.value as Value | undefined;
+  }
+
+  #isStale(prefix: string, storedKey: string): boolean {
+    return this.#failedWrites.isStale(storedKey) || this.#failedClears.isStale(prefix);
   }
 
   getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]> {
-    return mapInGroups(keys, (key) => this.get<Value>(key));
+    return mapInGroups(keys, (key) => this.#read<Value>(key));
   }
 
   async has(key: string): Promise<boolean> {
-    return (await this.get(key)) !== undefined;
+    return (await this.#read(key)) !== undefined;
   }
 
   async hasMany(keys: readonly string[]): Promise<boolean[]> {
@@ -112,20 +145,23 @@ class KeyvStore {
   }
 
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    await this.#store.put(this.#prefixOf(key) + key, textOf(value), { ttlMs: ttlMsOf(ttl) });
+    const stored = this.#prefixOf(key) + key;
+    await this.#failedWrites.guard([stored], () => this.#store.put(stored, textOf(value), { ttlMs: ttlMsOf(ttl) }));
     return true;
   }
 
-  /**
-   * Sets the values in transactions of up to 128 values. If one transaction fails, other transactions might have
-   * succeeded.
-   */
-  async setMany(entries: readonly { key: string; value: unknown; ttl?: number | undefined }[]): Promise<void> {
+  /** Sets the values in transactions of up to 128 values. If one transaction fails, all these keys lose their values. */
+  async setMany(entries: readonly Entry[]): Promise<void> {
+    // A transaction can change a key only once.
+    const byKey = new Map(entries.map((entry) => [this.#prefixOf(entry.key) + entry.key, entry]));
+    await this.#failedWrites.guard([...byKey.keys()], () => this.#putAll(byKey));
+  }
+
+  async #putAll(entries: ReadonlyMap<string, Entry>): Promise<void> {
     const transactions: TransactionOperation[][] = [];
     let length = 0;
-    // A transaction can change a key only once.
-    for (const { key, value, ttl } of new Map(entries.map((entry) => [entry.key, entry])).values()) {
-      const put = { put: this.#prefixOf(key) + key, value: textOf(value), ttlMs: ttlMsOf(ttl) };
+    for (const [key, { value, ttl }] of entries) {
+      const put = { put: key, value: textOf(value), ttlMs: ttlMsOf(ttl) };
       const last = transactions.at(-1);
       const added = put.put.length + put.value.length;
       const fits = last !== undefined && last.length < MAX_TRANSACTION_LENGTH && length + added <= MAX_TRANSACTION_TEXT;
@@ -137,18 +173,22 @@ class KeyvStore {
   }
 
   async delete(key: string): Promise<boolean> {
-    return (await this.#store.delete(this.#prefixOf(key) + key)).existed;
+    const stored = this.#prefixOf(key) + key;
+    return (await this.#failedWrites.guard([stored], () => this.#store.delete(stored))).existed;
   }
 
   /** Returns for each key whether it existed. For Keyv 5, returns whether any key existed. */
   async deleteMany(keys: readonly string[]): Promise<boolean[] & boolean> {
-    const existed = await mapInGroups(keys, (key) => this.delete(key));
+    const stored = keys.map((key) => this.#prefixOf(key) + key);
+    const deleteAll = () => mapInGroups(stored, async (key) => (await this.#store.delete(key)).existed);
+    const existed = await this.#failedWrites.guard(stored, deleteAll);
     return (this.#isKeyv5 ? existed.includes(true) : existed) as never;
   }
 
   /** Deletes all keys of the namespace. */
   async clear(): Promise<void> {
-    await this.#store.clear(this.#prefixOf());
+    const prefix = this.#prefixOf();
+    await this.#failedClears.guard([prefix], () => this.#store.clear(prefix));
   }
 
   /**
@@ -165,7 +205,8 @@ class KeyvStore {
     const prefix = this.#prefixOf(keyPrefix);
     for (let after = "", limit = FIRST_PAGE_LIMIT; ;) {
       const { entries, more } = await this.#store.list(prefix, { after, limit });
-      for (const { key, value } of entries) yield [key.slice(prefix.length), value as Value];
+      for (const { key, value } of entries)
+        if (!this.#isStale(prefix, key)) yield [key.slice(prefix.length), value as Value];
       const last = entries.at(-1);
       if (last === undefined || !more) return;
       after = last.key;
@@ -173,11 +214,9 @@ class KeyvStore {
     }
   }
 
-  /**
-   * Each instance of Keyv calls this before it sets `namespace`. The listener is never called, because the methods reject
-   * with their errors.
-   */
-  on(_event: "error", _listener: ErrorListener): this {
+  /** Each instance of Keyv calls this before it sets `namespace`. */
+  on(_event: "error", listener: ErrorListener): this {
+    this.#errorListeners.push(listener);
     if (this.#instanceCount++ > 0) this.#earlierNamespaces.add(this.namespace ?? "");
     return this;
   }
@@ -188,8 +227,11 @@ function textOf(value: unknown): string {
   throw invalidArgument("The store for Keyv accepts only strings. Give Keyv a serializer that returns a string.");
 }
 
-/** Keyv also uses 0 for values that do not expire. */
-const ttlMsOf = (ttl: number | undefined): number | undefined => (ttl === 0 ? undefined : (ttl ?? undefined));
+/** As in the store for Redis, a value with a `ttl` of 0, NaN or "" does not expire. */
+function ttlMsOf(ttl: number | undefined): number | undefined {
+  const ttlMs = toNumber(ttl);
+  return !ttlMs || ttlMs > MAX_TTL_MS ? undefined : ttlMs;
+}
 
 async function mapInGroups<Item, Result>(
   items: readonly Item[],

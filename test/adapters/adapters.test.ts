@@ -56,18 +56,60 @@ test("Keyv lists and clears more values than one command of the store can delete
   assert.equal([await count(), await other.get("key")], [0, "kept"]);
 });
 
-test("Keyv's time to live must be a number of milliseconds, and values with 0 do not expire", async () => {
+test("Keyv's time to live is a number of milliseconds or its text, and values with 0 do not expire", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const store = keyvStore(cluster.client);
-  for (const ttl of [-1, Number.NaN, Number.POSITIVE_INFINITY, "60" as never]) {
+  for (const ttl of [-1, "1h" as never]) {
     assert.is(await codeOf(store.set("key", "value", ttl)), "INVALID_ARGUMENT", String(ttl));
     assert.is(await codeOf(store.setMany([{ key: "key", value: "value", ttl }])), "INVALID_ARGUMENT", String(ttl));
   }
   assert.not(await store.has("key"));
-  await store.set("key", "value", 0);
-  await store.set("other", "value", 20);
+  const endless = [0, "0", "", Number.NaN];
+  await store.setMany(endless.map((ttl, i) => ({ key: `${i}`, value: "value", ttl: ttl as never })));
+  await store.set("other", "value", "20" as never);
   while (await store.has("other")) await sleep(10);
-  assert.is(await store.get("key"), "value");
+  assert.equal(await store.hasMany(Object.keys(endless)), [true, true, true, true]);
+});
+
+test("values that Keyv could not replace or delete during an outage are gone afterwards", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const open = (namespace: string): Keyv => new Keyv({ store: keyvStore(cluster.client), namespace });
+  const [keyv, cleared] = [open("sessions"), open("pages")];
+  const keys = ["set", "setMany", "delete", "deleteMany", "again", "kept"];
+  for (const one of [keyv, cleared]) await one.setMany(keys.map((key) => ({ key, value: "old" })));
+  cluster.kill("n1");
+  const errors: unknown[] = [];
+  keyv.on("error", (error) => errors.push(error));
+  await Promise.all([
+    keyv.set("set", "new"),
+    keyv.setMany([{ key: "setMany", value: "new" }]),
+    keyv.delete("delete"),
+    keyv.deleteMany(["deleteMany"]),
+    keyv.set("again", "new"),
+    keyv.get("kept"),
+    cleared.clear(),
+  ]);
+  assert.is(errors.length, 6);
+  await sleep(20_000);
+  await cluster.restart("n1");
+  const [found] = await Promise.all([keyv.getMany(keys.slice(0, 5)), keyv.set("again", "newest")]);
+  assert.equal([...found, await cleared.get("kept")], Array.from({ length: 6 }));
+  await sleep(10_000);
+  assert.equal(await open("sessions").getMany(keys), [undefined, undefined, undefined, undefined, "newest", "old"]);
+  assert.not(await open("pages").has("kept"));
+});
+
+test("a write of Keyv that fails does not delete the value of a later write", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const store = keyvStore(cluster.client);
+  const large = "x".repeat(2 ** 21);
+  await Promise.allSettled([
+    store.set("a", large),
+    store.set("a", "new"),
+    store.set("b", "old"),
+    store.set("b", large),
+  ]);
+  assert.equal(await keyvStore(cluster.client).getMany(["a", "b"]), ["new", undefined]);
 });
 
 test.run();

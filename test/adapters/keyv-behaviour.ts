@@ -107,6 +107,27 @@ export const KEYV_TESTS: Readonly<Record<string, (Keyv: typeof KeyvClass, client
     assert.is(await keyv.get("long"), 1);
   },
 
+  "a write that is rejected deletes the old value": async (Keyv, client) => {
+    const [keyv, other] = [new Keyv({ store: keyvStore(client) }), new Keyv({ store: keyvStore(client) })];
+    keyv.on("error", () => {});
+    await keyv.setMany(["a", "b", "c", "d"].map((key) => ({ key, value: "old" })));
+    const large = "x".repeat(2 ** 20);
+    assert.is(await keyv.set("a", large), false);
+    await keyv.setMany([
+      { key: "b", value: large },
+      { key: "c", value: "new" },
+    ]);
+    assert.equal(await other.getMany(["a", "b", "c", "d"]), [undefined, undefined, undefined, "old"]);
+  },
+
+  "a time to live can be any number of years": async (Keyv, client) => {
+    const keyv = new Keyv({ store: keyvStore(client) });
+    for (const ttl of [2e12, Number.MAX_SAFE_INTEGER, Number.POSITIVE_INFINITY]) {
+      await keyv.setMany([{ key: "many", value: `${ttl}`, ttl }]);
+      assert.equal([await keyv.set("one", 1, ttl), await keyv.get("many")], [true, `${ttl}`]);
+    }
+  },
+
   "deleteMany returns the result that this version of Keyv declares": async (Keyv, client) => {
     const keyv = new Keyv({ store: keyvStore(client) });
     await keyv.set("a", 1);
