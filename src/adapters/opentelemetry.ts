@@ -13,6 +13,7 @@
 import { ConclaveError, messageOf } from "../base/errors.ts";
 import { type TraceContexts, type TracingChannel, tracing } from "../base/tracing.ts";
 import { actors } from "../features/actors/machine/machine.ts";
+import { CACHES, RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { Rejection } from "../machine/typed/definition.ts";
 
 interface Context {
@@ -51,6 +52,7 @@ export interface OpenTelemetryApi {
   };
   readonly trace: {
     getTracer(name: string): { startSpan(name: string, options: SpanOptions, context: Context): Span };
+    setSpan(context: Context, span: Span): Context;
     setSpanContext(context: Context, spanContext: SpanContext): Context;
   };
 }
@@ -64,6 +66,8 @@ const SAMPLED = 1;
  * Records a span for each command, query, lock, job and step of this process, and for each call of a virtual actor.
  * The active span of the caller is the parent. Also records, in the trace of the caller, a span for each method of an actor
  * that runs here, and for each command that a node of this process applies.
+ *
+ * The names of locks, steps and keys are attributes, and not a part of a span's name, because they often contain ids.
  *
  * @example
  * ```ts
@@ -100,7 +104,7 @@ export function recordSpans({ context, trace }: OpenTelemetryApi): () => void {
   ): Span => {
     const parent = operation.traceparent == null ? context.active() : contextOf(operation.traceparent);
     const span = startSpan(name, kind, attributes, parent);
-    operation.around = (run) => context.with(trace.setSpanContext(context.active(), span.spanContext()), run);
+    operation.around = (run) => context.with(trace.setSpan(context.active(), span), run);
     return span;
   };
   const stops = [
@@ -128,7 +132,7 @@ export function recordSpans({ context, trace }: OpenTelemetryApi): () => void {
       return startRun(call, `run ${type}.${method}`, Kind.server, attributes);
     }),
     recordChannel(tracing.lock, "asyncEnd", ({ phase, name }) =>
-      startSpan(`${phase} ${name}`, Kind.internal, { "conclave.lock": name }),
+      startSpan(`${phase} ${name.slice(name.lastIndexOf(":") + 1)}`, Kind.internal, { "conclave.lock": name }),
     ),
     recordChannel(tracing.job, "asyncEnd", (job) =>
       startRun(job, `process ${job.queue}`, Kind.consumer, {
@@ -141,7 +145,7 @@ export function recordSpans({ context, trace }: OpenTelemetryApi): () => void {
       }),
     ),
     recordChannel(tracing.step, "asyncEnd", (step) =>
-      startRun(step, `step ${step.name}`, Kind.internal, {
+      startRun(step, `step ${step.queue}`, Kind.internal, {
         "messaging.destination.name": step.queue,
         "messaging.message.id": step.id,
         "conclave.step": step.name,
@@ -216,11 +220,14 @@ function traceparentOf(span: Span): string {
 /** The commands of the actors' machine get no span, because one such command serves many callers at once. */
 const isInternal = ({ machine }: Call): boolean => machine === actors.name;
 
+/** The keys of caches and rate limiters come from requests, and are often session ids or the hashes of addresses. */
+const hasPrivateKeys = (machine: string): boolean => machine === CACHES || machine === RATE_LIMITS;
+
 const nameOf = ({ machine, name }: Call): string => (machine === "" ? name : `${name} ${machine}`);
 
 const attributesOf = ({ machine, name, keys }: Call): Attributes => ({
   "db.system.name": "conclave",
   "db.operation.name": name,
   ...(machine === "" ? {} : { "db.collection.name": machine }),
-  "conclave.keys": [...keys],
+  ...(hasPrivateKeys(machine) ? {} : { "conclave.keys": [...keys] }),
 });

@@ -14,6 +14,8 @@ import {
   SimpleSpanProcessor,
 } from "@opentelemetry/sdk-trace-base";
 import * as assert from "uvu/assert";
+import { RateLimitStore } from "../../src/adapters/express-rate-limit.ts";
+import { keyvStore } from "../../src/adapters/keyv.ts";
 import { recordSpans } from "../../src/adapters/opentelemetry.ts";
 import { tracing } from "../../src/base/tracing.ts";
 import { defineActor, type Job, join, type Queue } from "../../src/index.ts";
@@ -145,9 +147,10 @@ test("a query has a span, and a failed command has one with the code of its erro
 
 test("a lock has a span for waiting and one for holding it", async () => {
   await using cluster = await testCluster({ nodes: 1 });
-  const spans = await spansOf(5, async () => (await cluster.client.lock("invoices")).release());
-  const [caller, wait, hold] = ["caller", "wait invoices:lock", "hold invoices:lock"].map((name) => only(spans, name));
+  const spans = await spansOf(5, async () => (await cluster.client.lock("invoices:7")).release());
+  const [caller, wait, hold] = ["caller", "wait lock", "hold lock"].map((name) => only(spans, name));
   for (const span of [wait, hold]) assert.is(span?.parentSpanContext?.spanId, caller?.spanContext().spanId);
+  assert.is(hold?.attributes["conclave.lock"], "invoices:7:lock");
 });
 
 test("a job has a span from when it is taken until it is acknowledged", async () => {
@@ -229,16 +232,19 @@ async function spansOfSteps(queue: Queue<unknown>, run: typeof runSteps | URL): 
   });
   const runs = (spans.get("process orders") ?? []).map((span) => span.spanContext().spanId);
   assert.equal(
-    [only(spans, "step charge"), ...(spans.get("step ship") ?? [])].map(({ parentSpanContext, attributes, status }) => [
-      runs.indexOf(parentSpanContext?.spanId ?? ""),
-      attributes["messaging.message.id"],
-      attributes["conclave.attempt"],
-      status.message,
-    ]),
+    spans
+      .get("step orders")
+      ?.map(({ parentSpanContext, attributes, status }) => [
+        attributes["conclave.step"],
+        runs.indexOf(parentSpanContext?.spanId ?? ""),
+        attributes["messaging.message.id"],
+        attributes["conclave.attempt"],
+        status.message,
+      ]),
     [
-      [0, "7", 1, undefined],
-      [0, "7", 1, "status 503"],
-      [1, "7", 2, undefined],
+      ["charge", 0, "7", 1, undefined],
+      ["ship", 0, "7", 1, "status 503"],
+      ["ship", 1, "7", 2, undefined],
     ],
   );
   return spans;
@@ -247,7 +253,7 @@ async function spansOfSteps(queue: Queue<unknown>, run: typeof runSteps | URL): 
 test("each attempt of a step has a span, which is the parent of the spans that the step starts", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const spans = await spansOfSteps(cluster.client.queue("orders"), runSteps);
-  assert.is(only(spans, "bank").parentSpanContext?.spanId, only(spans, "step charge").spanContext().spanId);
+  assert.is(only(spans, "bank").parentSpanContext?.spanId, spans.get("step orders")?.[0]?.spanContext().spanId);
   assert.is(only(spans, "between").parentSpanContext?.spanId, spans.get("process orders")?.[0]?.spanContext().spanId);
 });
 
@@ -291,6 +297,39 @@ test("a trace follows the call of an actor to its process, to other actors, and 
   assert.is(only(spans, "put").parentSpanContext?.spanId, only(spans, "run door.open").spanContext().spanId);
   assert.is(only(spans, "run door.open").attributes["conclave.actor"], "door/front");
   assert.is(spans.get("apply put")?.length, 3);
+});
+
+test("a job, a step and a method can annotate their own spans", async () => {
+  const annotate = (): void => void trace.getActiveSpan()?.setAttribute("order.id", 7);
+  const till = defineActor({ name: "till", state: () => ({}), methods: { annotate } });
+  await using cluster = await testCluster({ nodes: 1, actors: [till] });
+  const queue = cluster.client.queue("annotated");
+  const worker = queue.work(async (job) => {
+    annotate();
+    await job.step("charge", annotate);
+    await cluster.client.actor(till, "1").annotate();
+  });
+  const spans = await spansOf(1, async () => {
+    await queue.result(await queue.push(null));
+    await worker.close();
+  });
+  const annotated = [...spans.values()].flat().filter(({ attributes }) => attributes["order.id"] === 7);
+  assert.equal(annotated.map(({ name }) => name).sort(), ["process annotated", "run till.annotate", "step annotated"]);
+});
+
+test("no span has a key of Keyv or of a rate limiter", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const store = keyvStore(cluster.client);
+  const spans = await spansOf(10, async () => {
+    await store.set("secret", "ann");
+    await store.setMany([{ key: "secret", value: "ann" }]);
+    await store.get("secret");
+    await store.delete("secret");
+    await new RateLimitStore(cluster.client).increment("secret");
+  });
+  for (const { name, attributes } of [...spans.values()].flat()) {
+    assert.not.match(JSON.stringify([name, attributes]), /secret|conclave\.keys/);
+  }
 });
 
 test.run();

@@ -96,7 +96,9 @@ function record(): (name: string) => ReadableSpan | undefined {
   const exporter = new InMemorySpanExporter();
   const provider = new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] });
   const getTracer = (name: string) => provider.getTracer(name);
-  afterTest(recordSpans({ context, trace: { getTracer, setSpanContext: trace.setSpanContext } }));
+  afterTest(
+    recordSpans({ context, trace: { getTracer, setSpan: trace.setSpan, setSpanContext: trace.setSpanContext } }),
+  );
   return (name) => exporter.getFinishedSpans().find((span) => span.name === name);
 }
 
@@ -108,7 +110,7 @@ export const lockSpans: Feature = {
     test("a lock has a span for waiting and one for holding it", async ([a]) => {
       const find = record();
       await (await a.lock("invoices")).release();
-      await eventually("both spans", () => ["wait invoices:lock", "hold invoices:lock"].every(find));
+      await eventually("both spans", () => ["wait lock", "hold lock"].every(find));
     });
   },
 };
