@@ -201,7 +201,7 @@ const NOT_OPTIONS = [
   /^(\w+Options|Authenticator|Verifier|Security|Network|Timers|\w*Machines?)\./,
   /^(Client|BrowserClient|ClusterAdmin|etcd\.EtcdClient|KeyvStore|ConclaveError)\(/,
   // Other packages call these functions, or define them.
-  /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|Transaction\.set|recordSpans)/,
+  /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|Transaction\.set|StoreClient\.|recordSpans)/,
   // Implementations of interfaces, results of other functions.
   /\((client|database|root|job|task|definition|machine|failing|socket|type|request|response)\)$/,
 ];
