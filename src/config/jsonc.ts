@@ -18,7 +18,8 @@ type Parsed =
 
 /** No problem quotes the file, because the user might have named a file with secrets by mistake. */
 const PROBLEMS: Readonly<Record<ReturnType<typeof printParseErrorCode>, string>> = {
-  InvalidSymbol: "a key or text needs double quotes, and a comment begins with //",
+  InvalidSymbol:
+    "this word is no number, true, false or null. A key or string needs double quotes, and a comment begins with //",
   InvalidNumberFormat: "a number is malformed",
   PropertyNameExpected: "a key in double quotes is missing, or a comma is repeated",
   ValueExpected: "a value is missing, or a comma is repeated",
@@ -29,11 +30,11 @@ const PROBLEMS: Readonly<Record<ReturnType<typeof printParseErrorCode>, string>>
   EndOfFileExpected: "there is more text after the end of the configuration",
   InvalidCommentToken: "a comment is malformed",
   UnexpectedEndOfComment: "a comment lacks its closing */",
-  UnexpectedEndOfString: "a text lacks its closing quote",
+  UnexpectedEndOfString: "a string lacks its closing quote",
   UnexpectedEndOfNumber: "a number is incomplete",
   InvalidUnicode: "\\u needs four hexadecimal digits",
   InvalidEscapeCharacter: "a backslash has to be written as \\\\",
-  InvalidCharacter: "a text contains a tab or another control character",
+  InvalidCharacter: "a string contains a tab or another control character",
   "<unknown ParseErrorCode>": "the syntax is wrong",
 };
 
@@ -61,6 +62,7 @@ function describeError(text: string, { error, offset, length }: ParseError): str
   const code = printParseErrorCode(error);
   const symbol = code === "InvalidSymbol" ? text.slice(offset, offset + length) : "";
   if (symbol.includes("\0") || symbol.includes("\uFFFD")) return "save the file as UTF-8";
+  if (symbol.startsWith("```")) return "remove the backticks of Markdown";
   if (/[“”„‘’]/.test(symbol)) return 'replace the curly quotes by straight ones (")';
   const [invisible] = /[\p{Z}\p{Cf}\p{Cc}]/u.exec(symbol) ?? [];
   if (invisible === undefined) return PROBLEMS[code];

@@ -91,6 +91,9 @@ function unknownCommand(commands: readonly ReplCommand[], name: string, topics: 
   if (DEMO_COMMANDS.includes(name)) {
     return invalidArgument(`Only the demo has "${name}". Type it in the terminal that has started the demo.`);
   }
+  if (/\p{Cc}/u.test(name)) {
+    return invalidArgument(`Unknown command "${name}". Remove its control characters, such as colour codes.`);
+  }
   if (UNUSUAL_SPACE.test(name)) return invalidArgument(`Unknown command "${name}". ${USE_PLAIN_SPACES}`);
   const all = withBuiltIn(commands);
   const names = [...all.map((known) => known.name), ...topics, ...all.flatMap((known) => known.aliases ?? [])];

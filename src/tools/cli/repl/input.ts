@@ -47,9 +47,10 @@ function decodeLine(latin1: string): Line {
     );
   }
   const bytes = Buffer.from(latin1, "latin1");
-  // The decoder removes a byte order mark. Zeros are valid in UTF-8, but only UTF-16 puts them into commands.
-  if (isUtf8(bytes) && !bytes.includes(0)) return new TextDecoder().decode(bytes);
-  return invalidArgument("The line is not text in UTF-8. Save the file with the encoding UTF-8.");
+  const remedy = "Save the file as text in UTF-8.";
+  if (!isUtf8(bytes)) return invalidArgument(`The line is not UTF-8. ${remedy}`);
+  if (bytes.includes(0)) return invalidArgument(`The line has a zero byte, as in UTF-16 or a binary file. ${remedy}`);
+  return new TextDecoder().decode(bytes); // Removes a byte order mark.
 }
 
 /** Waits for the first line. Returns all lines, or null if there is none or the input can't be read. */
