@@ -63,12 +63,11 @@ Object.assign(fs.promises, {
     return handle;
   },
   // As on a real disk, a failed write leaves an empty file.
-  async writeFile(file: string, content: string, options?: { flush?: boolean }) {
+  async writeFile(file: string, content: string, options?: object) {
     onStep(`create ${file}`);
     await writeFile(file, "", options);
     if (content !== "") onStep(`write ${file}`);
     await writeFile(file, content, options);
-    if (options?.flush) onStep(`sync ${file}`);
   },
 });
 for (const name of ["mkdir", "appendFile", "link", "rename", "rm"]) {

@@ -88,4 +88,11 @@ test.skipIf(NO_STUBS)("on a volume without hard links, `join` fails with a remed
   }
 });
 
+test.skipIf(NO_STUBS)("a node starts with file handles that can't flush, as under Yarn's Plug'n'Play", async () => {
+  await using handle = await fs.open(import.meta.filename);
+  replace(Object.getPrototypeOf(handle), { sync: () => failWith("ENOSYS"), datasync: () => failWith("ENOSYS") });
+  await using node = await join({ oneHost: true, dataDir: path.join(root, "yarn"), thread: false });
+  assert.is(await node.client.counter("starts").add(), 1);
+});
+
 test.run();

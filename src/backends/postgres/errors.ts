@@ -26,8 +26,8 @@ export class Timeout extends Error {}
 
 export const invalidUrl = (): ConclaveError =>
   invalidArgument(
-    "The URL for `postgres` has to look like postgres://user:password@host:5432/database. In the password, encode " +
-      "characters such as / ? # % with `encodeURIComponent`.",
+    "The URL for `postgres` has to look like postgres://user:password@host:5432/database, with one host, and " +
+      "without stray quotes or a comment. In the password, encode characters such as / ? # % with `encodeURIComponent`.",
   );
 
 const HIDDEN_REASON =

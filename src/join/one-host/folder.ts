@@ -20,7 +20,7 @@ import { ConclaveError, hasCode } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
 import { describeOwner, findOwner, lockFolder } from "../../os/disk/data-lock.ts";
 import { type Owner, requireLockPermissions, waitForOwner } from "../../os/disk/data-lock-owner.ts";
-import { createHardLink, retryWhileInUse } from "../../os/disk/folders.ts";
+import { createHardLink, retryWhileInUse, writeFlushed } from "../../os/disk/folders.ts";
 import { connectToPortOrSocket, toUnixSocketUrl } from "../../os/network/unix-socket.ts";
 import { getNetworkNamespace, getUserId } from "../../os/process/host.ts";
 import { realEnvironment } from "../../os/real-environment.ts";
@@ -270,11 +270,11 @@ const readId = (folder: string): Promise<string | null> =>
  * no process reads a partial file.
  */
 async function createFiles(folder: string): Promise<string> {
-  await fsp.writeFile(path.join(folder, ".gitignore"), "*\n", { flush: true });
+  await writeFlushed(path.join(folder, ".gitignore"), "*\n");
   const id = realEnvironment.random.id();
   const draft = path.join(folder, `id.${id}`);
   try {
-    await fsp.writeFile(draft, id, { flush: true });
+    await writeFlushed(draft, id);
     await createHardLink(draft, path.join(folder, "id"));
     return id;
   } catch (error) {

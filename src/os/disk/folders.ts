@@ -64,12 +64,26 @@ async function createIfMissing(folder: string): Promise<boolean> {
   }
 }
 
+/** Flushes by descriptor, because the handles of Yarn's Plug'n'Play can't flush. */
+const flush = (handle: fsp.FileHandle): Promise<void> => promisify(fs.fsync)(handle.fd);
+
+/** Writes a file, and flushes its content. */
+export async function writeFlushed(file: string, content: string): Promise<void> {
+  const handle = await fsp.open(file, "w");
+  try {
+    await handle.writeFile(content);
+    await flush(handle);
+  } finally {
+    await handle.close();
+  }
+}
+
 /** Does nothing where folders can't be flushed. */
 export async function syncFolder(folder: string): Promise<void> {
   try {
     const handle = await fsp.open(folder, isWindows() ? "r+" : "r");
     try {
-      await promisify(fs.fsync)(handle.fd); // The handles of Yarn's Plug'n'Play can't flush.
+      await flush(handle);
     } finally {
       await handle.close();
     }
