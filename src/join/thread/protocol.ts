@@ -5,6 +5,7 @@ import type { TraceContexts } from "../../base/tracing.ts";
 import type { Config } from "../../config/index.ts";
 import type { LockFile } from "../../os/disk/data-lock.ts";
 import type { thisProcess } from "../../os/network/network.ts";
+import type { NetworkDefaults } from "../../os/thread/network-defaults.ts";
 import type { SocketEnd, SocketFunctions } from "../../os/thread/sockets.ts";
 import type { FixedHostsOptions, JoinHooks } from "../options.ts";
 
@@ -24,6 +25,7 @@ export interface ThreadData {
   readonly secrets: ReadonlyMap<string, string | undefined>;
   readonly memoryBytes: number | undefined;
   readonly thisProcess: typeof thisProcess;
+  readonly networkDefaults: NetworkDefaults;
   readonly ownPorts: readonly number[];
   /** The `SharedJson` with the status of the node. */
   readonly status: SharedArrayBuffer;

@@ -10,6 +10,7 @@ import type { NodeStatus } from "../../client.ts";
 import { directDisk, toDirectLock } from "../../os/disk/direct-disk.ts";
 import { Loopback } from "../../os/network/loopback.ts";
 import { ownPorts, thisProcess } from "../../os/network/network.ts";
+import { setNetworkDefaults } from "../../os/thread/network-defaults.ts";
 import { SharedJson } from "../../os/thread/shared-json.ts";
 import { ThreadSockets } from "../../os/thread/sockets.ts";
 import { VERSION } from "../../server/version.ts";
@@ -82,6 +83,7 @@ export function serveNode<Own>(startNode: Deployment<Own>["start"]): void {
  */
 function adoptProcess(data: ThreadData, askProgram: Bridge<ProgramFunctions>["ask"]): void {
   thisProcess.isWorker = data.thisProcess.isWorker;
+  setNetworkDefaults(data.networkDefaults);
   for (const port of data.ownPorts) ownPorts.set(port, true);
   warningOutput.emit = (text, detail) => void askProgram("warn", text, detail);
   let startedMs = 0;

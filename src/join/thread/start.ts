@@ -12,6 +12,7 @@ import { type DataLock, lockFolder } from "../../os/disk/data-lock.ts";
 import { isSameHost } from "../../os/network/loopback.ts";
 import { ownPorts, thisProcess } from "../../os/network/network.ts";
 import { findThreadFile } from "../../os/thread/files.ts";
+import { getNetworkDefaults } from "../../os/thread/network-defaults.ts";
 import { SharedJson } from "../../os/thread/shared-json.ts";
 import { ThreadSockets } from "../../os/thread/sockets.ts";
 import { checkThread, startThread } from "../../os/thread/start.ts";
@@ -82,6 +83,7 @@ export async function startInThread(
       secrets: new Map(listSecurityFiles(options).map((path) => [path, readSecret?.(path, "the options")])),
       memoryBytes: environment.memoryBytes,
       thisProcess,
+      networkDefaults: getNetworkDefaults(),
       ownPorts: ownPorts.keys(),
       status: status.memory,
     } satisfies ThreadData);

@@ -15,7 +15,7 @@ export const threads = { isDefault: true };
  * The flags of Node that the node's thread inherits. Other flags are dropped, because they might load the program's
  * code.
  */
-const PASSED_FLAG = /^--(tls-m(in|ax)-|dns-result-order=)/;
+const PASSED_FLAG = /^--tls-m(in|ax)-/;
 
 const IS_DENO = "Deno" in globalThis;
 /** By default, a thread takes up to 192 MiB for new objects, and keeps them for minutes. A node needs far less. */
