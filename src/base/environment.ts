@@ -36,6 +36,8 @@ export interface Environment {
   readonly warn?: Warn | undefined;
   /** @internal Wraps the functions that run jobs and the methods of actors, to see when they run. Default: none. */
   readonly wrapHandler?: WrapHandler | undefined;
+  /** @internal Returns the processor time that this thread has used. Default: all time that has passed. */
+  readonly getThreadCpuMs?: (() => number) | undefined;
   /** @internal Replaces `beginMoment` in a simulation, whose microtasks never run out. */
   readonly beginMoment?: (() => { readonly isOver: boolean }) | undefined;
 }

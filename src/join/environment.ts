@@ -31,9 +31,10 @@ export function environmentOf(options: EnvironmentOptions, read?: SecretReader):
   if (proxies.length > 0) throw invalidArgument(UNUSED_PROXIES);
   // Do not spread the environment: the `security` getter of the real one reads CONCLAVE_SECRET, even if `secret`
   // overrides it.
-  const { clock, random, network, disk, memoryBytes, resolver, processName, warn, wrapHandler, beginMoment } =
-    environment;
-  return { clock, random, network, disk, memoryBytes, resolver, processName, security, warn, wrapHandler, beginMoment };
+  const { clock, random, network, disk, memoryBytes, resolver, processName } = environment;
+  const { warn, wrapHandler, getThreadCpuMs, beginMoment } = environment;
+  const internal = { warn, wrapHandler, getThreadCpuMs, beginMoment };
+  return { clock, random, network, disk, memoryBytes, resolver, processName, security, ...internal };
 }
 
 /** @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` */

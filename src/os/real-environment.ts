@@ -22,6 +22,10 @@ export const realEnvironment: Environment = {
   network,
   disk,
   processName: PROCESS_NAME,
+  getThreadCpuMs() {
+    const { user, system } = process.threadCpuUsage();
+    return (user + system) / 1_000;
+  },
   get memoryBytes() {
     return getMemoryLimit();
   },

@@ -43,6 +43,8 @@ export interface HolderOptions {
   takeEpoch(): Promise<Fence>;
   /** Resolves when the process no longer wants to hold the lock. */
   untilClosing(): Promise<void>;
+  /** See `Epoch.settle`. */
+  onSettled(): void;
   /** See `Epoch.startSilenceMs`. */
   onLost(startSilenceMs: number | null): void;
   /** See `DatabaseConnection.failure`. */
@@ -104,6 +106,7 @@ export async function startHolder(
     const { signal } = stopped;
     await retryUntilAvailable(environment, () => client.get("started", { ...OWN_REQUEST, signal }), signal);
     await epoch.settle();
+    options.onSettled();
     tables.connection.graceMs = 0;
   };
   const close = async (): Promise<void> => {

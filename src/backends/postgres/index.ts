@@ -10,7 +10,7 @@
  * | `holder.ts` | assembles the parts on the node's thread |
  * | `direct.ts` | replaces a link through the database by a WebSocket, if the holder has a port |
  * | `table-network.ts`, `messages.ts` | carry the links between the processes through a table |
- * | `lock.ts` | follows the holder, decides when to take over, and notices if the database goes back in time |
+ * | `lock.ts`, `frozen-time.ts` | follow the holder, decide when to take over, and notice if the database goes back in time |
  * | `disk.ts`, `reader.ts` | store the files of the node as rows, and read many parts of them in one statement |
  * | `epoch.ts` | makes the holder's writes, one at a time, each once, and none after a takeover |
  * | `tables.ts` | has the SQL of the files above |

@@ -207,6 +207,7 @@ const nodeStarter =
       direct,
       takeEpoch: () => epoch.handOver(),
       untilClosing: () => untilAborted(held.closing),
+      onSettled: held.endStart,
       onLost: (startSilenceMs) => void epoch.lose(startSilenceMs),
       onDatabaseFailure: (failure) => held.setNodeFailure(failure && (fromSentError(failure) as ConclaveError)),
     };

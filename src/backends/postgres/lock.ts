@@ -6,7 +6,8 @@
  * A start can be silent for long, as with a starved host or a slow link, and each new holder would then be replaced in
  * turn. So a process that was replaced during its start, although it was alive, writes into the lock how long it was
  * silent. The following starts get that time as a grace period, until one of them has ended (`Epoch.settle`). A dead
- * process writes nothing, so crashes never make a takeover slower.
+ * process writes nothing, so crashes never make a takeover slower. Neither does time in which a process was frozen,
+ * because that time says nothing about the next start.
  *
  * This class also notices if the database goes back in time. Each new holder records in the table `epochs` at which
  * index the log ended when it took over. Each process remembers the most recent holder that it has seen, and the
@@ -22,6 +23,7 @@ import type { HeldNodeLock, NodeHolder, NodeLock } from "../../join/takeover/tak
 import { preferDirectLinks } from "./direct.ts";
 import { ENDED_SILENCE_MS, Epoch, MAX_SILENCE_MS } from "./epoch.ts";
 import { isMissingTable } from "./errors.ts";
+import { measureFrozenMs } from "./frozen-time.ts";
 import { MessageTable } from "./messages.ts";
 import { TableNetwork } from "./table-network.ts";
 import { type ClusterRow, MAX_EPOCHS, type PostgresTables } from "./tables.ts";
@@ -33,6 +35,8 @@ const SEARCH_MS = 100;
 const GRACE_FACTOR = 1.5;
 const MAX_GRACE_MS = 300_000;
 
+type LockEnvironment = Pick<Environment, "clock" | "random" | "network" | "getThreadCpuMs">;
+
 export interface HeldDatabaseLock extends HeldNodeLock {
   readonly epoch: Epoch;
   /** An operator has accepted that the database has lost writes. */
@@ -41,6 +45,10 @@ export interface HeldDatabaseLock extends HeldNodeLock {
   readonly idleMs: number;
   /** The grace period at the time of the takeover. */
   readonly graceMs: number;
+  /** Resolves when the start is over or the lock is lost, with the time for which this process was frozen until then. */
+  readonly frozenMs: Promise<number>;
+  /** Reports that the start is over: see `Epoch.settle`. */
+  endStart(): void;
   /** Aborted when this process no longer wants to hold the lock. */
   readonly closing: AbortSignal;
   /**
@@ -62,7 +70,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   /** Returns the highest index that a response to the client of this process has shown. */
   getSeenIndex = (): number => 0;
   readonly #tables: PostgresTables;
-  readonly #environment: Pick<Environment, "clock" | "random">;
+  readonly #environment: LockEnvironment;
   readonly #name: string;
   readonly #tableNetwork: TableNetwork;
   #row: ClusterRow | null = null;
@@ -90,7 +98,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   #failure: ConclaveError | null = null;
 
   /** @param name of this process, for operators */
-  constructor(tables: PostgresTables, environment: Pick<Environment, "clock" | "random" | "network">, name: string) {
+  constructor(tables: PostgresTables, environment: LockEnvironment, name: string) {
     this.place = `schema ${tables.schema}`;
     this.#tables = tables;
     this.#environment = environment;
@@ -132,7 +140,8 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     this.#held = null;
     if (held === null || held.epoch.startSilenceMs === null) return;
     // The measurement can be too short, because it starts again when the node's thread gets the lock.
-    const silenceMs = Math.max(held.epoch.startSilenceMs, MAX_SILENCE_MS + held.graceMs);
+    const silenceMs = Math.max(held.epoch.startSilenceMs, MAX_SILENCE_MS + held.graceMs) - (await held.frozenMs);
+    if (silenceMs < MAX_SILENCE_MS) return;
     const graceMs = Math.min(Math.ceil(GRACE_FACTOR * silenceMs), MAX_GRACE_MS);
     await this.#tables.raiseGrace(graceMs, signal).catch(() => {}); // The next look reports a missing table.
   }
@@ -174,7 +183,10 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
       if (this.#known?.holder === holder) this.#committedIndex = index;
     };
     const facts = { isRecovery: seen?.status === "recover", idleMs, graceMs: seen?.graceMs ?? 0 };
-    this.#held = { ...facts, epoch, lost, closing: signal, publish, setNodeFailure, addCommitted, release };
+    const started = new AbortController();
+    const frozenMs = measureFrozenMs(this.#environment, lost, started.signal);
+    const start = { frozenMs, endStart: () => started.abort() };
+    this.#held = { ...facts, ...start, epoch, lost, closing: signal, publish, setNodeFailure, addCommitted, release };
     return this.#held;
   }
 

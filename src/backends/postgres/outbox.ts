@@ -230,7 +230,8 @@ const RANDOM = "md5(random()::text || clock_timestamp()::text || pg_backend_pid(
  *
  * `commit_job` runs when a transaction commits. It gives each row a new position, so that the rows are in the order of
  * the commits. It finds the row without a scan, which would be slow, and would make serializable transactions conflict.
- * It runs with the rights of its owner, so that the program's user needs only the right to insert.
+ * It runs with the rights of its owner, so that the program's user needs only the right to insert. It suspends
+ * `transaction_timeout` of PostgreSQL 17 during the delay of the first commit.
  *
  * PostgreSQL commits transactions that notify one after the other, which would slow the program down. So among
  * overlapping transactions only the first notifies, and the mover finds the other jobs by polling.

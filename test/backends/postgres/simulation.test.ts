@@ -416,6 +416,27 @@ test("a holder keeps its grace period while its host stays starved", async (host
   assert.is(database.tables.cluster.epoch, epoch);
 });
 
+for (const frozenAt of ["create", "begin", "publish"] as const) {
+  test(`a holder that was frozen at ${frozenAt} of its start does not make the next takeover slower`, async (host) => {
+    const { database, launch } = createCluster(host);
+    const [first, second] = [launch(), launch()];
+    for (const replica of [first, second]) {
+      replica.getLoss = (kind) => {
+        if (kind !== frozenAt) return null;
+        replica.getLoss = () => null;
+        replica.suspend(20_000);
+        return null;
+      };
+    }
+    for (let i = 0; i < 300; i++) {
+      await sleep(100);
+      assert.not.ok(database.tables.cluster.grace_ms);
+    }
+    assert.ok(database.tables.cluster.epoch > 2);
+    assert.is(await add(await first.joined), 1);
+  });
+}
+
 test("a holder that crashes in its grace period is replaced after 1 s", async (host) => {
   const { database, start, all } = await startBlocking(host, 2, "begin", 20_000);
   while (!database.tables.cluster.grace_ms) await sleep(100);

@@ -31,6 +31,7 @@ export class Replica {
   readonly #host: VirtualHost;
   readonly #sessions = new Set<number>();
   #frozenUntilMs = 0;
+  #suspendedMs = 0;
 
   constructor(
     host: VirtualHost,
@@ -89,7 +90,8 @@ export class Replica {
     };
     const pool = { Client, options: {}, totalCount: 0 };
     this.storage = postgres(pool);
-    this.environment = adapt({ ...realEnvironment, clock, network });
+    const getThreadCpuMs = (): number => clock.nowMs() - this.#suspendedMs;
+    this.environment = adapt({ ...realEnvironment, clock, network, getThreadCpuMs });
     this.joined = join({ storage: this.storage, environment: this.environment, ...options });
   }
 
@@ -107,6 +109,12 @@ export class Replica {
 
   freeze(ms: number): void {
     this.#frozenUntilMs = Math.max(this.#frozenUntilMs, standardClock.nowMs() + ms);
+  }
+
+  /** Stops it as SIGSTOP does, so that it uses no processor time. */
+  suspend(ms: number): void {
+    this.freeze(ms);
+    this.#suspendedMs += ms;
   }
 
   kill(): void {
