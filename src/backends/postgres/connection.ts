@@ -42,7 +42,8 @@ export const SESSION_LOCK = 0x636c6176;
  */
 const CLAIM_SESSION = `
   SELECT pg_try_advisory_lock(${SESSION_LOCK}, pg_backend_pid()),
-    set_config('statement_timeout', '0', false), set_config('lock_timeout', '2s', false)
+    set_config('statement_timeout', '0', false), set_config('lock_timeout', '2s', false),
+    CASE WHEN current_setting('transaction_timeout', true) <> '0' THEN set_config('transaction_timeout', '0', false) END
   WHERE pg_backend_pid() = $1`;
 
 export class DatabaseConnection {

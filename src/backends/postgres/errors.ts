@@ -65,7 +65,8 @@ function grantRights({ schema, user }: DatabaseNames): string {
   const role = `"${user.replaceAll('"', '""')}"`;
   return (
     `Run this as an administrator: CREATE SCHEMA IF NOT EXISTS ${schema}; GRANT USAGE, CREATE ON SCHEMA ${schema} TO ` +
-    `${role}; GRANT ALL ON ALL TABLES IN SCHEMA ${schema} TO ${role};`
+    `${role}; GRANT ALL ON ALL TABLES IN SCHEMA ${schema} TO ${role}; ` +
+    `GRANT ALL ON ALL SEQUENCES IN SCHEMA ${schema} TO ${role};`
   );
 }
 

@@ -82,7 +82,8 @@ export async function startHolder(
   };
   const closing = new AbortController();
   void options.untilClosing().then(() => closing.abort());
-  const epoch = Epoch.resume(tables, environment.clock, await options.takeEpoch(), closing.signal);
+  const fence = await options.takeEpoch();
+  const epoch = Epoch.resume(tables, environment.clock, fence, closing.signal);
   const stopReporting = onAbort(epoch.lost, () => options.onLost(epoch.startSilenceMs));
   tables.connection.graceMs = options.graceMs;
   // Separate connections, so that messages do not wait for the flush of a write, and so that neither waits while a
@@ -99,7 +100,7 @@ export async function startHolder(
   let node: EmbeddedNode | undefined;
   let forMover: Client | undefined;
   const outbox = new OutboxTable({ connection: forOutbox, schema: tables.schema });
-  const mover = new Mover(outbox, environment.clock);
+  const mover = new Mover(outbox, environment.clock, fence.holder);
   const { prepare } = new Barrier(outbox, mover, environment.clock, stopped.signal);
   /** Ends the start when the node has applied its log, which is the case once it serves a read of any key. */
   const settle = async (client: Client): Promise<void> => {

@@ -76,6 +76,7 @@ interface CheckedRow {
 export class Mover {
   readonly #table: OutboxTable;
   readonly #clock: Clock;
+  readonly #holder: string | null;
   readonly #flushes = new Set<Flush>();
   /** Set by `run`. */
   #machine!: ClientOf<typeof queues>;
@@ -93,7 +94,9 @@ export class Mover {
    */
   #round: number | null = null;
 
-  constructor(table: OutboxTable, clock: Clock) {
+  /** @param holder the name under which this process holds the lock */
+  constructor(table: OutboxTable, clock: Clock, holder: string | null) {
+    this.#holder = holder;
     this.#table = table;
     this.#clock = clock;
   }
@@ -175,6 +178,7 @@ export class Mover {
       const startMs = this.#clock.nowMs();
       const page = await this.#table.read(after, retried, signal);
       this.#unusedUntilMs = page.isUsed ? Number.NEGATIVE_INFINITY : startMs + UNUSED_MS;
+      if (page.isDelaying) await this.#table.confirmUse(this.#holder, signal);
       const last = page.rows.at(-1);
       if (last === undefined) return "";
       if (round === null) {

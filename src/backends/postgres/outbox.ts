@@ -25,6 +25,7 @@ const MAX_BYTES = 400_000;
 /**
  * The first transaction that ever commits a job marks the outbox as used, and then waits this long before it commits.
  * A holder that finds no mark therefore knows for a while that there is no job, and calls need not look at the table.
+ * The transaction ends this delay for all later transactions, and so does the holder: see `confirmUse`.
  */
 export const FIRST_COMMIT_DELAY_MS = 1_500;
 /** The values of the sequence `outbox_use`. A sequence is the mark, because others see it change before the commit. */
@@ -54,6 +55,8 @@ export interface OutboxPage {
   readonly hasMore: boolean;
   /** See `FIRST_COMMIT_DELAY_MS`. */
   readonly isUsed: boolean;
+  /** Whether commits are still delayed, although the outbox is marked as used. */
+  readonly isDelaying: boolean;
 }
 
 /** Says why a row stays in the table. */
@@ -67,6 +70,7 @@ export interface RowMark {
 export class OutboxTable implements Outbox {
   /** Quoted, with its schema. */
   readonly name: string;
+  readonly #schema: string;
   readonly #connection: Pick<DatabaseConnection, "run">;
 
   constructor({
@@ -74,6 +78,7 @@ export class OutboxTable implements Outbox {
     schema,
   }: { readonly connection: Pick<DatabaseConnection, "run">; readonly schema: string }) {
     this.name = `${schema}.outbox`;
+    this.#schema = schema;
     this.#connection = connection;
   }
 
@@ -165,7 +170,19 @@ export class OutboxTable implements Outbox {
       rows,
       hasMore: Number(found[0]?.["has_more"]) === 1,
       isUsed: Number(found[0]?.["last_value"]) > Use.never,
+      isDelaying: Number(found[0]?.["last_value"]) === Use.announced,
     };
+  }
+
+  /**
+   * Ends the delay of commits, once the holder has seen the mark. Otherwise transactions that a timeout cancels during
+   * the delay would never end it. A former holder changes nothing, because its successor might not have seen the mark.
+   */
+  async confirmUse(holder: string | null, signal: AbortSignal): Promise<void> {
+    const text = `
+      SELECT setval('${this.name}_use', ${Use.known}) FROM ${this.#schema}.cluster
+      WHERE holder = $1 AND has_sequence_privilege('${this.name}_use', 'UPDATE')`;
+    await this.#connection.run(signal, (query) => query(text, [holder]));
   }
 
   /**
@@ -264,10 +281,14 @@ export const createOutbox = (s: string): string => `
   CREATE SEQUENCE IF NOT EXISTS ${s}.outbox_use START ${Use.never};
   GRANT SELECT ON ${s}.outbox_use TO PUBLIC;
   CREATE OR REPLACE FUNCTION ${s}.commit_job() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
-  SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$ BEGIN
+  SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+  DECLARE timeout text := current_setting('transaction_timeout', true);
+  BEGIN
     IF (SELECT last_value FROM ${s}.outbox_use) < ${Use.known} THEN
       PERFORM setval('${s}.outbox_use', ${Use.announced});
+      IF timeout <> '0' THEN PERFORM set_config('transaction_timeout', '0', true); END IF;
       PERFORM pg_sleep(${FIRST_COMMIT_DELAY_MS / 1_000});
+      IF timeout <> '0' THEN PERFORM set_config('transaction_timeout', timeout, true); END IF;
       PERFORM setval('${s}.outbox_use', ${Use.known});
     END IF;
     UPDATE ${s}.outbox SET position = DEFAULT WHERE ctid = NEW.ctid;

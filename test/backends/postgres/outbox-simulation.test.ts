@@ -52,7 +52,7 @@ function startMover(
 ): Mover {
   const run: DatabaseConnection["run"] = (_, use) =>
     use((text, values = []) => around(() => database.execute(text, values), text), false);
-  const mover = new Mover(new OutboxTable({ connection: { run }, schema: "s" }), standardClock);
+  const mover = new Mover(new OutboxTable({ connection: { run }, schema: "s" }), standardClock, "deposed");
   void mover.run(client, signal);
   return mover;
 }

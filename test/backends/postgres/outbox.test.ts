@@ -6,7 +6,9 @@
 import { readFileSync } from "node:fs";
 import pg from "pg";
 import * as assert from "uvu/assert";
+import type { DatabaseConnection } from "../../../src/backends/postgres/connection.ts";
 import { postgres } from "../../../src/backends/postgres/index.ts";
+import { OutboxTable } from "../../../src/backends/postgres/outbox.ts";
 import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import { messageOf } from "../../../src/base/errors.ts";
 import { tracing } from "../../../src/base/tracing.ts";
@@ -198,6 +200,53 @@ slow(
     assert.equal(await waitingIn(queue), ["before", "committed", "after"]);
   },
 );
+
+slow("if a timeout cancels the delay of the first commit, the holder ends that delay", async () => {
+  const { client, sql, transact } = await startUnused();
+  const queue = client.queue("mails");
+  const push = (data: string): Promise<unknown> =>
+    transact(async (transaction) => {
+      await transaction.query("SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL statement_timeout = '1s'");
+      await queue.push(data, { transaction });
+    });
+  assert.match(await push("cancelled").then(String, messageOf), "statement timeout");
+  await eventually("the delay ends", async () => (await sql("TABLE conclave.outbox_use"))[0].last_value === "3");
+  await push("committed");
+  assert.equal(await waitingIn(queue), ["committed"]);
+});
+
+slow("only the current holder can end the delay of the first commit", async () => {
+  const { schema, sql, pool } = await startUnused();
+  const run: DatabaseConnection["run"] = (_, use) => use(async (...args) => (await pool.query(...args)).rows, false);
+  const outbox = new OutboxTable({ connection: { run }, schema });
+  for (const [holder, expected] of [
+    ["former", "1"],
+    [(await sql("TABLE conclave.cluster"))[0].holder, "3"],
+  ]) {
+    await outbox.confirmUse(holder, new AbortController().signal);
+    assert.is((await sql("TABLE conclave.outbox_use"))[0].last_value, expected);
+  }
+});
+
+const HAS_TRANSACTION_TIMEOUT = Number(process.env["CONCLAVE_TEST_POSTGRES"]) >= 17;
+
+if (HAS_TRANSACTION_TIMEOUT) {
+  slow("the first job is committed although `transaction_timeout` is shorter than its delay", async () => {
+    const server = await getServer();
+    await server.sql("CREATE DATABASE short");
+    await server.sql("ALTER DATABASE short SET transaction_timeout = '1s'");
+    const { client, transact } = await startUnused({}, "short");
+    const queue = client.queue("mails");
+    await transact(async (transaction) => {
+      await transaction.query("SET CONSTRAINTS ALL IMMEDIATE");
+      await queue.push("first", { transaction });
+      assert.equal((await transaction.query("SHOW transaction_timeout")).rows, [{ transaction_timeout: "1s" }]);
+    });
+    const other = await startUnused({}, "short");
+    await other.sql(`INSERT INTO conclave.outbox (queue, data) VALUES ('mails', '"first"')`);
+    for (const one of [queue, other.client.queue("mails")]) assert.equal(await waitingIn(one), ["first"]);
+  });
+} else test.skipSlow("`transaction_timeout`", "it needs CONCLAVE_TEST_POSTGRES=18");
 
 slow("the first transaction commits although it holds the only connection of PgBouncer", async () => {
   await using bouncer = await (await getServer()).startPgBouncer({ default_pool_size: "1" });
