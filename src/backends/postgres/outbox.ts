@@ -215,8 +215,9 @@ export class OutboxTable implements Outbox {
    * decide by an error's code whether to repeat a transaction.
    */
   #explain(error: unknown): unknown {
-    const { cause, original } = Object(error); // Drizzle and Sequelize wrap the error of their driver.
-    const { code, message } = Object(cause ?? original ?? error);
+    const { cause, original, meta } = Object(error); // Drizzle, Sequelize and Prisma wrap the error of their driver.
+    const inner = Object(meta?.driverAdapterError?.cause ?? cause ?? original ?? error);
+    const { code = inner.originalCode, message = inner.originalMessage } = inner;
     if (!["42P01", "3F000", "42501"].includes(code)) return error;
     const remedy = "Use the database that Conclave has as its storage, and a user with the right INSERT on that table.";
     const text = `The transaction can't insert into ${this.name}: ${message}. ${remedy}`;

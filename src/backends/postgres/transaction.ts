@@ -12,7 +12,9 @@ interface Libraries {
   query(text: string, values: string[]): Promise<unknown>;
   execute(query: unknown): PromiseLike<unknown> & { getSQL(): { readonly queryChunks: unknown[] } };
   executeQuery(query: object): Promise<unknown>;
-  raw(text: string, values: string[]): PromiseLike<unknown>;
+  readonly raw: ((text: string, values: string[]) => PromiseLike<unknown>) & {
+    sql(parts: readonly string[], value: string): { affectedCount(): { build(): unknown } };
+  };
   unsafe(text: string, values: string[]): PromiseLike<unknown>;
   $executeRawUnsafe(text: string, value: string): PromiseLike<unknown>;
   /** Older versions of pg lack this method. "I" means idle. */
@@ -34,11 +36,14 @@ export function executeIn(transaction: unknown): Execute {
     );
   }
   if (has("query", "escapeLiteral")) return (text, value) => given.query(text, [value]); // pg
+  if (has("query", "getTransactionStatus")) return (text, value) => given.query(text, [value]); // pg.native
   if (has("unsafe", "savepoint")) return (text, value) => given.unsafe(text, [value]); // postgres.js
   if (has("execute", "rollback", "selectDistinctOn")) return (text, value) => executeInDrizzle(given, text, value);
   if (given.isTransaction === true && has("executeQuery")) return (text, value) => executeInKysely(given, text, value);
   if (given.isTransaction === true && has("raw")) return (text, value) => given.raw(text.replace("$1", "?"), [value]); // Knex
-  if (has("$executeRawUnsafe") && !has("$connect")) return (text, value) => given.$executeRawUnsafe(text, value); // Prisma
+  if (has("$executeRawUnsafe") && !has("$connect")) return (text, value) => given.$executeRawUnsafe(text, value); // Prisma 7
+  if ("invalidated" in given && "raw" in given && has("execute"))
+    return (text, value) => executeInPrisma(given, text, value);
   const isActive = (given.queryRunner ?? given).isTransactionActive === true;
   if (isActive && has("query")) return (text, value) => given.query(text, [value]); // TypeORM
   const { sequelize } = given;
@@ -60,6 +65,13 @@ function executeInDrizzle(transaction: Libraries, text: string, value: string): 
   const [before, after] = text.split("$1").map((part) => transaction.execute(part).getSQL());
   before?.queryChunks.push(value, after);
   return transaction.execute(before);
+}
+
+/** Calls the template tag of Prisma 8. Only a transaction has the field `invalidated`, and the client does not. */
+function executeInPrisma(transaction: Libraries, text: string, value: string): PromiseLike<unknown> {
+  const parts = text.split("$1");
+  const statement = transaction.raw.sql(Object.assign(parts, { raw: parts }), value);
+  return transaction.execute(statement.affectedCount().build());
 }
 
 /** Builds the object that Kysely's `CompiledQuery.raw` would return, without importing Kysely. */

@@ -91,7 +91,7 @@ async function openTypeOrm(url: string) {
   return db;
 }
 
-/** Returns, for each library, its pool and a function that runs a transaction. */
+/** Returns, for each library, its pool and a function that runs a transaction. Prisma is in `drivers.test.ts`. */
 const LIBRARIES: Record<
   string,
   (store: Awaited<ReturnType<typeof start>>) => Promise<[object, (use: Use) => unknown]>
@@ -105,13 +105,6 @@ const LIBRARIES: Record<
     const { Kysely, PostgresDialect, CamelCasePlugin } = await load("kysely");
     const db = new Kysely({ dialect: new PostgresDialect({ pool }), plugins: [new CamelCasePlugin()] });
     return [db, (use) => db.transaction().execute(use)];
-  },
-  // Prisma itself needs over 100 packages, and generated code.
-  async "the methods of Prisma"({ pool, transact }) {
-    const wrap = (db: pg.Pool | pg.PoolClient) => ({
-      $executeRawUnsafe: (text: string, value: string) => db.query(text, [value]),
-    });
-    return [{ ...wrap(pool), $connect() {} }, (use) => transact((client) => use(wrap(client)))];
   },
   async Knex({ url }) {
     const db = (await load("knex")).default({ client: "pg", connection: url });
