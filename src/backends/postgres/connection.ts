@@ -10,7 +10,7 @@ import type { Environment, Timer } from "../../base/environment.ts";
 import { abortedError, ConclaveError, hasCode } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
 import type { Driver, DriverClient, ResultRow } from "./driver.ts";
-import { isConflict, isMissingTable, Timeout, toDatabaseError } from "./errors.ts";
+import { isConflict, isLikelyMistake, isMissingTable, Timeout, toDatabaseError } from "./errors.ts";
 
 export type Query = (text: string, values?: unknown[]) => Promise<readonly ResultRow[]>;
 
@@ -24,11 +24,10 @@ const MAX_TIMEOUT_MS = 60_000;
 const MIN_BYTES_PER_MS = 50;
 /** A response counts as arriving while it has at least this rate. */
 const MIN_ARRIVING_BYTES_PER_MS = 5;
-/**
- * If the database fails for this long, a starting process gives up, a running process warns, and a node closes its
- * links.
- */
+/** If the database fails for this long, a process warns, and a node closes its links. */
 export const MAX_FAILING_MS = 5_000;
+/** A starting process waits this long for the database. Aurora needs 15 s to wake up, and 30 s after a day of sleep. */
+export const MAX_START_MS = 45_000;
 
 /**
  * Each session holds an advisory lock, by which other processes see that it exists. This is the lock's first key. The
@@ -95,7 +94,7 @@ export class DatabaseConnection {
   /**
    * Retries statements until the database responds. A failed attempt might have taken effect, or might still do so.
    *
-   * @param signal null for the start of a process, which fails instead of waiting for long
+   * @param signal null for the start of a process, which waits for at most `MAX_START_MS`
    * @throws ConclaveError `ABORTED`; `DATABASE_REJECTED` if a table is missing; without a signal, also for other
    * reasons, and `DATABASE_UNREACHABLE`
    */
@@ -114,9 +113,10 @@ export class DatabaseConnection {
         return result;
       } catch (error) {
         if (!hasCode(error, "DATABASE_UNREACHABLE", "DATABASE_REJECTED") || isMissingTable(error)) throw error;
-        const isLate = clock.nowMs() - startMs >= MAX_FAILING_MS;
-        if (signal === null && (isLate || error.code === "DATABASE_REJECTED")) throw error;
-        if (isLate) warn("database-away", `Calls wait for the database. ${error.message}`);
+        const failingMs = clock.nowMs() - startMs;
+        if (signal === null && (failingMs >= MAX_START_MS || error.code === "DATABASE_REJECTED")) throw error;
+        if (failingMs >= MAX_FAILING_MS && (signal !== null || isLikelyMistake(error)))
+          warn("database-away", `Calls wait for the database. ${error.message}`);
         await backoff.wait(error, signal ?? undefined);
       }
     }

@@ -106,7 +106,9 @@ function createDriver(Client: ClientClass, data: DriverData, isOfPg: boolean): D
   if (isOfPg && !("ref" in Client.prototype)) {
     throw new ConclaveError("NOT_SUPPORTED", 'Conclave needs pg 8.7 or later. Run "npm install pg@8".');
   }
-  const createClient = (): DriverClient => new Client({ ...data.settings, ...OWN_SETTINGS });
+  // Assigns `binary`, because the constructor lets `pg.defaults.binary` override that option, and results must be text.
+  const createClient = (): DriverClient =>
+    Object.assign(new Client({ ...data.settings, ...OWN_SETTINGS }), { binary: false });
   return { data, isCopyable: isOfPg && canClone(data), createClient };
 }
 

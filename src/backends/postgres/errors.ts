@@ -5,6 +5,7 @@ import { ConclaveError, hasCode, invalidArgument, isError, messageOf } from "../
 /** Error codes of PostgreSQL (SQLSTATE); see appendix A of its manual. */
 const READ_ONLY = "25006";
 const SERIALIZATION_FAILURE = "40001";
+const CANNOT_CONNECT_NOW = "57P03";
 const MISSING_TABLE = ["42P01", "3F000"];
 
 /** The names that error messages use. */
@@ -30,6 +31,14 @@ export const invalidUrl = (): ConclaveError =>
       "without stray quotes or a comment. In the password, encode characters such as / ? # % with `encodeURIComponent`.",
   );
 
+export const unsafeDriverError = (): ConclaveError =>
+  new ConclaveError(
+    "NOT_SUPPORTED",
+    "The driver for PostgreSQL changes the bytes that it sends or receives, so it would destroy Conclave's data. " +
+      "pg.native (pg-native) does that, and TypeORM uses it if it is installed. Pass `postgres` the URL of the " +
+      "database, or a `new pg.Pool` without `native`, and do not set NODE_PG_FORCE_NATIVE.",
+  );
+
 const HIDDEN_REASON =
   "The reason is not shown, because it may quote a part of the password. To see it, write the user and the password " +
   "before the host in the URL, and encode them and all parameters with `encodeURIComponent`";
@@ -37,6 +46,8 @@ const HIDDEN_REASON =
 const TLS =
   "Put sslmode=verify-full into the URL, and for a private authority also sslrootcert=FILE. sslmode=no-verify " +
   "encrypts without checking the server.";
+
+const USE_PRIMARY = "Connect to the primary, and not to a standby or a read-only replica.";
 
 const OWN_POOL =
   "If the URL leads to a pooler such as PgBouncer, transactions of your program might use all sessions of the pool. " +
@@ -49,7 +60,7 @@ const REMEDIES: readonly (readonly [RegExp, string | ((session: DatabaseNames) =
   [/^28...|password|SASL|no such user/, "Check the user and the password."],
   [/^3D000|no such database/, "Create the database, or correct its name."],
   [/^42501/, grantRights],
-  [/^25006/, "Connect to the primary, and not to a read-only replica."],
+  [/^25006|^0A000 .*during recovery/, USE_PRIMARY],
   [/^53100/, "Give the database more disk space."],
   [/^42P01/, ({ schema }) => `Restore that table. Or delete all data with "DROP SCHEMA ${schema} CASCADE".`],
   [/^42P07|^42703/, "The schema has other tables with the same names. Choose another `schema`."],
@@ -71,9 +82,10 @@ function grantRights({ schema, user }: DatabaseNames): string {
 }
 
 /**
- * The classes of SQLSTATE codes for temporary problems: with the connection, a transaction, resources, or a restart.
+ * The SQLSTATE codes for temporary problems: with the connection, a transaction or its timeout, resources, or a restart.
+ * The proxies of Neon and Supabase report a database that is waking up or busy as an internal error.
  */
-const IS_TRANSIENT = /^(08|40|53|55|57)/;
+const IS_TRANSIENT = /^(08|40|25P04|53|55|57|XX000 .*(compute node|control plane|acquire permit|max ?client))/i;
 
 const codeOf = (error: unknown): string => (isError(error) && "code" in error ? String(error.code) : "");
 
@@ -95,7 +107,7 @@ export function toDatabaseError(cause: unknown, session: DatabaseNames): Conclav
   const details = isFromServer(cause) ? { sqlState: code } : {};
   const options = session.isUrlAmbiguous ? { details } : { cause, details };
   const [, found] = REMEDIES.find(([pattern]) => pattern.test(`${code} ${text}`)) ?? [];
-  if (found !== undefined || (isFromServer(cause) && !IS_TRANSIENT.test(code))) {
+  if (found !== undefined || (isFromServer(cause) && !IS_TRANSIENT.test(`${code} ${text}`))) {
     const remedy = typeof found === "function" ? found(session) : (found ?? "");
     return new ConclaveError(
       "DATABASE_REJECTED",
@@ -103,15 +115,24 @@ export function toDatabaseError(cause: unknown, session: DatabaseNames): Conclav
       options,
     );
   }
-  // A pooler accepts the login itself, and then lets statements wait for a free session. PgBouncer ends that wait with
-  // an error after its `query_wait_timeout`.
-  const isPooled = session.user !== undefined && !session.hasOwnSession;
-  const check =
-    isPooled && (cause instanceof Timeout || text === "query_wait_timeout")
-      ? OWN_POOL
-      : "Check its address, that it runs, and that it has free connections.";
+  const check = findCheck(cause, text, session);
   return new ConclaveError("DATABASE_UNREACHABLE", `${session.name} can't be reached: ${reason}. ${check}`, options);
 }
+
+/** Returns the remedy for a failure that might end by itself. */
+function findCheck(cause: unknown, text: string, { user, hasOwnSession }: DatabaseNames): string {
+  // A pooler accepts the login itself, and then lets statements wait for a free session. PgBouncer ends that wait with
+  // an error after its `query_wait_timeout`.
+  const isPooled = user !== undefined && !hasOwnSession;
+  if (isPooled && (cause instanceof Timeout || text === "query_wait_timeout")) return OWN_POOL;
+  // A standby without `hot_standby` sends the same code as a server that is starting.
+  if (codeOf(cause) === CANNOT_CONNECT_NOW) return `It is starting or stopping, or it is a standby. ${USE_PRIMARY}`;
+  return "Check its address, that it runs, and that it has free connections.";
+}
+
+/** Whether a `DATABASE_UNREACHABLE` more likely comes from a wrong address or pool than from a database that wakes up. */
+export const isLikelyMistake = ({ message }: ConclaveError): boolean =>
+  /ECONNREFUSED|ENOTFOUND|ENOENT/.test(message) || message.endsWith(OWN_POOL);
 
 /**
  * Whether a stricter isolation level than the default has rolled the statement back. An immediate retry might succeed.

@@ -6,7 +6,7 @@
  *
  * | file | does |
  * | --- | --- |
- * | `join.ts` | assembles the parts on the program's thread |
+ * | `join.ts`, `choose-schema.ts` | assemble the parts on the program's thread |
  * | `holder.ts` | assembles the parts on the node's thread |
  * | `direct.ts` | replaces a link through the database by a WebSocket, if the holder has a port |
  * | `table-network.ts`, `messages.ts` | carry the links between the processes through a table |

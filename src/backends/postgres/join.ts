@@ -3,7 +3,7 @@
 import { fromSentError } from "../../base/async/thread-bridge.ts";
 import { untilAborted } from "../../base/async/wait.ts";
 import type { Environment } from "../../base/environment.ts";
-import { type ConclaveError, hasCode, invalidArgument } from "../../base/errors.ts";
+import { type ConclaveError, hasCode } from "../../base/errors.ts";
 import { warn } from "../../base/warning.ts";
 import { type Config, portOf } from "../../config/index.ts";
 import { Client } from "../../features/client.ts";
@@ -37,7 +37,8 @@ import { loadSecurityFiles } from "../../security/create-security.ts";
 import { isWildcard, withHost } from "../../server/discovery/search.ts";
 import type { NodeEvent } from "../../server/index.ts";
 import { otherNameError, peekClusterName } from "../../storage/index.ts";
-import { DEFAULT_SCHEMA } from "./default-schema.ts";
+import { chooseSchema } from "./choose-schema.ts";
+import { MAX_START_MS } from "./connection.ts";
 import { openDriver } from "./driver.ts";
 import { type HolderOptions, shapeOf } from "./holder.ts";
 import { DatabaseLock, type HeldDatabaseLock } from "./lock.ts";
@@ -64,6 +65,7 @@ export async function joinPostgres(
   const tables = await openTables(database, schema, options.environment);
   if (options.thread) await requireThread(shapeOf(tables), options);
   const cluster = await closeIfFails(tables, async () => {
+    await tables.checkConnection();
     if (!(await tables.exist())) {
       if (options.command !== undefined) throw noDataError(`schema ${tables.schema}`);
       await tables.create();
@@ -82,6 +84,7 @@ export async function joinPostgres(
     environment: { ...environment, network: lock.network },
     clientOptions: { ...sharedClientOptionsOf(options, config, environment), maxRedialMs: MAX_REDIAL_MS },
     outbox: new OutboxTable(tables),
+    maxUnreachableMs: MAX_START_MS,
     starterOf: (_, isTakeover) =>
       nodeStarter({ tables, options, config: { ...config, cluster }, environment, readSecret, direct, isTakeover }),
   });
@@ -112,7 +115,8 @@ export async function connectToPostgres(
 ): Promise<Client> {
   const tables = await openTables(database, schema, options.environment);
   return closeIfFails(tables, async () => {
-    await tables.exist(); // A wrong password must fail now.
+    await tables.checkConnection();
+    await tables.exist(); // Tables of a later release must fail now.
     const readSecret = await loadSecurityFiles(options);
     const environment = environmentOf(options, readSecret);
     const lock = new DatabaseLock(tables, environment, "a script");
@@ -129,14 +133,8 @@ export async function connectToPostgres(
 }
 
 async function openTables(database: unknown, schema?: string, environment = realEnvironment): Promise<PostgresTables> {
-  // Prisma's URLs have a parameter `schema`, which Conclave ignores. Two deployments whose URLs differ only in that
-  // parameter would share one cluster by accident.
-  const [, ofUrl = "public"] = (typeof database === "string" && /[?&]schema=([^&]*)/.exec(database)) || [];
-  if (schema === undefined && ofUrl !== "public") {
-    const remedy = `Name the schema for Conclave with the option \`schema\`, such as "conclave_${ofUrl}".`;
-    throw invalidArgument(`The parameter "schema" in the URL has no effect on Conclave. ${remedy}`);
-  }
-  return new PostgresTables(await openDriver(database), schema ?? DEFAULT_SCHEMA, environment);
+  const driver = await openDriver(database);
+  return new PostgresTables(driver, chooseSchema(schema, driver.data), environment);
 }
 
 const closeIfFails = <T>(tables: PostgresTables, use: () => Promise<T>): Promise<T> =>

@@ -17,7 +17,7 @@ import { warn } from "../../base/warning.ts";
 import { decodeBase64 } from "../../os/network/http.ts";
 import { DatabaseConnection, SESSION_LOCK } from "./connection.ts";
 import type { Driver } from "./driver.ts";
-import { isMissingTable, standbyError } from "./errors.ts";
+import { isMissingTable, standbyError, unsafeDriverError } from "./errors.ts";
 import { createMessages } from "./messages.ts";
 import { checkOutbox, createOutbox } from "./outbox.ts";
 
@@ -124,6 +124,24 @@ export class PostgresTables {
   }
 
   /**
+   * Checks that the driver passes all bytes on unchanged, and that the server is a primary. Call this before any write.
+   *
+   * @throws ConclaveError `DATABASE_UNREACHABLE`, `DATABASE_REJECTED`, `NOT_SUPPORTED`
+   */
+  checkConnection(): Promise<void> {
+    const bytes = Uint8Array.from({ length: 256 }, (_, i) => i);
+    const text = `
+      SELECT encode($1::bytea, 'base64') AS echo, length($1::bytea) AS size, pg_is_in_recovery()::int AS is_standby`;
+    return this.connection.run(null, async (query) => {
+      const [row = {}] = await query(text, [bytes]);
+      const isIntact =
+        Number(row["size"]) === bytes.length && decodeBase64(String(row["echo"])).join() === bytes.join();
+      if (!isIntact) throw unsafeDriverError();
+      if (Number(row["is_standby"]) === 1) throw standbyError();
+    });
+  }
+
+  /**
    * Returns false if no cluster was started in these tables, or if they are missing.
    *
    * @throws ConclaveError `DATABASE_UNREACHABLE`, `DATABASE_REJECTED`, `DATA_TOO_NEW`
@@ -164,9 +182,15 @@ export class PostgresTables {
     await this.connection.run(null, (query) => query([...statements, ...checkOutbox(s)].join("; ")));
   }
 
-  /** Only warns, because a database for tests often turns `fsync` off on purpose. @throws as `exist` */
+  /**
+   * Only warns, because a database for tests often turns `fsync` off on purpose. Neon always turns it off, because each
+   * commit there waits until other servers have flushed it.
+   *
+   * @throws as `exist`
+   */
   async warnIfNotDurable(): Promise<void> {
-    const rows = await this.connection.run(null, (query) => query("SELECT WHERE current_setting('fsync') = 'off'"));
+    const text = "SELECT WHERE current_setting('fsync') = 'off' AND current_setting('neon.timeline_id', true) IS NULL";
+    const rows = await this.connection.run(null, (query) => query(text));
     if (rows.length === 0) return;
     const risk = "so a power failure can lose acknowledged writes, and two processes can then hold the same lock";
     warn("database-fsync", `PostgreSQL runs with fsync = off, ${risk}. Turn fsync on, unless this is a test.`);

@@ -12,6 +12,7 @@ import { join } from "../../../src/index.ts";
 import { eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
 import { suite } from "../../support/suite.ts";
+import { HURRIED_START } from "./hurried-start.ts";
 
 const test = suite("PostgreSQL: a busy pooler");
 const getServer = sharedPostgres(test);
@@ -73,7 +74,7 @@ for (const [end, settings] of [
         await using transaction = await connectTo(bouncer.url);
         await transaction.query("BEGIN");
         warnings.length = 0;
-        assert.match(await join({ storage }).then(String, messageOf), OWN_POOL);
+        assert.match(await join({ storage, environment: HURRIED_START }).then(String, messageOf), OWN_POOL);
         await eventually("a warning", () => warnings.length > 0);
         assert.match(warnings[0] ?? "", OWN_POOL);
         assert.match(await node.client.put("a", "1", { timeoutMs: 100 }).then(String, messageOf), OWN_POOL);

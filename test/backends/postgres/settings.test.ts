@@ -1,18 +1,25 @@
 /** Settings of the database and of a pool, and what other users of both do. */
 
+// @own-process: it changes the defaults of pg and of TLS.
+
 import { once } from "node:events";
+import { chownSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
+import * as path from "node:path";
+import tls from "node:tls";
 import pg from "pg";
 import * as assert from "uvu/assert";
+import { chooseSchema } from "../../../src/backends/postgres/choose-schema.ts";
 import { DatabaseConnection } from "../../../src/backends/postgres/connection.ts";
 import { openDriver } from "../../../src/backends/postgres/driver.ts";
 import { postgres } from "../../../src/backends/postgres/index.ts";
 import { messageOf } from "../../../src/base/errors.ts";
-import { join } from "../../../src/index.ts";
+import { connect, join } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/os/real-environment.ts";
+import { createAuthority, hasOpenSsl } from "../../support/authority.ts";
 import { codeOf, eventually } from "../../support/network.ts";
-import { sharedPostgres } from "../../support/postgres.ts";
-import { suite } from "../../support/suite.ts";
+import { PostgresServer, sharedPostgres } from "../../support/postgres.ts";
+import { afterTest, suite } from "../../support/suite.ts";
 import { collectWarningsStartingWith } from "../../support/warnings.ts";
 import { DatabaseProxy } from "./proxy.ts";
 
@@ -115,6 +122,99 @@ test.slow("join warns if the database does not flush its commits", async () => {
     await (await start(server.url, "flushed")).close();
     assert.is(warnings.length, 1);
   }
+});
+
+test.slow("join does not warn about fsync on Neon, where other servers flush the commits", async () => {
+  await using server = await PostgresServer.start({
+    fsync: "off",
+    "neon.timeline_id": "de200bd42b49cc1814412c7e592dd6e9",
+  });
+  const warnings = collectWarningsStartingWith("PostgreSQL runs with");
+  await (await start(server.url, "neon")).close();
+  assert.equal(warnings, []);
+});
+
+test.slow("a standby gets its remedy, whether or not it has the tables", async () => {
+  const server = await getServer();
+  await (await start(server.url, "copied")).close();
+  await using standby = await server.startStandby(server.url);
+  for (const schema of ["copied", "missing"]) {
+    const storage = postgres(standby.url, { schema });
+    for (const open of [join, connect])
+      assert.match(await open({ storage }).then(String, messageOf), "it is a standby. Connect to the primary");
+  }
+});
+
+test.slow("a driver that changes bytes is refused before any write", async () => {
+  const server = await getServer();
+  // `drivers.test.ts` has the real pg-native.
+  class Client extends pg.Client {
+    override query = ((text: string, values: unknown[] = []) => {
+      const cut = values.map((value) => (value instanceof Uint8Array ? value.subarray(0, value.indexOf(0)) : value));
+      return super.query(text, cut);
+    }) as never;
+  }
+  assert.is(await codeOf(start(new pg.Pool({ connectionString: server.url, Client }), "cut")), "NOT_SUPPORTED");
+  assert.equal(await server.sql("SELECT FROM pg_namespace WHERE nspname = 'cut'"), []);
+});
+
+test.slow("data survives a restart with `pg.defaults.binary`, with and without a thread", async () => {
+  pg.defaults.binary = true;
+  afterTest(() => void Object.assign(pg.defaults, { binary: false }));
+  const storage = postgres((await getServer()).url, { schema: "binary" });
+  for (const [i, thread] of [false, true].entries()) {
+    await using node = await join({ storage, thread });
+    assert.is(await node.client.counter("starts").add(1, LONG_TIMEOUT), i + 1);
+  }
+});
+
+test
+  .skipIf(hasOpenSsl ? null : "openssl is missing")
+  .slow("the node's thread trusts the program's authorities", async () => {
+    const server = await getServer();
+    const { cert = "", key = "", ca = "" } = createAuthority("database")("primary", "DNS:localhost");
+    for (const [file, name] of [
+      [cert, "server.crt"],
+      [key, "server.key"],
+    ] as const) {
+      const { uid, gid } = statSync(server.dataDir);
+      writeFileSync(path.join(server.dataDir, name), readFileSync(file), { mode: 0o600 });
+      chownSync(path.join(server.dataDir, name), uid, gid);
+    }
+    await server.sql("ALTER SYSTEM SET ssl = on");
+    await server.restart();
+    const before = tls.getCACertificates();
+    afterTest(() => tls.setDefaultCACertificates(before));
+    tls.setDefaultCACertificates([readFileSync(ca, "utf8")]);
+    const storage = postgres(`${server.url}?sslmode=verify-full`.replace("127.0.0.1", "localhost"), {
+      schema: "private",
+    });
+    await using node = await join({ storage, thread: true });
+    assert.is(await node.client.counter("calls").add(1, LONG_TIMEOUT), 1);
+  });
+
+test("a connection that names a schema needs the option `schema`, and the error says how to keep the data", async () => {
+  const url = "postgres://127.0.0.1:1/shop";
+  const withOptions = (options: string): string => `${url}?options=${encodeURIComponent(options)}`;
+  const choose = async (database: unknown, option?: string): Promise<string> =>
+    chooseSchema(option, (await openDriver(database)).data);
+  const named = [
+    ...["schema", "currentSchema", "search_path"].map((name) => `${url}?sslmode=disable&${name}=staging`),
+    ...["-c search_path=staging,public", "-csearch_path=staging", '--search-path="$user",\\ staging'].map(withOptions),
+    `${url}?options=-c+jit=off+-c+SEARCH_PATH=staging`,
+    new pg.Pool({ connectionString: `${url}?schema=staging` }),
+    new pg.Pool({ options: "-c search_path=staging" }),
+  ];
+  for (const database of named) {
+    assert.match(await choose(database).catch(messageOf), 'pass "conclave" to keep that data');
+    assert.is(await choose(database, "conclave"), "conclave");
+  }
+  const usual = ["-c search_path=public,extensions", '-c search_path="$user",public', "-c search_path=conclave"];
+  for (const database of [url, `${url}?schema=public`, ...usual.map(withOptions), new pg.Pool()])
+    assert.is(await choose(database), "conclave");
+  process.env["PGOPTIONS"] = "-c search_path=staging";
+  afterTest(() => void delete process.env["PGOPTIONS"]);
+  assert.is(await codeOf(choose(url)), "INVALID_ARGUMENT");
 });
 
 test("the error for a URL with a question mark in its password has no part of that", async () => {

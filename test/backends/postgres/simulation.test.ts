@@ -498,6 +498,60 @@ test("join fails if the database goes away at any write of the first start", asy
   }
 });
 
+const failureOf = (code: string, message: string, fields: object = { severity: "FATAL" }): Error =>
+  Object.assign(new Error(message), { code, ...fields });
+const REFUSED = failureOf("ECONNREFUSED", "connect ECONNREFUSED 127.0.0.1:5432", {});
+
+for (const [sign, failure] of [
+  ["holds connections", null],
+  ["is starting up", failureOf("57P03", "the database system is starting up")],
+  ["is behind Neon's proxy", failureOf("XX000", "Couldn't connect to compute node")],
+  ["resets connections", failureOf("ECONNRESET", "read ECONNRESET", {})],
+  ["refuses connections", REFUSED],
+] as const) {
+  test(`join and connect wait 35 s for a database that ${sign}`, async (host) => {
+    const warnings = collectWarningsStartingWith("");
+    const { database, launch } = createCluster(host);
+    const awakeMs = performance.now() + 35_000;
+    database.logIn = async () => {
+      if (performance.now() >= awakeMs) return;
+      if (failure !== null) throw failure;
+      await sleep(awakeMs - performance.now());
+    };
+    const { joined, storage, environment } = launch();
+    const [node, script] = await Promise.all([joined, connect({ storage, environment })]);
+    assert.equal([await add(node), await script.counter("calls").add()], [1, 2]);
+    // Only a refused connection can also mean a wrong address.
+    assert.is(warnings.length > 0, failure === REFUSED, warnings.join());
+  });
+}
+
+test("join gives up after 45 s without a database, and at once if a proxy rejects it for good", async (host) => {
+  for (const [failure, code, seconds] of [
+    [REFUSED, "DATABASE_UNREACHABLE", 45],
+    [failureOf("XX000", "Tenant or user not found"), "DATABASE_REJECTED", 0],
+  ] as const) {
+    const { database, launch } = createCluster(host);
+    database.logIn = () => Promise.reject(failure);
+    const startMs = performance.now();
+    assert.is(await codeOf(launch().joined), code);
+    assert.is(Math.floor((performance.now() - startMs) / 1_000), seconds);
+  }
+});
+
+test("join outlasts an outage of 20 s at any write of the first start", async (host) => {
+  for (const kind of ["acquire", "create", "begin", "publish"]) {
+    const replica = createCluster(host).launch();
+    replica.getLoss = (next) => {
+      if (next !== kind) return null;
+      const endMs = performance.now() + 20_000;
+      replica.getLoss = () => (performance.now() < endMs ? "request" : null);
+      return "request";
+    };
+    assert.is(await add(await replica.joined), 1, kind);
+  }
+});
+
 test("replicas with different secrets, or none, share the node", async (host) => {
   const { start } = createCluster(host);
   const all = [await start(DIRECT), await start({ secret: createSecret() }), await start()];

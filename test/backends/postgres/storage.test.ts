@@ -21,6 +21,7 @@ import { codeOf, eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 import { collectWarningsStartingWith } from "../../support/warnings.ts";
+import { HURRIED_START } from "./hurried-start.ts";
 import { DatabaseProxy } from "./proxy.ts";
 
 const test = suite("PostgreSQL: storage");
@@ -333,7 +334,9 @@ test.slow("each mistake in the access to the database has its own error, without
   const { start, server, sql, schema } = await createStore();
   const urlWith = (fields: Partial<URL>): string => Object.assign(new URL(server.url), fields).href;
   const [closedPort] = await freePorts(1);
-  const unreachable = errorOf(start({}, urlWith({ port: `${closedPort}`, password: "secret" })));
+  const unreachable = errorOf(
+    start({ environment: HURRIED_START }, urlWith({ port: `${closedPort}`, password: "secret" })),
+  );
   await sql("CREATE ROLE shop LOGIN PASSWORD 'secret'");
   const shop = urlWith({ username: "shop", password: "secret" });
   const expect = async (url: string, pattern: RegExp): Promise<void> => {

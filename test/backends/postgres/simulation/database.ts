@@ -83,6 +83,8 @@ export class MemoryDatabase {
   commitMs = 0;
   /** The time that a new connection needs. */
   connectMs = 0;
+  /** Is awaited by each new connection, which fails if this rejects. */
+  logIn = async (): Promise<void> => {};
   clockOffsetMs = 0;
   /** How fast files are read. */
   bytesPerMs = Number.POSITIVE_INFINITY;
@@ -171,6 +173,10 @@ export class MemoryDatabase {
 
   async #read(text: string, [a, b, ...columns]: unknown[]): Promise<ResultRow[]> {
     const { cluster, epochs, files } = this.tables;
+    if (text.includes("AS echo")) {
+      const bytes = Buffer.from(a as Uint8Array);
+      return [{ echo: bytes.toString("base64"), size: bytes.length }];
+    }
     if (text.includes("SELECT version")) return [{ version: 1 }];
     if (text.includes("$1 <= writes")) return cluster.writes < Number(a) ? [] : [{}];
     if (text.includes("idle_ms")) {

@@ -74,6 +74,7 @@ export class Replica {
             void wait(1).then(() => this.emit("notification", { channel }));
         });
         if (this.database.connectMs > 0) await sleep(this.database.connectMs);
+        await this.database.logIn();
       }
 
       async end(): Promise<void> {
@@ -107,6 +108,7 @@ export class Replica {
     return timer;
   };
 
+  /** Blocks its event loop, as a long computation does. */
   freeze(ms: number): void {
     this.#frozenUntilMs = Math.max(this.#frozenUntilMs, standardClock.nowMs() + ms);
   }
