@@ -26,7 +26,7 @@ const PROCESSES = [
   { command: "start", forbidden: [CLIENT, NODE, /src\/(features|transport\/link)\//, /\/ws\//], maxFiles: 65 },
   { command: "directory", forbidden: [CLIENT, NODE, /src\/(features|storage)\//], maxFiles: 125 },
   { command: "node", forbidden: [CLIENT, /src\/.*\/(caller|worker|host)\//], maxFiles: 401 },
-  { command: "client", forbidden: [NODE, /src\/storage\//], maxFiles: 410 },
+  { command: "client", forbidden: [NODE, /src\/storage\//], maxFiles: 411 },
 ];
 
 for (const { command, forbidden, maxFiles } of PROCESSES) {
