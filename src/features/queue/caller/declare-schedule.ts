@@ -2,6 +2,7 @@
 
 import { toTimeMs } from "../../../base/api/when.ts";
 import { formatTime } from "../../../base/async/clock.ts";
+import { rejectMisreadings } from "../../schedule/misreadings.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { ScheduleCorrection } from "../machine/schedules.ts";
@@ -17,6 +18,7 @@ export async function declareSchedule(
   options: ScheduleOptions,
 ): Promise<void> {
   const declared = toRepetition(options);
+  if (declared.cron !== undefined) rejectMisreadings(declared.cron, declared.timeZone);
   const { missed = "last", limit } = options;
   const endAt =
     options.endAt === undefined ? undefined : Math.floor(toTimeMs("`endAt` of queue.schedule", options.endAt));
