@@ -255,6 +255,7 @@ test("the Raft core imports nothing from other folders or packages", () => {
 
 /** The code outside of `machine` and `features` that replicated machines may import. It only computes. */
 const PURE_IMPORTS = [
+  "base/api/delay.ts",
   "raft/",
   "base/api/options.ts",
   "base/brand.ts",

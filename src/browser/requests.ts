@@ -7,7 +7,7 @@ import { Alarm } from "../base/async/alarm.ts";
 import { utf8Length } from "../base/codec/bytes.ts";
 import { decodeValue } from "../base/codec/value-codec.ts";
 import type { Clock } from "../base/environment.ts";
-import { abortedError, ConclaveError, type ErrorCode, invalidArgument } from "../base/errors.ts";
+import { abortedError, ConclaveError, type ErrorCode, hasCode, invalidArgument } from "../base/errors.ts";
 import {
   type Failure,
   type FromBrowser,
@@ -207,10 +207,19 @@ export class GatewayRequests implements ConnectionUser {
       // The response might belong to a stream that was left. Later calls would wait until its `end`.
       this.connection.add({ type: "end", id: message.id });
       this.connection.flush();
-    } else if (message.type === "item") request.handler.onItem?.(message.value);
-    else if (message.type === "volatile") request.handler.onVolatile?.(message.value);
-    else if (message.type === "forbidden") this.#handleForbidden(request, message.reason);
-    else this.#handleResponse(request, message);
+      return;
+    }
+    try {
+      if (message.type === "item") request.handler.onItem?.(message.value);
+      else if (message.type === "volatile") request.handler.onVolatile?.(message.value);
+      else if (message.type === "forbidden") this.#handleForbidden(request, message.reason);
+      else this.#handleResponse(request, message);
+    } catch (error) {
+      // A value that this browser can't decode ends only its own request.
+      if (!hasCode(error, "NOT_SUPPORTED")) throw error;
+      if (this.#all.has(request.id)) this.#drop(request, error);
+      else this.#end(request, error);
+    }
   }
 
   /** No caller waits for this error. It is not repeated for each move of a cursor. */

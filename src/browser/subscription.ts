@@ -132,7 +132,7 @@ const MAX_DELAY_MS = 15_000;
 
 /** Whether a new call would fail in the same way. */
 const isFinal = (error: unknown): boolean =>
-  !(error instanceof ConclaveError) || hasCode(error, "FORBIDDEN", "INVALID_ARGUMENT", "TOO_LARGE");
+  !(error instanceof ConclaveError) || hasCode(error, "NOT_SUPPORTED", "FORBIDDEN", "INVALID_ARGUMENT", "TOO_LARGE");
 
 /**
  * Keeps the data of a subscription to an actor current. A broadcast can overtake the result of a load, or the other way

@@ -22,6 +22,7 @@ import { type ClusterAdmin, createClusterAdmin } from "./cluster-admin.ts";
 import { Commands } from "./commands.ts";
 import { closedError } from "./errors.ts";
 import { KnownCluster } from "./known-cluster.ts";
+import { KnownVersion } from "./known-version.ts";
 import { LastSeenIndex } from "./last-seen-index.ts";
 import { type LeaderInfo, LeaderTracker, type LinkFailure } from "./leader-tracker.ts";
 import { checkTtl, clusterLeases, Leases, submitWithLease } from "./leases.ts";
@@ -46,6 +47,7 @@ export interface LeaderAccess extends CallsOptions {
   readonly context: MailboxContext;
   readonly leaderTracker: LeaderTracker;
   readonly requests: Requests;
+  readonly version: KnownVersion;
   readonly listeners: Set<{ leaderFound(): void; leaderLost(): void }>;
 }
 
@@ -94,6 +96,7 @@ export class ClientCore implements StateMachineClient {
   readonly leases: Leases;
   readonly leaderAccess: LeaderAccess;
   readonly lastSeen = new LastSeenIndex();
+  readonly version: KnownVersion;
   readonly #system: ActorSystem;
   readonly #knownCluster: KnownCluster;
   readonly #leaderTracker: LeaderTracker;
@@ -158,7 +161,10 @@ export class ClientCore implements StateMachineClient {
       explainBusy: options.explainBusy,
       openSinceMs: () => this.#requests.openSinceMs,
       onConnected: (leader) => {
-        if (isSuccessor(leader.clusterId, this.#clusterId)) this.leases.loseAll("the cluster was restored or forced");
+        if (isSuccessor(leader.clusterId, this.#clusterId)) {
+          this.leases.loseAll("the cluster was restored or forced");
+          this.version.forget();
+        }
         this.#clusterId = leader.clusterId;
         for (const session of [this.#commands.session, this.#urgentCommands?.session]) {
           if (session != null) leader.node.tell({ type: "keep-session", ...session });
@@ -180,7 +186,8 @@ export class ClientCore implements StateMachineClient {
       defaultTimeoutMs ?? (this.#leaderTracker.hadLink ? DEFAULT_TIMEOUT_MS : SHORT_TIMEOUT_MS);
     const base = { environment, leaderTracker: this.#leaderTracker, timeoutMs, getDefaultMs, maxCalls };
     this.#requests = new Requests(base);
-    const shared = { ...base, requests: this.#requests, lastSeen: this.lastSeen };
+    this.version = new KnownVersion(this.#requests);
+    const shared = { ...base, requests: this.#requests, lastSeen: this.lastSeen, version: this.version };
     this.#commands = new Commands(shared);
     this.#createUrgentCommands = () => new Commands({ ...shared, isUrgent: true });
     this.leases = new Leases(environment, clusterLeases(this.#commands, this.#requests), options.ttlMs);
@@ -218,10 +225,15 @@ export class ClientCore implements StateMachineClient {
     for (const listener of [...listeners]) callListener(listener, value);
   }
 
-  submit<T>(command: Uint8Array, decode: (result: Uint8Array) => T, options: CommandOptions): Promise<T> {
-    if (!tracing.command.hasSubscribers) return this.#submit(command, decode, options, null);
+  submit<T>(
+    command: Uint8Array,
+    decode: (result: Uint8Array) => T,
+    options: CommandOptions,
+    toVersion1?: () => Uint8Array,
+  ): Promise<T> {
+    if (!tracing.command.hasSubscribers) return this.#submit(command, decode, options, null, toVersion1);
     const trace: CommandTrace = { ...describeCall(command), attempts: 0 };
-    return tracing.command.trace(trace, () => this.#submit(command, decode, options, trace));
+    return tracing.command.trace(trace, () => this.#submit(command, decode, options, trace, toVersion1));
   }
 
   #submit<T>(
@@ -229,12 +241,13 @@ export class ClientCore implements StateMachineClient {
     decode: (result: Uint8Array) => T,
     options: CommandOptions,
     trace: CommandTrace | null,
+    toVersion1: (() => Uint8Array) | undefined,
   ): Promise<T> {
     if (isUrgent(options) && this.#leaderTracker.bufferedBytes > MAX_BYTES_AHEAD) {
       this.#urgentCommands ??= this.#createUrgentCommands();
-      return this.#urgentCommands.submit(command, decode, options, trace);
+      return this.#urgentCommands.submit(command, decode, options, trace, toVersion1);
     }
-    if (options.lease === undefined) return this.#commands.submit(command, decode, options, trace);
+    if (options.lease === undefined) return this.#commands.submit(command, decode, options, trace, toVersion1);
     return submitWithLease(this.leases, options.lease, command, decode, (leased, decodeLeased) =>
       this.#commands.submit(leased, decodeLeased, options, trace),
     );

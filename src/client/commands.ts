@@ -15,6 +15,7 @@ import type { Outcome } from "../transport/protocol/outcome.ts";
 import { isForRootMachine } from "../transport/protocol/target.ts";
 import { type CallStart, Calls, type CallsOptions } from "./call.ts";
 import { invalidResponse, machineFailed, quotaExceeded, toConclaveError, unknownOutcome } from "./errors.ts";
+import type { KnownVersion } from "./known-version.ts";
 import type { LastSeenIndex } from "./last-seen-index.ts";
 import type { ConnectedLeader } from "./leader-tracker.ts";
 import type { CallOptions } from "./options.ts";
@@ -35,7 +36,8 @@ const MAX_NAMED_COMMANDS = 128;
 const MAX_NAMED_BYTES = 64 * 1024;
 
 class Command extends Request {
-  readonly bytes: Uint8Array;
+  /** Changes only before the command is first sent. */
+  bytes: Uint8Array;
   /** Null if the command is not traced. */
   readonly trace: CommandTrace | null;
   readonly #decode: (result: Uint8Array) => unknown;
@@ -99,6 +101,7 @@ export interface CommandsOptions extends CallsOptions {
   readonly environment: ClientEnvironment;
   readonly requests: Requests;
   readonly lastSeen: LastSeenIndex;
+  readonly version: KnownVersion;
   /** See the message `commands`. */
   readonly isUrgent?: true;
 }
@@ -141,10 +144,17 @@ export class Commands {
     decode: (result: Uint8Array) => T,
     options: CallOptions,
     trace: CommandTrace | null = null,
+    toVersion1?: () => Uint8Array,
   ): Promise<T> {
-    return this.#calls.open<T, Command>(options, (start: CallStart<never>) =>
-      this.#queue.add(new Command(start, bytes, decode, trace, this.#submitted++)),
-    );
+    return this.#calls.open<T, Command>(options, (start: CallStart<never>) => {
+      const command = new Command(start, bytes, decode, trace, this.#submitted++);
+      this.#options.version.guard(
+        command,
+        bytes,
+        toVersion1 && (() => Object.assign(command, { bytes: toVersion1() })),
+      );
+      return this.#queue.add(command);
+    });
   }
 
   /** Holds back all commands that are submitted from now on, until the promise settles. */

@@ -38,16 +38,18 @@ export interface RequestKind {
  */
 const NODE_ATTEMPT_MS = 500;
 
-/** A call that is sent to a node. Only its `RequestQueue` changes its fields. */
+/** A call that is sent to a node. Only its `RequestQueue` changes its fields, except for `isHeld`. */
 export class Request<T = never> extends OpenCall<T> {
   readonly kind: RequestKind;
   readonly byteLength: number;
-  queue: Pick<RequestQueue<Request>, "expiryError" | "remove" | "transferMs"> | null = null;
+  queue: Pick<RequestQueue<Request>, "expiryError" | "remove" | "schedule" | "transferMs"> | null = null;
   entry: ListNode<Request> | null = null;
   /** The attempt in which the request is currently being sent, or null. */
   attempt: Attempt | null = null;
   /** True if the request is a write, and an earlier attempt might have taken effect. */
   isUncertain = false;
+  /** While this is true, neither this request nor a later one of its queue is sent. See `known-version.ts`. */
+  isHeld = false;
   /** Set after a batch with this request has failed: the error, and the halved batch size for the retry. */
   split: { readonly error: ConclaveError; readonly maxBatchSize: number } | null = null;
 
@@ -356,6 +358,7 @@ export class RequestQueue<R extends Request> {
     for (; this.#next !== null; this.#next = this.#next.after) {
       const request = this.#next.item;
       if (request.attempt !== null) continue;
+      if (request.isHeld) break;
       if (request.split !== null) {
         maxBatchSize = Math.min(maxBatchSize, request.split.maxBatchSize);
         // After a response was too large, sends one batch at a time, so that the responses do not fill the link.

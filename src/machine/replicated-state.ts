@@ -90,7 +90,10 @@ export class ReplicatedState {
     return this.#failures.count;
   }
 
-  get deadlines(): Pick<Deadlines, "time" | "size" | "needsUptime" | "firstDueInMs" | "dueInMs" | "list"> {
+  get deadlines(): Pick<
+    Deadlines,
+    "time" | "size" | "needsUptime" | "firstDueInMs" | "dueInMs" | "findFirst" | "list"
+  > {
     return this.#deadlines;
   }
 

@@ -31,6 +31,14 @@ export class Activation {
     this.#proposals = proposals;
   }
 
+  /** The active version. Null while this node might not have applied the entry that activates a higher one. */
+  get version(): number | null {
+    const { raft, replicated } = this.#context;
+    const { active } = replicated.version;
+    const isSettled = raft.role.name === "leader" && replicated.appliedIndex >= raft.role.noopIndex;
+    return active === replicated.highestVersion || (isSettled && this.#pendingCount === 0) ? active : null;
+  }
+
   /** Proposes the entries that are due. Called at each maintenance of a leader. */
   run(): void {
     const { raft, replicated, peers } = this.#context;

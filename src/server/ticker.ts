@@ -76,8 +76,8 @@ export class Ticker {
   #getNextMs(): number {
     const { clock, replicated } = this.#context;
     const { time, firstDueInMs, needsUptime } = replicated.deadlines;
-    // Ticks at once if the wall clock was set, because a later downtime is measured from the wall time in the last
-    // entry.
+    // Ticks at once if the wall clock was set or the host has slept. Times of day are then due at another moment, and a
+    // later downtime is measured from the wall time in the last entry. An idle node notices it in its maintenance.
     if (Math.abs(clock.timeMs() - time.timeMs - (clock.nowMs() - time.clockMs)) > WALL_STEP_MS) return time.clockMs;
     if (this.#resumedMs === null || !needsUptime) return time.clockMs + firstDueInMs;
     // Ticks more often after a restart of all nodes. The time that the nodes have run after the newest entry is lost in

@@ -54,14 +54,17 @@ async function assertRejected(name: string, call: () => unknown, message: RegExp
   assert.match(String(error), message, `${name}: ${error}`);
 }
 
-test.virtual("`at`, `delayMs` and a date take effect at their time, and not before", async () => {
+test.virtual("`at`, `delayMs`, a date and a time of Temporal take effect at their time, and not before", async () => {
   await using cluster = await testCluster({ nodes: 1, actors: [alarm] });
   const at = cluster.now() + HOUR;
+  const instant = Temporal.Instant.fromEpochMilliseconds(at);
   const calls = [
     callsOf(cluster, "delay", { delayMs: HOUR } as never).all,
     callsOf(cluster, "number", { at } as never).all,
     callsOf(cluster, "date", { at: new Date(at) } as never).all,
     callsOf(cluster, "alone", new Date(at) as never).alone,
+    callsOf(cluster, "instant", { at: instant } as never).all,
+    callsOf(cluster, "zoned", instant.toZonedDateTimeISO("Asia/Tokyo") as never).alone,
   ].flatMap((byKind) => Object.entries(byKind));
   const checks = await Promise.all(calls.map(([kind, call]) => call(kind)));
   const areDue = async () => [...new Set(await Promise.all(checks.map((isDue) => isDue())))];
@@ -123,7 +126,10 @@ test.virtual("a bare number, and a time or delay that is the other kind, are rej
     ["amongOptions", new Date(now), /must be an object \{.* at, delayMs.*not a date/],
     ["all", { at: HOUR }, /means 1970-01-01T01:00.*`delayMs`/],
     ["all", { at: new Date(now / 1_000) }, /seconds by 1,000/],
-    ["all", { at: new Date(Number.NaN) }, /valid date/],
+    ["all", { at: new Date(Number.NaN) }, /valid Date/],
+    ["all", { at: Temporal.PlainDateTime.from("2027-01-09T10:00") }, /no time zone.*`toZonedDateTime`/],
+    ["alone", Temporal.Duration.from({ hours: 1 }), /For a delay, pass `duration.total/],
+    ["amongOptions", Temporal.Instant.fromEpochMilliseconds(now), /must be an object \{.* at, delayMs.*not a date/],
     ["all", { delayMs: now + HOUR }, /looks like the time.*`at`/],
     ["all", { delayMs: Number.NaN }, /NaN/],
     ["all", { at: now, delayMs: 1 }, /both `at` and `delayMs`/],

@@ -1,10 +1,14 @@
-/** Workflows with guards continue in the current package after release 0.1.0 has started them, and the other way round. */
+/**
+ * Workflows with guards continue in the current package after release 0.1.0 has started them, and the other way round.
+ * A current client also sends a node of that release only what it can read.
+ */
 
 // @slow @node-only @other-packages @long
 
 import { mkdtempSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import { removeAll, run } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";
 import { projectOf, RELEASES } from "./packages.ts";
@@ -69,5 +73,12 @@ test.slow(
   },
   { timeoutMs: 400_000 },
 );
+
+test.slow("a node of 0.1.0 gets a delay in place of a time of day, and no value of Temporal", async () => {
+  const [project, otherProject, [port]] = [await projectOf(FIRST), await projectOf(), await freePorts(1)];
+  const settings = JSON.stringify({ dataDir: mkdtempSync(path.join(project, "data-")), port, otherProject });
+  const outcomes = JSON.parse(await run(process.execPath, ["versions.mjs", settings], project));
+  assert.equal(outcomes, { state: "delayed", isOnTime: true, put: "NOT_SUPPORTED", stored: null });
+});
 
 test.run();

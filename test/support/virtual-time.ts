@@ -45,6 +45,8 @@ export interface VirtualHost {
   readonly disk: MemoryDisk;
   /** Advances the time without running anything, as a blocked event loop does. */
   block(ms: number): void;
+  /** Moves only the time of day, as a sleep of the host does. */
+  jumpClock(ms: number): void;
 }
 
 /** Null unless a test runs in virtual time. */
@@ -72,12 +74,16 @@ export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<
   const nowMs = (): number => Math.max(scheduler.nowMs, owner.pausedUntilMs);
   const setTimer: Clock["setTimer"] = (delayMs, fire) =>
     scheduler.schedule(nowMs() - scheduler.nowMs + Math.max(delayMs, TURN_MS), "timer", owner, fire);
-  const timeMs = (): number => EPOCH_MS + Math.floor(nowMs());
+  let originMs = EPOCH_MS;
+  const jumpClock = (ms: number): void => {
+    originMs += ms;
+  };
+  const timeMs = (): number => originMs + Math.floor(nowMs());
   const clock: Clock = { nowMs, timeMs, setTimer, defer: (run) => void setTimer(0, run) };
   const block = (ms: number): void => {
     owner.pausedUntilMs = nowMs() + ms;
   };
-  const host = { network: new NetworkWithHttp(), disk: new MemoryDisk(), block };
+  const host = { network: new NetworkWithHttp(), disk: new MemoryDisk(), block, jumpClock };
   host.disk.delay = (operation) => (operation === "sync" ? sleep(SYNC_MS) : null);
   const restores = [
     replace(standardClock, clock),

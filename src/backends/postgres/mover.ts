@@ -319,9 +319,10 @@ function toOutboxJob(row: OutboxRow, nowMs: number): OutboxJob {
   const descendants = options.descendants && (decodeUntrusted(decodeBase64(options.descendants)) as Descendant[]);
   // The delay of a parent starts when its children have completed.
   const passedMs = descendants || options.at !== undefined ? 0 : Math.max(0, ageMs);
-  const delayMs = Math.max(0, (delayOf(owner, options, nowMs) ?? 0) - passedMs);
+  const delay = delayOf(owner, options, nowMs);
+  const delayMs = Math.max(0, (delay?.delayMs ?? 0) - passedMs);
   const job = {
-    ...toNewJob(owner, { id, data, delayMs }, options, {}),
+    ...toNewJob(owner, { id, data, ...delay, delayMs }, options, {}),
     ...(descendants && { descendants }),
   };
   checkForOutbox({ queue, maxJobs, maxBytes }, job);

@@ -4,6 +4,7 @@
  */
 
 import { isDateObject, isObject, isPlainObject } from "../codec/plain-value.ts";
+import { isTemporal } from "../codec/temporal.ts";
 import { invalidArgument } from "../errors.ts";
 import { redact } from "../redact.ts";
 
@@ -131,7 +132,7 @@ export function checkDuration(name: string, ms: number, remedy = "Subtract the c
 
 /** @param prefix the path of nested options, such as "tls." */
 function checkTable(owner: string, prefix: string, options: unknown, types: Table): void {
-  const actual = isDateObject(options) ? "a date" : typeOf(options);
+  const actual = isDateObject(options) || (isObject(options) && isTemporal(options)) ? "a date" : typeOf(options);
   if (actual !== "object") {
     const subject = prefix === "" ? "The options" : `The option "${prefix.slice(0, -1)}"`;
     const known = getPublicNames(types).join(", ");

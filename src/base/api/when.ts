@@ -4,19 +4,29 @@
  */
 
 import { formatTime } from "../async/clock.ts";
-import { type DateObject, isDateObject } from "../codec/plain-value.ts";
+import { type DateObject, isDateObject, isObject } from "../codec/plain-value.ts";
+import { isTemporal } from "../codec/temporal.ts";
 import { invalidArgument } from "../errors.ts";
 import { MAX_TIME_MS } from "../limits.ts";
+import type { Delay } from "./delay.ts";
 import { checkOptions, type OptionTypes } from "./options.ts";
 
-/**
- * A time of day: a `Date`, or milliseconds since 1970. A time before 1990 is rejected, because it is a likely mistake.
- */
-export type Time = DateObject | number;
+/** A `Date`, a `Temporal.Instant` or a `Temporal.ZonedDateTime`. */
+export type TimeObject = DateObject | { readonly epochMilliseconds: number };
 
 /**
- * Says when something happens: `{ at }` or `{ delayMs }`. A function that needs nothing else also accepts a `Date`,
- * which is short for `{ at: date }`.
+ * A time of day: a `Date`, an instant or a zoned time of Temporal, or milliseconds since 1970. A time before 1990 is
+ * rejected, because it is a likely mistake.
+ */
+export type Time = TimeObject | number;
+
+/** Also accepts the values of Temporal that are no times, so that `toTimeMs` can explain that. */
+export const isTimeObject = (value: unknown): value is TimeObject =>
+  isDateObject(value) || (isObject(value) && ("epochMilliseconds" in value || isTemporal(value)));
+
+/**
+ * Says when something happens: `{ at }` or `{ delayMs }`. A function that needs nothing else also accepts a `Date` or
+ * a time of Temporal, which is short for `{ at: time }`.
  */
 export interface When {
   /** The time of day, by the clock of this process. A time in the past means now. */
@@ -38,35 +48,41 @@ const MIN_TIME_MS = 631_152_000_000;
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
 export function toTimeMs(name: string, time: Time): number {
-  const timeMs: unknown = isDateObject(time) ? time.getTime() : time;
+  const timeMs: unknown = isDateObject(time) ? time.getTime() : isObject(time) ? time.epochMilliseconds : time;
   if (typeof timeMs !== "number" || !(Math.abs(timeMs) <= MAX_TIME_MS)) {
-    throw invalidArgument(`${name} must be a valid date object, or milliseconds since 1970.`);
+    const kinds = "a valid Date, a Temporal.Instant, a Temporal.ZonedDateTime, or milliseconds since 1970";
+    throw invalidArgument(`${name} must be ${kinds}.${isObject(time) && isTemporal(time) ? adviceOn(time) : ""}`);
   }
   if (timeMs >= MIN_TIME_MS) return timeMs;
   const remedy = "Multiply a time in seconds by 1,000. Pass a delay as `delayMs`, or add it to the current time.";
   throw invalidArgument(`${name} is ${timeMs}, which means ${formatTime(timeMs)}. ${remedy}`);
 }
 
+const adviceOn = (temporal: object): string =>
+  "total" in temporal
+    ? ' For a delay, pass `duration.total("milliseconds")`.'
+    : " This value has no time zone. Convert it with `toZonedDateTime`.";
+
 /**
- * Returns the delay that checked options ask for, from 0 to the largest safe integer. Returns undefined if they have
- * neither `at` nor `delayMs`.
+ * Returns the delay that checked options ask for. Returns undefined if they have neither `at` nor `delayMs`.
  *
  * @param owner the name of the calling function, for error messages
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
-export function delayOf(owner: string, { at, delayMs }: When, nowMs: number): number | undefined {
+export function delayOf(owner: string, { at, delayMs }: When, nowMs: number): Delay | undefined {
   if (at !== undefined) {
     if (delayMs !== undefined)
       throw invalidArgument(`${owner} has both \`at\` and \`delayMs\`. Leave out one of them.`);
-    return Math.max(0, toTimeMs(`\`at\` of ${owner}`, at) - nowMs);
+    const leftMs = toTimeMs(`\`at\` of ${owner}`, at) - nowMs;
+    return leftMs > 0 ? { delayMs: leftMs, isTimeOfDay: true } : { delayMs: 0 };
   }
   if (delayMs === undefined) return undefined;
-  return Math.min(Math.max(0, delayMs), Number.MAX_SAFE_INTEGER);
+  return { delayMs: Math.min(Math.max(0, delayMs), Number.MAX_SAFE_INTEGER) };
 }
 
-/** Returns `{ at }` for a `Date`, and any other argument unchanged. */
-export const toWhen = <Options extends When>(when: Options | DateObject): Options =>
-  isDateObject(when) ? ({ at: when } as Options) : when;
+/** Returns `{ at }` for a time, and any other argument unchanged. */
+export const toWhen = <Options extends When>(when: Options | TimeObject): Options =>
+  isTimeObject(when) ? ({ at: when } as Options) : when;
 
 /**
  * Checks the argument of a function that needs a `When`. Returns the delay, and the other options.
@@ -75,16 +91,16 @@ export const toWhen = <Options extends When>(when: Options | DateObject): Option
  */
 export function requireDelay<Options extends When>(
   owner: string,
-  given: Options | DateObject,
+  given: Options | TimeObject,
   types: OptionTypes<NoInfer<Options>>,
   nowMs: number,
-): readonly [delayMs: number, others: Omit<Options, keyof When>] {
+): readonly [delay: Delay, others: Omit<Options, keyof When>] {
   const when = toWhen(given);
   if (typeof when === "object" && when !== null) {
     checkOptions(owner, when, types);
     const { at: _at, delayMs: _delayMs, ...others } = when;
-    const delayMs = delayOf(owner, when, nowMs);
-    if (delayMs !== undefined) return [delayMs, others];
+    const delay = delayOf(owner, when, nowMs);
+    if (delay !== undefined) return [delay, others];
   }
   const isNumber = typeof when === "number";
   const delay = isNumber && when < MIN_TIME_MS ? when : "…";

@@ -1,6 +1,6 @@
 /**
  * Replicated state, arguments and results must consist of plain values. Plain values are primitives, plain objects,
- * arrays, Maps, Sets, Dates and binary data. Errors about any other value contain its path, such as
+ * arrays, Maps, Sets, Dates, the values of Temporal and binary data. Errors about any other value contain its path, such as
  * `accounts["a"].owner`.
  */
 
@@ -88,16 +88,18 @@ const isOfOtherRealm = (value: object, type: "Date" | "Map" | "Set"): boolean =>
   (value as object).constructor?.name === type;
 
 // Additional properties of an array, Map, Set or Date are ignored. Arrays and objects can be from another realm too.
-// Only the prototype of all arrays is an array itself.
-export const isArray = (value: object): value is unknown[] => Array.isArray(value) && Array.isArray(prototypeOf(value));
+export const isArray = (value: object): value is unknown[] => Array.isArray(value);
 export const isMap = (value: object): value is Map<unknown, unknown> =>
   value instanceof Map ? prototypeOf(value) === Map.prototype : isOfOtherRealm(value, "Map");
 export const isSet = (value: object): value is Set<unknown> =>
   value instanceof Set ? prototypeOf(value) === Set.prototype : isOfOtherRealm(value, "Set");
+
+/** Parsers of queries, forms and cookies give their objects an empty prototype. That of a class has a `constructor`. */
 export function isPlainObject(value: object): value is PlainObject {
-  const prototype = prototypeOf(value);
+  const prototype = prototypeOf(value) as object | null;
   if (prototype === Object.prototype || prototype === null) return true;
-  return prototype !== Array.prototype && isObjectPrototype(prototype as object);
+  if (Object.hasOwn(prototype, "constructor")) return prototype !== Array.prototype && isObjectPrototype(prototype);
+  return Reflect.ownKeys(prototype).length === 0 && isPlainObject(prototype);
 }
 
 const isObjectPrototype = (prototype: object): boolean =>
@@ -110,13 +112,17 @@ export function elementOf(array: readonly unknown[], index: number, position: Va
   return value;
 }
 
+/** Ignores hidden symbols, with which libraries tag their objects. */
+export const hasSymbolKey = (object: PlainObject): boolean =>
+  Object.getOwnPropertySymbols(object).some((key) => Object.prototype.propertyIsEnumerable.call(object, key));
+
 /**
  * Returns the keys of an object in their order.
  *
  * @throws TypeError if it has a symbol as a key, or an accessor property
  */
 export function ownKeysOf(object: PlainObject, position: ValuePosition): string[] {
-  if (Object.getOwnPropertySymbols(object).length > 0) throw notStorable(position.parent, "a symbol as a key");
+  if (hasSymbolKey(object)) throw notStorable(position.parent, "a symbol as a key");
   const keys = Object.keys(object);
   for (const key of keys) {
     position.key = key;
@@ -254,7 +260,8 @@ export function copyOfPlain(value: unknown): unknown {
     for (const [key, item] of value) copy.set(copyOfPlain(key), copyOfPlain(item));
     return copy;
   }
-  return isSet(value) ? new Set(Array.from(value, copyOfPlain)) : copyOfLeaf(value as Leaf);
+  if (isSet(value)) return new Set(Array.from(value, copyOfPlain));
+  return isLeaf(value) ? copyOfLeaf(value) : value; // A value of Temporal can't change.
 }
 
 export const isFloats = (view: ArrayBufferView): view is Float64Array =>

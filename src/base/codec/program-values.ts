@@ -2,13 +2,20 @@
 
 import { invalidArgument, messageOf } from "../errors.ts";
 import { MIN_REJECTED_BYTES } from "./key-limits.ts";
-import { isArray, isPlainObject, MAX_DEPTH, NotPlain, type PlainObject } from "./plain-value.ts";
-import { decodeUntrusted, encodeValue } from "./value-codec.ts";
+import { hasSymbolKey, isArray, isPlainObject, MAX_DEPTH, NotPlain, type PlainObject } from "./plain-value.ts";
+import { BYTES_PER_OBJECT, decodeUntrusted, encodeValue, MIN_OBJECTS, TooManyObjects } from "./value-codec.ts";
 
 /** Returns the message for an error of the codec. @param name names the value, such as "message" */
 export function describeInvalidValue(name: string, error: unknown): string {
-  const remedy = error instanceof NotPlain ? " Convert it to a plain object, an array or text first." : "";
-  return `Invalid ${name}: ${messageOf(error)}.${remedy}`;
+  return `Invalid ${name}: ${messageOf(error)}.${remedyFor(error)}`;
+}
+
+/** Returns further sentences for an error of the codec, if it has a remedy. */
+export function remedyFor(error: unknown): string {
+  if (error instanceof NotPlain) return " Convert it to a plain object, an array or text first.";
+  if (!(error instanceof TooManyObjects)) return "";
+  const limit = `The limit is ${MIN_OBJECTS} objects and arrays, and one more for each ${BYTES_PER_OBJECT} bytes.`;
+  return ` ${limit} Split the value, or pass it as a flat array, a typed array or JSON text.`;
 }
 
 /** @param name names the value in error messages @throws ConclaveError `INVALID_ARGUMENT` if the function throws */
@@ -50,5 +57,5 @@ function isJson(value: unknown, depth: number): boolean {
 
 /** Reads descriptors, in which an accessor property has no value. */
 const hasJsonProperties = (object: PlainObject, depth: number): boolean =>
-  Object.getOwnPropertySymbols(object).length === 0 &&
+  !hasSymbolKey(object) &&
   Object.keys(object).every((key) => isJson(Object.getOwnPropertyDescriptor(object, key)?.value, depth));

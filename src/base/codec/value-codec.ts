@@ -15,7 +15,7 @@
  *     9    text: count, WTF-8                 128- integers 0 to 127
  *     10   array: count, elements             17   a payload, whose handle is kept beside the bytes
  *     11   object: count, keys (as text       18   Node's Buffer: count, bytes
- *          without a tag) with their values
+ *          without a tag) with their values    19   a value of Temporal, see `temporal.ts`
  *
  * Integers and counts are encoded as LEB128, see `ByteWriter.count`. WTF-8 is UTF-8 with lone surrogates.
  */
@@ -59,6 +59,7 @@ import {
   VIEW_TYPES,
   viewTypeIndex,
 } from "./plain-value.ts";
+import { isTemporal, readTemporal, writeTemporal } from "./temporal.ts";
 
 const Tag = {
   undefined: 0,
@@ -80,6 +81,7 @@ const Tag = {
   view: 16,
   payload: 17,
   nodeBuffer: 18,
+  temporal: 19,
   shortText: 64,
   smallInteger: 128,
 } as const;
@@ -114,6 +116,9 @@ export interface WriteOptions {
 
 /** See `WriteOptions.maxBytes`. */
 export class TooManyBytes extends RangeError {}
+
+/** See `MIN_OBJECTS`. */
+export class TooManyObjects extends RangeError {}
 
 const AS_IT_IS: WriteOptions = {};
 
@@ -245,6 +250,7 @@ function writeObject(writer: ByteWriter, value: object, at: ValuePosition | null
   } else if (isMap(value) || isSet(value)) writeCollection(writer, value, enter(value, at), options);
   else if (isLeaf(value)) writeLeaf(writer, value);
   else if (value instanceof PayloadHandle) writePayload(writer, value, options);
+  else if (isTemporal(value)) writeTemporal(writer.u8(Tag.temporal), value);
   else throw notStorable(at, describeObject(value));
 }
 
@@ -339,18 +345,22 @@ interface DecodingState {
   readonly keyLimit: KeyLimit | null;
   /** The handles that the value can refer to, in their order. Only snapshots have some. */
   readonly payloads?: PayloadHandle[] | undefined;
+  /** See `readCommandValue`. */
+  readonly isCommand?: true;
 }
 
 /** More than any value can contain. V8 decrements integers of this size without allocating. */
 const NO_LIMIT = 2 ** 30;
 /** A message can contain this many objects, plus one object for every `BYTES_PER_OBJECT` bytes of its size. */
-const MIN_OBJECTS = 100_000;
-const BYTES_PER_OBJECT = 16;
+export const MIN_OBJECTS = 100_000;
+export const BYTES_PER_OBJECT = 16;
 /**
  * The maximum of `DecodingState.parts` for a value from a client with an access token. Each part takes up to 2 µs to
  * decode, and as long again in a method.
  */
 const MAX_USER_PARTS = 32_768;
+/** A value of Temporal takes as long to decode as this many parts. */
+const TEMPORAL_PARTS = 8;
 /** The most memory that a part takes, approximately. */
 const PART_BYTES = 128;
 
@@ -385,6 +395,15 @@ export function readUntrusted(reader: ByteReader, keyLimit = limitProgramKeys(re
   return read(reader, { keys: null, objects: maxObjects(reader), parts: NO_LIMIT, keyLimit }, 0);
 }
 
+/**
+ * Like `readUntrusted`, for the arguments of a machine. It knows no values of Temporal, because each node would decode
+ * them with its own data on time zones. Clients send such values as bytes.
+ */
+export function readCommandValue(reader: ByteReader): unknown {
+  const keyLimit = limitProgramKeys(reader);
+  return read(reader, { keys: null, objects: maxObjects(reader), parts: NO_LIMIT, keyLimit, isCommand: true }, 0);
+}
+
 const maxObjects = ({ remaining }: ByteReader): number => MIN_OBJECTS + Math.floor(remaining / BYTES_PER_OBJECT);
 
 function read(reader: ByteReader, state: DecodingState, depth: number): unknown {
@@ -416,7 +435,7 @@ function read(reader: ByteReader, state: DecodingState, depth: number): unknown 
     case Tag.payload:
       return nextPayload(state.payloads);
     default:
-      if (--state.objects < 0) throw new RangeError("the value contains too many objects for its size");
+      if (--state.objects < 0) throw new TooManyObjects("the value contains too many objects for its size");
       countParts(state, 1);
       return readObject(reader, tag, state, depth);
   }
@@ -451,6 +470,10 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
   if (tag === Tag.buffer) return readBuffer(reader);
   if (tag === Tag.view) return readView(reader);
   if (tag === Tag.nodeBuffer) return asNodeBuffer(new Uint8Array(reader.raw(reader.count())));
+  if (tag === Tag.temporal && !state.isCommand) {
+    countParts(state, TEMPORAL_PARTS - 1);
+    return readTemporal(reader);
+  }
   if (outerDepth >= MAX_DEPTH) throw new RangeError(`a container is nested in ${MAX_DEPTH} others`);
   const depth = outerDepth + 1;
   switch (tag) {

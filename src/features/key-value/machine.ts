@@ -1,7 +1,8 @@
 /** The key-value store as a replicated state machine. Each key space is one instance of it, see `spaces.ts`. */
 
+import { decodeAll } from "../../base/codec/bytes.ts";
 import type { Metric } from "../../base/codec/prometheus.ts";
-import { decodeUntrusted, encodeValue } from "../../base/codec/value-codec.ts";
+import { encodeValue, readCommandValue } from "../../base/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../base/errors.ts";
 import type { Limits } from "../../base/limits.ts";
 import type { FeedBounds, FeedOwner, FeedQuery } from "../../machine/change-feed.ts";
@@ -387,7 +388,7 @@ export class KeyValueMachine implements NamedMachine {
     if (update === undefined) return encodeRejected({ code: "INVALID_ARGUMENT", message: 'unknown command "update"' });
     let result: unknown;
     try {
-      result = update(key, decodeUntrusted(args), this.#toUpdateContext(context));
+      result = update(key, decodeAll(args, readCommandValue), this.#toUpdateContext(context));
     } catch (error) {
       return encodeRejected({ code: "INVALID_ARGUMENT", message: messageOf(error) });
     }

@@ -4,7 +4,7 @@
  */
 
 import { decodeUntrusted } from "../../base/codec/value-codec.ts";
-import { ConclaveError } from "../../base/errors.ts";
+import { ConclaveError, hasCode } from "../../base/errors.ts";
 
 type EncodedValue = { readonly encoded: Uint8Array };
 
@@ -26,12 +26,13 @@ export function lengthOf(value: Value): number {
 /** Quotes a key for an error message, and truncates it if it is long. */
 export const quoteKey = (key: string): string => `"${key.length > 64 ? `${key.slice(0, 64)}…` : key}"`;
 
-/** Returns the value that a program stored. @throws ConclaveError `BAD_MESSAGE` if its bytes are forged */
+/** Returns the value that a program stored. @throws ConclaveError `BAD_MESSAGE` if its bytes are forged; `NOT_SUPPORTED` without Temporal */
 export function decodeKeyValue(key: string, value: Value): unknown {
   if (!isEncoded(value)) return value;
   try {
     return decodeUntrusted(value.encoded);
   } catch (cause) {
+    if (hasCode(cause, "NOT_SUPPORTED")) throw cause;
     const message = `The value of ${quoteKey(key)} can't be decoded. Overwrite the key, or delete it.`;
     throw new ConclaveError("BAD_MESSAGE", message, { cause });
   }

@@ -4,9 +4,8 @@
 
 import { addAsyncStacks } from "../../base/api/async-stacks.ts";
 import { checkOptions } from "../../base/api/options.ts";
-import { requireDelay } from "../../base/api/when.ts";
+import { requireDelay, type TimeObject } from "../../base/api/when.ts";
 import { withTimeout } from "../../base/async/wait.ts";
-import type { DateObject } from "../../base/codec/plain-value.ts";
 import { ConclaveError, invalidArgument } from "../../base/errors.ts";
 import { closableIterator } from "../../client/closable-iterator.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
@@ -248,10 +247,10 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#inOrder(options, () => this.#machine.updateData(request, options), JOBS);
   }
 
-  async changeDelay(id: string | number, when: DelayOptions | DateObject): Promise<boolean> {
+  async changeDelay(id: string | number, when: DelayOptions | TimeObject): Promise<boolean> {
     const nowMs = this.#client.environment.clock.timeMs();
-    const [delayMs, options] = requireDelay("queue.changeDelay", when, DELAY_OPTIONS, nowMs);
-    const request = { queue: this.name, id: toId(id), delayMs };
+    const [delay, options] = requireDelay("queue.changeDelay", when, DELAY_OPTIONS, nowMs);
+    const request = { queue: this.name, id: toId(id), ...delay };
     return this.#inOrder(options, () => this.#machine.changeDelay(request, options));
   }
 

@@ -2,6 +2,7 @@
 
 import type { ClientEnvironment } from "../../base/environment.ts";
 import { warn } from "../../base/warning.ts";
+import type { KnownVersion } from "../../client/known-version.ts";
 import type { StartedWork } from "../../client/started-work.ts";
 import type { Reloads } from "../reloads.ts";
 import type { CallOrder } from "./caller/call-order.ts";
@@ -21,13 +22,14 @@ export interface Outbox {
 }
 
 /** A job for the outbox. It has either `at` or `delayMs`, as a row of plain SQL does. */
-export type JobRow = Omit<NewJob, "delayMs"> & { readonly at?: number; readonly delayMs?: number };
+export type JobRow = Omit<NewJob, "delayMs" | "isTimeOfDay"> & { readonly at?: number; readonly delayMs?: number };
 
 export interface QueueClientOptions extends QueueAccess {
   /** Set only if the cluster keeps its state in PostgreSQL. */
   readonly outbox?: Outbox | undefined;
   /** Set only if processes share a node. */
   readonly reloads?: Reloads | undefined;
+  readonly version: Pick<KnownVersion, "hasVersion2">;
   readonly work: StartedWork;
   readonly waits: Waits;
   readonly openJobs: OpenJobs;

@@ -107,6 +107,7 @@ export type Ack = Report & Pick<JobResult, "resultError"> & { readonly result?: 
 export interface JobFailure {
   /** The delay before the next attempt. */
   readonly delayMs: number;
+  readonly isTimeOfDay?: true | undefined;
   readonly reason?: string | undefined;
   readonly stack?: string | undefined;
   /** If true, the job gets no further attempt. */

@@ -1,6 +1,6 @@
 /** The interface of a work queue. */
 
-import type { DateObject } from "../../base/codec/plain-value.ts";
+import type { TimeObject } from "../../base/api/when.ts";
 import type { CallOptions, ReadOptions, SignalOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../topics/client.ts";
 import type { FlowNode, JobInfo, ListedJob } from "./caller/reader.ts";
@@ -222,7 +222,7 @@ export interface Queue<T> {
    */
   updateData(id: string | number, data: T, options?: CallOptions): Promise<boolean>;
   /** Delays a waiting or delayed job until `at`, or for `delayMs`. Returns false if no such job has this id. */
-  changeDelay(id: string | number, when: DelayOptions | DateObject): Promise<boolean>;
+  changeDelay(id: string | number, when: DelayOptions | TimeObject): Promise<boolean>;
   /**
    * Sets the `priority` of a job in any state. A waiting job goes behind the other jobs of its group with that
    * priority. The children that the job already has keep their priorities. Returns false if no job has this id.

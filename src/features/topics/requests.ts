@@ -36,6 +36,9 @@ export interface RequestFields extends Partial<TopicRequest> {
   readonly cursor?: Cursor | undefined;
 }
 
+/** A receiver of release 0.1.0 would silently drop these requests if they have a value of Temporal. */
+const MESSAGES: ReadonlySet<TopicRequest["type"]> = new Set(["publish", "join", "broadcast"]);
+
 class OpenRequest extends Request<number> {
   readonly message: TopicRequest & RequestFields;
   /** See `Stamp.serial`. It is 0 unless the request is a `publish`. */
@@ -106,7 +109,11 @@ export class TopicRequests {
     const message = { id: "", value: NO_BYTES, ...request };
     const queue = request.type === "signal" || request.cursor?.hasStarted ? this.#urgent : this.#queue;
     const serial = request.type === "publish" ? ++this.#lastSerial : 0;
-    return this.#calls.open(options, (start: CallStart<number>) => queue.add(new OpenRequest(start, message, serial)));
+    return this.#calls.open(options, (start: CallStart<number>) => {
+      const open = new OpenRequest(start, message, serial);
+      if (MESSAGES.has(request.type)) this.#options.version.guard(open, message.value);
+      return queue.add(open);
+    });
   }
 
   /** Sends a request at once or not at all, so that it neither waits nor delays other requests. Never rejects. */

@@ -91,11 +91,11 @@ export class CommandEffects extends MachineQuota implements CommandContext {
 
   setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void {
     checkTimer(id, delayMs);
-    const timer = { delayMs, data: this.encodeDeferredCall(command, args), monotonic: options?.monotonic === true };
+    const timer = { ...options, delayMs, data: this.encodeDeferredCall(command, args) };
     // Moves the id to the end, because timers with the same delay fire in the order in which they were most recently
     // set.
     this.#timers.delete(id);
-    this.#timers.set(id, options?.endsWithProcess ? { ...timer, endsWithProcess: true } : timer);
+    this.#timers.set(id, timer);
   }
 
   clearTimer(id: string): void {

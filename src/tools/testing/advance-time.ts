@@ -135,10 +135,9 @@ export class TimeAdvance {
     const lastEndMs = this.#watchExpiries(deadlines, found.isLeader);
     if (lastEndMs !== null && (found.isLeader || clock.nowMs() <= lastEndMs)) return 0;
     if (!found.isLeader) return Number.POSITIVE_INFINITY;
-    const [timer] = deadlines.list("timer");
-    const { timeMs, elapsedMs } = deadlines.time;
-    const dueInMs = (timer?.dueMs ?? Number.POSITIVE_INFINITY) - elapsedMs;
-    return timeMs + dueInMs + 1 - clock.timeMs();
+    const timer = deadlines.findFirst(["timer", "time-of-day"]);
+    if (timer === undefined) return Number.POSITIVE_INFINITY;
+    return deadlines.time.timeMs + deadlines.dueInMs(timer.kind, timer.id) + 1 - clock.timeMs();
   }
 
   /**

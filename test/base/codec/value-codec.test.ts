@@ -3,10 +3,13 @@
  * bytes at little cost.
  */
 
+import { isDeepStrictEqual } from "node:util";
 import { runInNewContext } from "node:vm";
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { ByteReader, ByteWriter } from "../../../src/base/codec/bytes.ts";
+import { copyOfPlain } from "../../../src/base/codec/plain-value.ts";
+import { encodeProgramValue, toJsonOrBytes } from "../../../src/base/codec/program-values.ts";
 import {
   decodeFromUser,
   decodeUntrusted,
@@ -171,6 +174,21 @@ test("a typed array is encoded without the rest of its buffer, and decoded as a 
   assert.is(buffers[0].buffer.byteLength, 4, "also if the encoded bytes are a Node Buffer");
 });
 
+test("an object with empty prototypes, a subclass of Array and a hidden symbol are plain", () => {
+  class Rows extends Array {}
+  const query = Object.assign(Object.create(Object.create(null)), { month: "3" });
+  const tagged = Object.defineProperty({ id: 1 }, Symbol("tag"), { value: true });
+  const value = [query, Object.create({}), Object.assign(Rows.of(tagged), { count: 1 })];
+  const expected = [{ month: "3" }, {}, [{ id: 1 }]];
+  assert.ok(isDeepStrictEqual([decodeValue(encodeValue(value)), copyOfPlain(value)], [expected, expected]));
+  assert.is(toJsonOrBytes("data", value), JSON.stringify(expected));
+});
+
+test("the error for too many objects has the limit and a remedy", () => {
+  const points = Array.from({ length: 150_000 }, () => [1, 2]);
+  assert.throws(() => encodeProgramValue("value", points), /100000 objects.*each 16 bytes.*typed array/);
+});
+
 test("objects without a prototype are decoded as ordinary ones", () => {
   const read = decodeValue(encodeValue(Object.assign(Object.create(null), { a: 1 })));
   assert.is(Object.getPrototypeOf(read), Object.prototype);
@@ -218,8 +236,8 @@ test("the error for a value that is not plain contains its path and type", () =>
     [{ a: Array(2) }, "a[0]: a hole can't be stored"],
     [{ a: cyclic }, "a[0].self: a cycle can't be stored"],
     [{ a: new (class extends Map {})() }, "a: a class instance can't be stored"],
-    [{ a: new (class List extends Array {})() }, "a: a class instance (List) can't be stored"],
-    [{ a: Object.create({}) }, "a: a class instance (Object) can't be stored"],
+    [{ a: new (class Empty {})() }, "a: a class instance (Empty) can't be stored"],
+    [{ a: Object.create(Object.create({ inherited: 1 })) }, "a: a class instance (Object) can't be stored"],
     [{ a: new WeakMap() }, "a: a class instance (WeakMap) can't be stored"],
   ] as const) {
     assert.is(errorOf(value), message);

@@ -123,6 +123,13 @@ export const ACTOR_SCRIPTS: Scripts = {
     take("p");
     save("d", {}, { timers: [] });
 
+    // A call for a time of day is due after the host has slept.
+    const dated = { id: "u", atMs: log.timeMs + 60_000, isTimeOfDay: true, method: "method", args: BYTES } as const;
+    save("d", {}, { timers: [{ ...dated, failures: 0 }] });
+    log.jumpClock(61_000);
+    take("p");
+    save("d", {}, { timers: [] });
+
     // An actor sends itself a call, and is destroyed while a user is there.
     save("d", { sent: [["room/d", "method", BYTES]], ownCalls: [0] });
     save("d", { actor: null, joins: [["ann", true]], formerJoins: [0] });

@@ -60,6 +60,29 @@ export const QUEUE_SCRIPTS: Scripts = {
     }
   },
 
+  /** Jobs, a wait and a schedule for times of day, beside a delay, while the clock is set back and forward. */
+  async "times-of-day"(log) {
+    const { queue, call, push, take } = openQueue(log, "a");
+    const dated = { delayMs: 1_000, isTimeOfDay: true } as const;
+    push({ id: "returned" }, { id: "failed" }, { id: "sleeping" }, { id: "changed" });
+    const [returned, failed, sleeping] = take(3) as [OfTakenJob, OfTakenJob, OfTakenJob];
+    call("giveBack", { queue, consumer: returned.consumer, hasStarted: true, ...dated });
+    call("nack", { ...failed, ...dated });
+    call("recordSteps", { ...sleeping, steps: [{ ...STEP, type: "sleep", index: 0, ...dated }] });
+    const suspension = { waits: [0], messageCount: 0 };
+    call("giveBack", { queue, consumer: sleeping.consumer, hasStarted: true, suspension });
+    call("changeDelay", { queue, id: "changed", ...dated, delayMs: DAY_MS });
+    push({ id: "dated", ...dated }, { id: "delayed", delayMs: 2_000 });
+    const daily = { everyMs: DAY_MS, timeMs: log.timeMs + DAY_MS, gapMs: DAY_MS };
+    call("schedule", { queue, id: "daily", data: "0", missed: "last", ...daily });
+    log.jumpClock(-5_000);
+    log.tick(1_500);
+    await log.snapshot();
+    log.jumpClock(2 * DAY_MS);
+    times(2, () => log.tick(600));
+    take(10);
+  },
+
   /** Workers that finish most of their jobs: with limits, with little memory, and with little disk space. */
   async workers(log, prng) {
     const call = log.callerOf(queues);

@@ -140,6 +140,12 @@ export class ScriptedLog {
     this.clockMs += ms;
   }
 
+  /** Moves only the time of day, as a sleep of the host does, and then fires the deadlines that are due. */
+  jumpClock(ms: number): void {
+    this.timeMs += ms;
+    this.tick(0);
+  }
+
   /** Lets time pass, and then fires one batch of the deadlines that are due. */
   tick(ms: number): void {
     this.skip(ms);

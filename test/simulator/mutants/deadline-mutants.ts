@@ -28,6 +28,15 @@ export const DEADLINE_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "machine/deadlines.ts", find: "first.dueMs + 1 -", replace: "first.dueMs + 500 -" }],
   },
   {
+    name: "time-of-day-ignores-the-clock",
+    rule: "A timer for a time of day follows the leader's wall clock, also when that jumps.",
+    profile: "faulty",
+    features: ["queues"],
+    faultKinds: ["clock-jump"],
+    caughtBy: ["timer-safety", "timer-on-time"],
+    edits: [{ file: "machine/deadlines.ts", find: '"time-of-day": "timeMs"', replace: '"time-of-day": "elapsedMs"' }],
+  },
+  {
     name: "replaced-timer-fires",
     rule: "A timer that was replaced does not fire.",
     profile: "calm",

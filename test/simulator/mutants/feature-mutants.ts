@@ -168,8 +168,8 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/schedules.ts",
-        find: "const leftMs = timeMs - context.loggedAt;",
-        replace: "const leftMs = timeMs - context.loggedAt - 1_000_000;",
+        find: "if (timeMs > context.loggedAt) {",
+        replace: "if (timeMs > context.loggedAt + 1_000_000) {",
       },
     ],
   },

@@ -28,8 +28,8 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     caughtBy: ["order-kept"],
     edits: [
       {
-        file: "features/queue/machine/manage.ts",
-        find: "reserved === undefined || keepsPosition(job) ?",
+        file: "features/queue/machine/delays.ts",
+        find: "reserved === undefined || isNewer || keepsPosition(job) ?",
         replace: "true ?",
       },
     ],
@@ -104,8 +104,8 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/attempts.ts",
-        find: "if (delayMs !== undefined) next = enqueued(next, delayMs, context, at);",
-        replace: "next = enqueued(next, delayMs ?? 0, context, at);",
+        find: "if (delayMs !== undefined) next = delayed(next, { delayMs, isTimeOfDay }, context, at);",
+        replace: "next = delayed(next, { delayMs: delayMs ?? 0, isTimeOfDay }, context, at);",
       },
     ],
   },

@@ -327,7 +327,7 @@ export class ActorCalls implements CallOwner {
         call.rejectAsUnknown("its response was lost, and the cluster has not kept its result");
       else if (call.forBrowser !== null) call.resolve(response);
       else if (response.type === "failed") call.reject(errorOfResponse(response.error));
-      else call.resolve(decodeValue(response.result));
+      else call.resolve(convertValue("result", () => decodeValue(response.result)));
     } catch (error) {
       if (isSaved) call.rejectAsUnknown(`its result can't be read (${messageOf(error)})`);
       else call.reject(error as Error);

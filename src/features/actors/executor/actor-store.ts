@@ -18,7 +18,6 @@ import { checkSize, hasCode } from "../../../base/errors.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { translateRejection } from "../../shared/rejections.ts";
 import { describeChange } from "../machine/changes.ts";
-import type { SaveRequest } from "../machine/machine.ts";
 import { packRows, sortChanges } from "../machine/row-pages.ts";
 import { type CallAttempt, type EncodedOvertakenCall, OMITTED_RESULT } from "../machine/saved-calls.ts";
 import type { Receipt } from "../machine/sent-calls.ts";
@@ -430,6 +429,7 @@ export class ActorStore {
     const actor = saved && { ...saved, timers: this.timers, rowCount: rows.size };
     const saveId = Math.floor(environment.random.next() * 2 ** 48);
     const joins = [...this.#joinChanges];
+    const formerJoins = joins.flatMap(([user, isJoin], i) => (isJoin && this.#owner.isFormer(user) ? i : []));
     const request = {
       name,
       token,
@@ -445,9 +445,6 @@ export class ActorStore {
       ...(this.#receipts.length > 0 && { receipts: this.#receipts.splice(0) }),
       ...(this.#setAside.length > 0 && { setAside: this.#setAside.splice(0) }),
       ...(joins.length > 0 && { joins }),
-    };
-    const formerJoins = joins.flatMap(([user, isJoin], i) => (isJoin && this.#owner.isFormer(user) ? i : []));
-    const marks = {
       ...(this.#ownCalls.length > 0 && { ownCalls: this.#ownCalls.splice(0) }),
       ...(formerJoins.length > 0 && { formerJoins }),
     };
@@ -458,7 +455,7 @@ export class ActorStore {
     const backoff = new RetryBackoff(environment);
     for (let unknown: unknown = null; ;) {
       try {
-        this.#revision = await this.#sendSave(request, marks);
+        this.#revision = await this.#options.machine().save(request);
         this.#savedState = actor === null ? null : state;
         this.savedRows = rows;
         this.savedSequence = ended.at(-1)?.sequence ?? this.savedSequence;
@@ -475,16 +472,6 @@ export class ActorStore {
         await backoff.wait(error);
       }
     }
-  }
-
-  /** Sends a save again without its marks if the cluster rejects them, as it does until version 2 is active. */
-  #sendSave(request: SaveRequest, marks: Pick<SaveRequest, "ownCalls" | "formerJoins">): Promise<number> {
-    const { machine } = this.#options;
-    if (Object.keys(marks).length === 0) return machine().save(request);
-    const saving = machine().save({ ...request, ...marks });
-    return saving.catch((error) =>
-      hasCode(error, "INVALID_ARGUMENT") ? machine().save(request) : Promise.reject(error),
-    );
   }
 
   /** @throws ConclaveError `TOO_LARGE` */

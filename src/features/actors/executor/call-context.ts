@@ -2,9 +2,8 @@
 
 import * as v from "valibot";
 import { checkOptions } from "../../../base/api/options.ts";
-import { requireDelay, WHEN, type When } from "../../../base/api/when.ts";
+import { requireDelay, type TimeObject, WHEN, type When } from "../../../base/api/when.ts";
 import { isSameBytes, utf8Length } from "../../../base/codec/bytes.ts";
-import type { DateObject } from "../../../base/codec/plain-value.ts";
 import { checkDecodable } from "../../../base/codec/program-values.ts";
 import type { Clock } from "../../../base/environment.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../../base/errors.ts";
@@ -180,12 +179,12 @@ export class CallContext implements ActorContext<object> {
     this.#broadcasts.push(to ? [bytes, to] : [bytes]);
   };
 
-  readonly schedule = (when: When | DateObject, method: string, ...args: readonly unknown[]): string => {
+  readonly schedule = (when: When | TimeObject, method: string, ...args: readonly unknown[]): string => {
     if (!this.#checkRunning()) return "";
     if (this.#options.timers === null) throw readOnlyError(this.#options.run.call, "schedule calls");
     if (this.#destroyedState !== null) throw destroyedError("schedule a call");
     const nowMs = this.#options.clock.timeMs();
-    const [delayMs] = requireDelay("schedule", when, WHEN, nowMs);
+    const [{ delayMs, ...kind }] = requireDelay("schedule", when, WHEN, nowMs);
     const atMs = Math.min(nowMs + delayMs, MAX_TIME_MS);
     if (!Object.hasOwn(this.#options.methods, method))
       throw invalidArgument(`There is no method "${method}" to schedule.`);
@@ -196,7 +195,15 @@ export class CallContext implements ActorContext<object> {
     const id = this.#options.createId();
     const encoded = encodeWithinLimit("arguments of a scheduled call", args, MAX_ARGS_BYTES);
     const causedBy = this.#findChargedUser(this.#options.run.call.name);
-    const timer = { id, atMs, method, args: encoded, failures: 0, ...(causedBy !== undefined && { causedBy }) };
+    const timer = {
+      id,
+      atMs,
+      method,
+      args: encoded,
+      failures: 0,
+      ...kind,
+      ...(causedBy !== undefined && { causedBy }),
+    };
     this.#timers = [...this.#timers, timer];
     this.#hasTimers = true;
     return id;

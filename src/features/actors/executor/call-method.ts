@@ -1,6 +1,7 @@
 /** Calls the function of a method, with checked arguments. */
 
 import { withoutContext } from "../../../base/async/async-context.ts";
+import { remedyFor } from "../../../base/codec/program-values.ts";
 import { decodeAndMeasure, decodeUntrusted } from "../../../base/codec/value-codec.ts";
 import type { ClientEnvironment } from "../../../base/environment.ts";
 import { ConclaveError, hasCode, messageOf } from "../../../base/errors.ts";
@@ -123,7 +124,7 @@ function decodeArgs({ name, method, args, user, usage }: ActorCall): readonly un
     if (Array.isArray(decoded) && decoded.length <= MAX_ARGS) return decoded;
     throw new TypeError(`the arguments must be a list of at most ${MAX_ARGS} values`);
   } catch (error) {
-    throw new InvalidCall("INVALID_ARGUMENT", `${name}.${method}: ${messageOf(error)}`);
+    throw new InvalidCall("INVALID_ARGUMENT", `${name}.${method}: ${messageOf(error)}.${remedyFor(error)}`);
   }
 }
 

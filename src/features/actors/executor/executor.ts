@@ -422,7 +422,10 @@ export class ExecutorRegistration {
     } catch (error) {
       const isTooLarge = hasCode(error, "TOO_LARGE");
       if (isTooLarge) this.#warnOfSize(`A broadcast of "${name}"`, error);
-      if (!(isTooLarge || isRetryable(error)) || this.#gaps.has(name)) return;
+      const isTooEarly = hasCode(error, "NOT_SUPPORTED");
+      if (isTooEarly)
+        (environment.warn ?? warn)("actor-broadcast", `A broadcast of "${name}" was dropped.`, error.message);
+      if (!(isTooLarge || isTooEarly || isRetryable(error)) || this.#gaps.has(name)) return;
       this.#gaps.add(name);
       const backoff = earlier ?? new RetryBackoff(environment);
       await backoff.wait(error);

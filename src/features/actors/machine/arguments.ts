@@ -71,7 +71,15 @@ export const CALL_FIELDS = {
   causedBy: v.optional(USER),
 };
 const CALL = fields(CALL_FIELDS);
-const TIMER = fields({ id: NAME, atMs: TIME, method: NAME, args: BYTES, failures: COUNT, causedBy: v.optional(USER) });
+export const TIMER_FIELDS = {
+  id: NAME,
+  atMs: TIME,
+  method: NAME,
+  args: BYTES,
+  failures: COUNT,
+  causedBy: v.optional(USER),
+};
+const TIMER = fields({ ...TIMER_FIELDS, isTimeOfDay: v.optional(v.literal(true, "must be true")) });
 const RESULT = v.strictTuple([CALL, BYTES], "must be a call and its result");
 /** The process that runs an actor also checks this schema in `send`, for the same reason as `CALL_FIELDS`. */
 export const SENT_CALL = v.strictTuple(
@@ -82,7 +90,7 @@ const JOIN_CHANGE = v.strictTuple([USER, BOOLEAN], "must be a user, and whether 
 const RECEIPT = fields({ id: NAME, failures: COUNT, repeatMs: v.nullable(TIME) });
 
 /** The fields of a save that all cluster versions have. */
-export const SAVE_FIELDS = {
+export const createSaveFields = (timerSchema: v.GenericSchema<ActorTimer>) => ({
   name: ACTOR,
   token: COUNT,
   revision: integer(0, Number.MAX_SAFE_INTEGER - 1),
@@ -94,7 +102,7 @@ export const SAVE_FIELDS = {
       state: BYTES,
       previous: v.optional(BYTES),
       timers: list(
-        v.lazy((timer) => (typeof timer === "number" ? COUNT : TIMER)) as v.GenericSchema<ActorTimer | number>,
+        v.lazy((timer) => (typeof timer === "number" ? COUNT : timerSchema)) as v.GenericSchema<ActorTimer | number>,
         MAX_TIMERS,
       ),
     }),
@@ -108,7 +116,7 @@ export const SAVE_FIELDS = {
   setAside: v.optional(list(fields({ id: NAME, failures: COUNT }))),
   receipts: v.optional(list(RECEIPT)),
   joins: v.optional(list<JoinChange>(JOIN_CHANGE)),
-};
+});
 
 export const ACTOR_ARGS = {
   join: args({
@@ -127,7 +135,7 @@ export const ACTOR_ARGS = {
     process: PROCESS,
   }),
   release: args({ executor: NAME, slots: list(RELEASED_SLOT, MAX_TYPES * SLOTS) }),
-  save: args({ ...SAVE_FIELDS, ownCalls: v.optional(list(COUNT)), formerJoins: v.optional(list(COUNT)) }),
+  save: args({ ...createSaveFields(TIMER), ownCalls: v.optional(list(COUNT)), formerJoins: v.optional(list(COUNT)) }),
   keepCall: args({ name: ACTOR, call: CALL }),
   closeCall: args({ name: ACTOR, call: CALL }),
   placement: args({ name: ACTOR }),

@@ -4,6 +4,7 @@
  * and the base.
  */
 
+import { containsTemporal } from "../../../base/codec/temporal.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { applyPatch, createPatch } from "./patch.ts";
 import { type ActorContent, type ActorTimer, MAX_STATE_BYTES, type SavedActor } from "./state.ts";
@@ -35,11 +36,15 @@ export function describeChange(base: SavedActor | null, actor: ActorContent): Ac
   return {
     version,
     baseId: base.saveId,
-    state: createPatch(base.state, state),
-    ...(previous !== undefined && { previous: createPatch(base.previous ?? EMPTY, previous) }),
+    state: toPatch(base.state, state),
+    ...(previous !== undefined && { previous: toPatch(base.previous ?? EMPTY, previous) }),
     timers: timers.map((timer) => (base.timers.includes(timer) ? base.timers.indexOf(timer) : timer)),
   };
 }
+
+/** The first value of Temporal is sent whole, or the client could not hold it back in cluster version 1. */
+const toPatch = (base: Uint8Array, target: Uint8Array): Uint8Array =>
+  createPatch(containsTemporal(target) && !containsTemporal(base) ? EMPTY : base, target);
 
 /**
  * Returns the whole actor after a change, but before the changes of its rows. It checks the base by `saveId`,

@@ -34,12 +34,13 @@ export function updateTimers(
   const ended: string[] = [];
   // Sorted by time, because all calls whose times have passed get the delay 0, and then run in the order of their
   // timers.
-  for (const { id, failures, atMs } of after.toSorted((a, b) => a.atMs - b.atMs)) {
+  for (const { id, failures, atMs, isTimeOfDay } of after.toSorted((a, b) => a.atMs - b.atMs)) {
     const isSet = failuresBefore.get(id) === failures;
     failuresBefore.delete(id);
     if (isSet) continue;
     ended.push(id);
-    context.setTimer(timerOf(name, id), Math.max(0, atMs - timeMs), "callDue", { name, id, failures });
+    const options = { isTimeOfDay: isTimeOfDay && failures === 0 && atMs > timeMs };
+    context.setTimer(timerOf(name, id), Math.max(0, atMs - timeMs), "callDue", { name, id, failures }, options);
   }
   for (const id of failuresBefore.keys()) {
     ended.push(id);

@@ -48,6 +48,8 @@ export interface ActorTimer {
    * The time at which the call is due, in milliseconds since 1970, by the clock of the executor that has scheduled it.
    */
   readonly atMs: number;
+  /** Set if the call was scheduled for a time of day. Its first attempt then follows the leader's wall clock. */
+  readonly isTimeOfDay?: true | undefined;
   readonly method: string;
   /** The encoded arguments. */
   readonly args: Uint8Array;
@@ -87,7 +89,7 @@ export interface DueNotice {
 export type SentCall = readonly [name: string, method: string, args: Uint8Array, causedBy?: string | undefined];
 
 /** A one-way call that has not taken effect yet. */
-export interface PendingCall extends Omit<ActorTimer, "atMs"> {
+export interface PendingCall extends Omit<ActorTimer, "atMs" | "isTimeOfDay"> {
   /** The type and the id of the receiver. */
   readonly name: string;
   /** See `SaveRequest.ownCalls`. */

@@ -42,7 +42,7 @@ import { keepsPosition, queuesAbove } from "./flows.ts";
 import { checkDataSize, deepenFlow, finish, finishCancelled } from "./lifecycle.ts";
 import { type Descendant, FlowAdder } from "./new-jobs.ts";
 import { operationCommands } from "./operations.ts";
-import { enqueued, newPosition, suspended } from "./placement.ts";
+import { delayed, enqueued, newPosition, suspended } from "./placement.ts";
 import { pendingSchedule } from "./schedules.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
@@ -66,6 +66,7 @@ export interface ReturnRequest extends OfConsumer, Pick<Report, "progress" | "is
   readonly isFinal?: boolean | undefined;
   /** With a delay, even of 0, the job goes to the end of its group. Without one, it returns to its position. */
   readonly delayMs?: number | undefined;
+  readonly isTimeOfDay?: true | undefined;
   /** Lets the job sleep, or wait for a message. */
   readonly suspension?: Suspension | undefined;
   /** If true, the job fails now, because its steps are undone. */
@@ -112,7 +113,7 @@ export const consumerCommands = {
 
   /** Gives the job of a consumer back, without counting the attempt unless `isFinal`. Returns false if it has no job. */
   giveBack(state: State, request: ReturnRequest, context: Context): boolean {
-    const { consumer, hasStarted, delayMs, isFirst, at } = request;
+    const { consumer, hasStarted, delayMs, isTimeOfDay, isFirst, at } = request;
     const queue = openQueue(state, request.queue);
     if (!hasStarted) cancelStalledAttempt(queue, consumer);
     const held = heldJob(queue, consumer);
@@ -131,7 +132,7 @@ export const consumerCommands = {
       return true;
     }
     let next: OpenJob = { ...(hasStarted ? withUncountedStart(job) : withoutAttempt(job)), taken: undefined };
-    if (delayMs !== undefined) next = enqueued(next, delayMs, context, at);
+    if (delayMs !== undefined) next = delayed(next, { delayMs, isTimeOfDay }, context, at);
     // Even a job of a flow goes to the end then, or it could keep all other jobs from starting.
     if (delayMs === 0) next = { ...next, position: newPosition(isFirst, context) };
     if (request.suspension !== undefined) next = suspended(queue, next, request.suspension, context);
@@ -369,7 +370,7 @@ function failAttempt(
     finishCancelled(queue, active, context);
     return "failed";
   }
-  const { delayMs, reason, stack, cause, isUnrecoverable, isCountedByStep, workerKeep, isFirst, at } = failure;
+  const { reason, stack, cause, isUnrecoverable, isCountedByStep, workerKeep, isFirst, at } = failure;
   // A consumer that counts the attempts itself sends the stacks of all of them, so a stall must not delete those.
   const isStackKept = cause === "stalled" && active.taken.defaultAttempts === COUNTED_BY_CONSUMER;
   const job = { ...active, reason, stack: isStackKept ? active.stack : toStoredStack(stack, context), cause };
@@ -380,7 +381,7 @@ function failAttempt(
   const isUncounted = isScheduleWaiting(queue, job, context);
   if (hasAttempt || isUncounted) {
     const counted = isUncounted ? withoutAttempt(job) : isCountedByStep ? withUncountedStart(job) : job;
-    const next = enqueued(counted, delayMs, context, at);
+    const next = delayed(counted, failure, context, at);
     const position = isFirst ? newPosition(true, context) : next.position;
     transition(queue, isUncounted ? "returned" : "attempt-failed", { ...next, position }, context);
     dropErrorIfFull(queue, { ...next, position }, context);

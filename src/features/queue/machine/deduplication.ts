@@ -6,7 +6,7 @@
 import { joinNames } from "../../shared/checks.ts";
 import { createdAtOf, hasSteps, isCancelling, type OfJob, type OpenJob, type StoredJob } from "../records.ts";
 import type { AddedJob } from "./lifecycle.ts";
-import { enqueued } from "./placement.ts";
+import { delayed } from "./placement.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { amend, transition } from "./transition.ts";
@@ -103,7 +103,7 @@ const NOT_STARTED = {
  * because it could otherwise start while an earlier job still runs.
  */
 function replaceJob(queue: QueueState, old: OpenJob, added: AddedJob, context: Context): void {
-  const { delayMs, traceparent } = added;
+  const { traceparent } = added;
   const data = context.toPayload(added.data);
   const { group, ordered, mayOverlap } = old.options;
   const options = queue.optionsOf({ ...added.options, group, ordered, mayOverlap }, createdAtOf(old));
@@ -111,7 +111,7 @@ function replaceJob(queue: QueueState, old: OpenJob, added: AddedJob, context: C
   // A job whose delay is over keeps its position. If each change sent it to the end of a long queue, it might never
   // run.
   const keepsPosition = old.dueMs === undefined && old.options.priority === options.priority;
-  transition(queue, "replaced", keepsPosition ? job : enqueued(job, delayMs, context), context);
+  transition(queue, "replaced", keepsPosition ? job : delayed(job, added, context), context);
 }
 
 /** Ends the `ttlMs` of a job that will never run, so that it does not keep similar jobs from being added. */

@@ -10,7 +10,7 @@ import { flowOf, groupOf, type OpenJob, type StoredOptions } from "../records.ts
 export interface SortKey
   extends Pick<
     OpenJob,
-    "serial" | "position" | "dueMs" | "isBehind" | "deduplicationId" | "taken" | "parent" | "children"
+    "serial" | "position" | "dueMs" | "timeOfDay" | "isBehind" | "deduplicationId" | "taken" | "parent" | "children"
   > {
   readonly options: Pick<StoredOptions, "group" | "priority" | "schedule">;
 }
@@ -66,6 +66,7 @@ export const ORDERS = {
   /** By group, then by priority, then oldest first. The first job of each group is the job that it starts next. */
   waiting: (a, b) => compareGroups(a, b) || rankOf(a) - rankOf(b) || positionOf(a) - positionOf(b),
   delayed: (a, b) => (a.dueMs ?? 0) - (b.dueMs ?? 0) || positionOf(a) - positionOf(b),
+  timeOfDay: (a, b) => (a.timeOfDay ?? 0) - (b.timeOfDay ?? 0) || positionOf(a) - positionOf(b),
   /** The key of a cursor has the token as its serial. */
   started: (a, b) => (a.taken?.token ?? a.serial) - (b.taken?.token ?? b.serial),
   oldestFlow: compareFlows,

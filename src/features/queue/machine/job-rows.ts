@@ -10,6 +10,7 @@ import { type RowFormat, writingRows } from "../../../machine/typed/tables-snaps
 import { BRIEF_REASON_LENGTH } from "../bounds.ts";
 import {
   type FinishedJob,
+  isDated,
   isFinished,
   isKeptAsData,
   type JobData,
@@ -123,6 +124,7 @@ export function sizeOfJob(job: OpenJob): number {
   let bytes = JOB_BYTES + sizeOfText(job.id) + shallowSizeOf(job.data) + sizeOfDetails(job);
   if (job.options.ordered === true) bytes += ENTRY_BYTES;
   if (hasIdentity(job)) bytes += ENTRY_BYTES;
+  if (isDated(job)) bytes += 2 * ENTRY_BYTES; // Its entry in the list, and the field.
   if (isKeptAsData(job, "completed") || isKeptAsData(job, "failed")) bytes += END_BYTES;
   bytes += sizeOfAttempt(job);
   return stalledConsumer === undefined ? bytes : bytes + ENTRY_BYTES + sizeOfText(stalledConsumer);
@@ -200,6 +202,7 @@ const OPTIONAL_FIELDS = Object.keys({
   log: 0,
   delayMs: 0,
   journal: 0,
+  timeOfDay: 0,
 } satisfies Record<OptionalField, 0>) as OptionalField[];
 const FIELD_NUMBERS = new Map<string, number>(OPTIONAL_FIELDS.map((field, i) => [field, i]));
 

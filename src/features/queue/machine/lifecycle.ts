@@ -1,5 +1,6 @@
 /** The changes of a job that several commands share. Each builds its next version, and passes that to `transition`. */
 
+import type { Delay } from "../../../base/api/delay.ts";
 import { MAX_VALUE_BYTES } from "../../../base/limits.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { MAX_FLOW_DEPTH, TOO_DEEP } from "../bounds.ts";
@@ -34,9 +35,9 @@ import { beginUndoing, endUndoing, hasWorkToUndo } from "./undo.ts";
 /** A job that is about to be added. */
 export interface AddedJob
   extends Pick<JobRecord, "id" | "options" | "deduplicationId" | "traceparent" | "parent" | "children">,
-    Dated {
+    Dated,
+    Delay {
   readonly data: Stored<JobData>;
-  readonly delayMs: number;
   /** Default: `at`. */
   readonly createdAt?: number | undefined;
   readonly isFirst?: boolean | undefined;
@@ -59,6 +60,7 @@ export function addJob(queue: QueueState, added: AddedJob, context: Context): vo
   const createdMs = Math.floor(createdAt - options.epochMs);
   const dueMs = wholeMs > 0 ? toDueMs(elapsedMs, wholeMs) : undefined;
   const job = newJob(id, context.toPayload(data), options, context.fencingToken(), createdMs, dueMs, dueAfterMs);
+  if (added.isTimeOfDay && wholeMs > 0) job.timeOfDay = toDueMs(context.loggedAt, wholeMs);
   if (deduplicationId !== undefined) job.deduplicationId = deduplicationId;
   if (traceparent !== undefined) job.traceparent = traceparent;
   if (parent !== undefined) job.parent = parent;

@@ -18,7 +18,7 @@ import type { SchedulerJobRequest } from "./bullmq/job-schedulers.ts";
 import { deduplicationCommands } from "./deduplication.ts";
 import { journalCommands, journalQueries, type StepsRequest } from "./journal.ts";
 import { logCommands, logQueries } from "./logs.ts";
-import { manageCommands, type OfGroup, wake } from "./manage.ts";
+import { manageCommands, type OfGroup, timeOfDayDue, wake } from "./manage.ts";
 import { metricsOf } from "./metrics.ts";
 import { operationCommands } from "./operations.ts";
 import { overview } from "./overview.ts";
@@ -99,6 +99,7 @@ export const queues = defineMachine({
   state: () => new State(),
   timerCommands: [
     "wake",
+    "timeOfDayDue",
     "jobExpired",
     "cancelChildren",
     "scheduleDue",
@@ -132,6 +133,7 @@ export const queues = defineMachine({
       ...bullmqCommands,
       waitForChildren,
       wake,
+      timeOfDayDue,
 
       deleteGarbage: (state: State, _: undefined, context: Context): void => state.garbage.deleteBatch(context),
 

@@ -1,5 +1,6 @@
 /** The commands that change the delays and priorities of jobs, and that pause and limit queues. */
 
+import type { Delay } from "../../../base/api/delay.ts";
 import { invalid } from "../../shared/checks.ts";
 import type { Dated } from "../protocol.ts";
 import {
@@ -12,12 +13,12 @@ import {
   stateOf,
   withoutUndefined,
 } from "../records.ts";
-import { keepsPosition } from "./flows.ts";
+import { endDelays } from "./delays.ts";
 import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
 import { recentStarts } from "./limits.ts";
-import { enqueued, newPosition, toDueMs } from "./placement.ts";
+import { delayed, newPosition, toDueMs } from "./placement.ts";
 import { notify, openQueue } from "./settle.ts";
-import type { Context, Pause, QueueState, State } from "./state.ts";
+import type { Context, Pause, State } from "./state.ts";
 import { transition } from "./transition.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
@@ -27,8 +28,7 @@ export interface OfGroup extends OfQueue {
   readonly group?: string | undefined;
 }
 
-export interface DelayChange extends OfJob, Dated {
-  readonly delayMs: number;
+export interface DelayChange extends OfJob, Dated, Delay {
   /** If true, the command does not apply to a waiting job. */
   readonly onlyDelayed?: boolean | undefined;
 }
@@ -41,13 +41,14 @@ export interface PriorityChange extends OfJob {
 
 export const manageCommands = {
   /** Sets the delay of a waiting or delayed job. Returns false if no such job has this id. */
-  changeDelay(state: State, { queue: name, id, delayMs, onlyDelayed, at }: DelayChange, context: Context) {
+  changeDelay(state: State, request: DelayChange, context: Context) {
+    const { queue: name, id, delayMs, onlyDelayed, at } = request;
     const queue = openQueue(state, name);
     const job = queue.job(id);
     if (job === undefined || stateOf(job) === "active" || stateOf(job) === "waiting-children") return false;
     if (onlyDelayed && job.dueMs === undefined) return false;
     if (job.dueMs !== undefined || delayMs > 0)
-      transition(queue, "rescheduled", enqueued(job, delayMs, context, at), context);
+      transition(queue, "rescheduled", delayed(job, request, context, at), context);
     return true;
   },
 
@@ -125,6 +126,11 @@ function changePause(state: State, of: OfGroup, change: (old: Pause | null) => P
   notify(queue, { type: queue.row.pause === null ? "resumed" : "paused" }, context);
 }
 
+/** The command of a queue's timer for the first time of day. `settle.ts` then lets `wake` run at once. */
+export function timeOfDayDue(state: State, { queue: name }: Pick<OfJob, "queue">): void {
+  openQueue(state, name).update({ timerAt: undefined });
+}
+
 /**
  * The command of a queue's timer. Ends the delays and pauses that are over, and updates the groups whose rate limits
  * allow jobs again. If one command can't do all the work, `settle.ts` sets the timer again at once.
@@ -146,22 +152,4 @@ export function wake(state: State, { queue: name }: Pick<OfJob, "queue">, contex
     throttle: throttle !== null && throttle.untilMs > elapsedMs ? throttle : null,
     timerMs: Number.POSITIVE_INFINITY,
   });
-}
-
-/** Ends the delays that were over at `untilMs`, the earliest first. */
-function endDelays(queue: QueueState, untilMs: number, context: Context): void {
-  const { delayed } = queue.lists;
-  let reserved = queue.row.waking?.position;
-  for (let job = delayed.first; job?.dueMs !== undefined && job.dueMs <= untilMs; job = delayed.first) {
-    if (queue.state.batch.isFull) {
-      // A job that is delayed from now on is due after `elapsedMs`, so it can't take one of the reserved positions.
-      const position = reserved ?? context.fencingToken(delayed.size);
-      queue.update({ waking: { untilMs: Math.min(untilMs, context.elapsedMs), position } });
-      return;
-    }
-    const waiting = enqueued(job, 0, context);
-    const position = reserved === undefined || keepsPosition(job) ? waiting.position : reserved++;
-    transition(queue, "due", { ...waiting, position }, context);
-  }
-  if (reserved !== undefined) queue.update({ waking: null });
 }

@@ -1,5 +1,6 @@
 /** The jobs that clients send, and the functions that add a job or a tree of jobs. `producers.ts` has the command. */
 
+import type { Delay } from "../../../base/api/delay.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { full, invalid } from "../../shared/checks.ts";
 import { MAX_FLOW_DEPTH, TOO_DEEP } from "../bounds.ts";
@@ -11,9 +12,8 @@ import { type AddedJob, addJob, checkDataSize } from "./lifecycle.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState } from "./state.ts";
 
-export interface SentJob extends SentOptions {
+export interface SentJob extends SentOptions, Delay {
   readonly data: JobData;
-  readonly delayMs: number;
   /** For a job from the outbox, whose command does not belong to the trace of the caller. */
   readonly traceparent?: string | undefined;
 }
@@ -74,11 +74,11 @@ export function toAddedJob(
   context: Context,
   options = toOptions(queue, job, context),
 ): AddedJob {
-  const { data, createdAt = context.loggedAt, isFirst, traceparent = context.traceparent } = job;
+  const { data, createdAt = context.loggedAt, isFirst, isTimeOfDay, traceparent = context.traceparent } = job;
   checkDataSize("data", data);
   const delayMs = toSharedDelay(queue, job, context);
   const at = (job.at ?? createdAt) + (job.delayMs - delayMs);
-  return { id, data, delayMs, options, createdAt, at, isFirst, traceparent };
+  return { id, data, delayMs, isTimeOfDay, options, createdAt, at, isFirst, traceparent };
 }
 
 /**

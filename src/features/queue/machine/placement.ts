@@ -1,6 +1,8 @@
 /** Decides when and at which position a job waits. These functions return its next version, which the caller stores. */
 
+import type { Delay } from "../../../base/api/delay.ts";
 import { invalid } from "../../shared/checks.ts";
+import type { StoredStep } from "../journal.ts";
 import type { Suspension } from "../protocol.ts";
 import { createdAtOf, type OpenJob } from "../records.ts";
 import { keepsPosition } from "./flows.ts";
@@ -19,8 +21,18 @@ export function enqueued(job: OpenJob, delayMs: number, context: Context, at = c
   const position = keepsPosition(job) ? positionOf(job) : context.fencingToken();
   const dueMs = wholeMs > 0 ? toDueMs(context.elapsedMs, wholeMs) : undefined;
   const awake = job.journal?.waits && { journal: { ...job.journal, waits: undefined } };
-  return { ...job, taken: undefined, dueMs, dueAfterMs, delayMs: wholeMs, position, ...awake };
+  const undated = job.timeOfDay !== undefined && { timeOfDay: undefined };
+  return { ...job, taken: undefined, dueMs, dueAfterMs, delayMs: wholeMs, position, ...awake, ...undated };
 }
+
+/** Like `enqueued`, for a delay that can end at a time of day. */
+export function delayed(job: OpenJob, { delayMs, isTimeOfDay }: Delay, context: Context, at?: number): OpenJob {
+  const next = enqueued(job, delayMs, context, at);
+  return isTimeOfDay && delayMs > 0 ? { ...next, timeOfDay: toDueMs(context.loggedAt, Math.ceil(delayMs)) } : next;
+}
+
+/** Returns the end of a wait with `isTimeOfDay`, in milliseconds since 1970. */
+export const timeOfDayOf = ({ startedAt, delayMs = 0 }: StoredStep): number => toDueMs(startedAt, delayMs);
 
 /**
  * Returns a job as delayed until the first of its waits is due. If its message has come since the worker has last read
@@ -41,7 +53,9 @@ export function suspended(
   const wakeMs = journals.hasAwaitedMessage(name, journal, messageCount) ? wakeDelayOf(job) : Number.POSITIVE_INFINITY;
   const delayMs = Math.min(dueMs - context.elapsedMs, wakeMs);
   const stored = delayMs > 0 ? journals.pack(name, journal, context) : journal;
-  return suspendedFor({ ...job, journal: stored }, delayMs, context);
+  const next = suspendedFor({ ...job, journal: stored }, delayMs, context);
+  const times = journals.waitsOf(name, journal).flatMap((step) => (step.isTimeOfDay ? timeOfDayOf(step) : []));
+  return delayMs > 0 && times.length > 0 ? { ...next, timeOfDay: Math.min(...times) } : next;
 }
 
 /** Returns a job that stays in the waits of its journal for some time. After that time, it is waiting. */

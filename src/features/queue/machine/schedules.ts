@@ -33,7 +33,7 @@ import {
   type ScheduleTimes,
   type State,
 } from "./state.ts";
-import { scheduleTimer, transition } from "./transition.ts";
+import { awaitNextTime, scheduleTimer, transition } from "./transition.ts";
 
 /** The maximum number of schedules of one queue. */
 const MAX_SCHEDULES = 1_000;
@@ -232,9 +232,8 @@ function addJobWhenDue(queue: QueueState, id: string, context: Context): void {
   const times = nextTimesOf(schedule);
   if (times.isAdded || hasEnded(times)) return;
   const { timeMs, gapMs, count } = times;
-  const leftMs = timeMs - context.loggedAt;
-  if (leftMs > 0) {
-    context.setTimer(scheduleTimer(name, id), leftMs, "scheduleDue", { queue: name, id });
+  if (timeMs > context.loggedAt) {
+    awaitNextTime(name, schedule, context);
     return;
   }
   if (previousJobOf(queue, schedule) !== undefined) return;

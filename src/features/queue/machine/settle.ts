@@ -103,7 +103,10 @@ function settle(queue: QueueState, context: Context): void {
   warnOfFailures(queue, context);
   workerReportsOf(context)?.handleChange(name);
   recordResumption(queue, context);
-  const timerMs = nextWakeMs(queue);
+  const { timeOfDay = NEVER } = queue.dated.first ?? {};
+  const hasCome = timeOfDay < context.loggedAt;
+  setTimeOfDay(queue, hasCome ? NEVER : timeOfDay, context);
+  const timerMs = hasCome ? 0 : nextWakeMs(queue);
   if (timerMs !== queue.row.timerMs) {
     queue.update({ timerMs });
     if (timerMs === NEVER) context.clearTimer(`queue ${name}`);
@@ -114,6 +117,16 @@ function settle(queue: QueueState, context: Context): void {
     state.statistics.count(name, queue.transitions, 0, context.elapsedMs, state.queues);
   }
   if (queue.durationsMs.length > 0) workerReportsOf(context)?.handleDurations(name, queue.durationsMs);
+}
+
+/** Sets the timer for the first job that waits for a time of day. */
+function setTimeOfDay(queue: QueueState, timeOfDay: number, context: Context): void {
+  const { name, row } = queue;
+  if (timeOfDay === (row.timerAt ?? NEVER)) return;
+  const id = `time of day ${name}`;
+  queue.update({ timerAt: timeOfDay === NEVER ? undefined : timeOfDay });
+  if (timeOfDay === NEVER) context.clearTimer(id);
+  else context.setTimer(id, timeOfDay - context.loggedAt, "timeOfDayDue", { queue: name }, { isTimeOfDay: true });
 }
 
 /** Reports the failed jobs that the history has deleted early. The command need not have opened their queues. */

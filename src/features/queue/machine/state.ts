@@ -9,6 +9,7 @@ import { LastRuns, type MissedRuns } from "../../schedule/last-runs.ts";
 import {
   byteLengthOf,
   groupOf,
+  isDated,
   type JobData,
   type JobLimits,
   type OfJob,
@@ -61,6 +62,8 @@ export interface QueueRow {
   readonly starts: Starts;
   /** The cluster's `elapsedMs` for which the timer of the queue is set; infinite if it is not set. */
   readonly timerMs: number;
+  /** The time since 1970 for which the queue's second timer is set, which follows the wall clock. */
+  readonly timerAt?: number | undefined;
   /**
    * After the default group limits have changed, groups are updated in the order of their ids, over several commands.
    * This is the id of the most recently updated group, or null if all groups are up to date.
@@ -279,6 +282,8 @@ export class QueueState {
     "waiting-children": new JobList(ORDERS.newestFirst),
     active: new JobList(ORDERS.started),
   };
+  /** The delayed jobs that wait for a time of day. */
+  readonly dated = new JobList<OpenJob>(ORDERS.timeOfDay);
   /** The ordered jobs, in any state. */
   readonly ordered = new JobList<OpenJob>(ORDERS.added);
   /** The jobs that have an identity, in any state. */
@@ -414,6 +419,7 @@ export class QueueState {
     const state = stateOf(job);
     const group = groupOf(job);
     this.lists[state].update(job, sign);
+    if (isDated(job)) this.dated.update(job, sign);
     if (job.options.ordered === true) this.ordered.update(job, sign);
     if (hasIdentity(job)) this.identified.update(job, sign);
     if (job.journal?.isBlocked) this.blocked += sign;

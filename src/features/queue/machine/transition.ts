@@ -5,7 +5,7 @@ import { createdAtOf, dueAtOf, groupOf, isFinished, type OpenJob, type StoredJob
 import { isAllowed, MAX_EVENT_VALUE_BYTES, type TransitionDetails, type TransitionType } from "../transitions.ts";
 import { countStart, groupRow, updateGroup } from "./groups.ts";
 import { matches } from "./selection.ts";
-import { type Context, nextTimesOf, type QueueState } from "./state.ts";
+import { type Context, nextTimesOf, type QueueState, type ScheduleRow } from "./state.ts";
 
 export const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
 export const scheduleTimer = (queue: string, id: string): string => `schedule ${joinNames(queue, id)}`;
@@ -128,8 +128,14 @@ function releaseLaterJobs(queue: QueueState, ended: OpenJob, context: Context): 
   }
   const schedule = ended.options.schedule === undefined ? undefined : state.schedules.get(name, ended.options.schedule);
   if (schedule === undefined || nextTimesOf(schedule).isAdded) return;
+  state.batch.countOutput(name, schedule.id);
+  awaitNextTime(name, schedule, context);
+}
+
+/** Sets the timer of a schedule for its next time. In cluster version 1, that timer does not follow the wall clock. */
+export function awaitNextTime(queue: string, schedule: ScheduleRow, context: Context): void {
   const { id } = schedule;
-  const { timeMs } = nextTimesOf(schedule);
-  state.batch.countOutput(name, id);
-  context.setTimer(scheduleTimer(name, id), Math.max(0, timeMs - context.loggedAt), "scheduleDue", { queue: name, id });
+  const leftMs = Math.max(0, nextTimesOf(schedule).timeMs - context.loggedAt);
+  const isTimeOfDay = leftMs > 0 && context.version > 1;
+  context.setTimer(scheduleTimer(queue, id), leftMs, "scheduleDue", { queue, id }, { isTimeOfDay });
 }

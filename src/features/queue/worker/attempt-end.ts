@@ -1,10 +1,10 @@
 /** The calls that end the attempt of a taken job: those of the program, of the job's steps, and of its worker. */
 
+import type { Delay } from "../../../base/api/delay.ts";
 import { checkOptions } from "../../../base/api/options.ts";
-import { delayOf, requireDelay } from "../../../base/api/when.ts";
+import { delayOf, requireDelay, type TimeObject } from "../../../base/api/when.ts";
 import { isAborted } from "../../../base/async/abort.ts";
 import { retryUntilAvailable } from "../../../base/async/retry.ts";
-import type { DateObject } from "../../../base/codec/plain-value.ts";
 import { abortedError, ConclaveError, hasCode, invalidArgument } from "../../../base/errors.ts";
 import type { CallOptions } from "../../../client/options.ts";
 import { translateRejections } from "../../shared/rejections.ts";
@@ -107,13 +107,13 @@ export class AttemptEnd<T> implements EndCalls {
     checkOptions("job.nack", given, NACK_OPTIONS);
     const taken = this.#taken;
     const { at: _at, delayMs: _delayMs, reason: givenReason, unrecoverable: isUnrecoverable, ...options } = given;
-    const givenMs = delayOf("job.nack", given, this.#client.environment.clock.timeMs());
+    const delay = delayOf("job.nack", given, this.#client.environment.clock.timeMs());
     const stopped = this.failIfStopped();
     if (stopped !== null || taken.isAbandoned) return void (await stopped);
     if (isAborted(options.signal)) throw abortedError(options.signal);
     const reason = toReason(givenReason || NO_REASON);
     const thrown = { error: new ConclaveError("JOB_FAILED", reason), reason, isUnrecoverable };
-    const reported = this.#sendFailure(thrown, options, givenMs).then((state) => {
+    const reported = this.#sendFailure(thrown, options, delay).then((state) => {
       const isFinal = state === "failed" && !taken.isCancelled;
       if (isFinal) taken.failures.reportAttempt(taken.job, thrown, true);
       return isFinal;
@@ -122,10 +122,10 @@ export class AttemptEnd<T> implements EndCalls {
     await reported;
   }
 
-  async moveToDelayed(when: DelayOptions | DateObject): Promise<void> {
+  async moveToDelayed(when: DelayOptions | TimeObject): Promise<void> {
     const nowMs = this.#client.environment.clock.timeMs();
-    const [delayMs, options] = requireDelay("job.moveToDelayed", when, DELAY_OPTIONS, nowMs);
-    await this.#return({ delayMs }, options);
+    const [delay, options] = requireDelay("job.moveToDelayed", when, DELAY_OPTIONS, nowMs);
+    await this.#return(delay, options);
   }
 
   waitForChildren(children: readonly ChildJob[]): Promise<void> {
@@ -213,7 +213,7 @@ export class AttemptEnd<T> implements EndCalls {
   }
 
   async #return(
-    until: Pick<ReturnRequest, "delayMs" | "suspension" | "isUndone">,
+    until: Pick<ReturnRequest, keyof Delay | "suspension" | "isUndone">,
     options: CallOptions,
   ): Promise<void> {
     const taken = this.#taken;
@@ -272,9 +272,11 @@ export class AttemptEnd<T> implements EndCalls {
   /** Returns true if it has reported the failure. A cancellation is not reported. */
   async #failAndReport(thrown: Thrown): Promise<boolean> {
     const taken = this.#taken;
-    const state = await this.#sendFailure(thrown, this.#untilExpiry, taken.isCancelled ? 0 : undefined).catch(
-      () => null,
-    );
+    const state = await this.#sendFailure(
+      thrown,
+      this.#untilExpiry,
+      taken.isCancelled ? { delayMs: 0 } : undefined,
+    ).catch(() => null);
     if (taken.isCancelled) return false;
     // Without a response, the error might not be stored, and the attempt might have been the final one.
     taken.failures.reportAttempt(taken.job, thrown, state === "failed" || state === null);
@@ -282,18 +284,18 @@ export class AttemptEnd<T> implements EndCalls {
   }
 
   /** Returns the new state of the job, or null if this client had already lost the job. */
-  async #sendFailure(thrown: Thrown, options: CallOptions, givenMs: number | undefined): Promise<JobState | null> {
+  async #sendFailure(thrown: Thrown, options: CallOptions, given: Delay | undefined): Promise<JobState | null> {
     const taken = this.#taken;
     const { job } = taken;
     // A step that fails permanently resets the attempts for its compensation. If the job fails instead, they count
     // again.
     const attempts = thrown.isUnrecoverable ? taken.journal?.failedAttempts : undefined;
     job.attempt = thrown.stepAttempt ?? Math.max(job.attempt, attempts ?? 0);
-    const delayMs = givenMs ?? taken.failures.delayMs(job, taken.backoff, thrown);
+    const delayMs = given?.delayMs ?? taken.failures.delayMs(job, taken.backoff, thrown);
     taken.reservation.stop("finished");
     taken.jobSignal.suspend();
     const { reason, stack, isUnrecoverable, cause } = thrown;
-    const failure = { reason: toReason(reason), stack, isUnrecoverable, cause, delayMs: toDuration(delayMs) };
+    const failure = { reason: toReason(reason), stack, isUnrecoverable, cause, ...given, delayMs: toDuration(delayMs) };
     if (attempts !== undefined) Object.assign(failure, { attempts: job.attempt });
     if (thrown.isBlocking) Object.assign(failure, { isBlocking: true });
     if (thrown.stepAttempt !== undefined) Object.assign(failure, { isCountedByStep: true });

@@ -101,7 +101,7 @@ export class Runner<T> {
       try {
         return await taken.ends.complete(outcome, this.#sendAck);
       } catch (error) {
-        if (hasCode(error, "TOO_LARGE") && outcome.resultError === undefined)
+        if (hasCode(error, "TOO_LARGE", "NOT_SUPPORTED") && outcome.resultError === undefined)
           outcome = { resultError: toReason(error.message) };
         else if (isRetryable(error)) await backoff.wait(error, taken.ended);
         else throw hasCode(error, "ABORTED") ? taken.ended.reason : error;

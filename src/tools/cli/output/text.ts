@@ -1,12 +1,12 @@
 /** Terminal output: colours, escaping, and how values, sizes and errors are shown. */
 
 import * as path from "node:path";
-import { inspect } from "node:util";
 import { Chalk, type ChalkInstance, default as chalk, chalkStderr } from "chalk";
 import { escapeControls, onOneLine } from "../../../base/codec/escape.ts";
 import { messageOf } from "../../../base/errors.ts";
 import { mayHaveSecret, REDACTED } from "../../../base/redact.ts";
 import type { LeaderInfo } from "../../../client.ts";
+import { inspectValue } from "./inspect-value.ts";
 
 // Chalk respects FORCE_COLOR, but not NO_COLOR (https://no-color.org).
 const isColourOff = (process.env["NO_COLOR"] ?? "") !== "" && process.env["FORCE_COLOR"] === undefined;
@@ -40,7 +40,7 @@ const utf8 = new TextDecoder("utf-8", { fatal: true });
 /** Formats the value of a key. Quotes a string such as "10", to tell it from the number. */
 export function valueText(value: unknown): string {
   if (typeof value === "string") return escapeControls(parseJson(value) === undefined ? value : JSON.stringify(value));
-  if (!(value instanceof Uint8Array)) return escapeControls(inspect(value, ON_ONE_LINE));
+  if (!(value instanceof Uint8Array)) return escapeControls(inspectValue(value, ON_ONE_LINE));
   try {
     return escapeControls(utf8.decode(value));
   } catch {

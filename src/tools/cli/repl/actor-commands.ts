@@ -3,7 +3,6 @@
  * failing or are set aside.
  */
 
-import { inspect } from "node:util";
 import { onOneLine } from "../../../base/codec/escape.ts";
 import { decodeState } from "../../../base/codec/value-codec.ts";
 import { hasCode, invalidArgument } from "../../../base/errors.ts";
@@ -15,6 +14,7 @@ import { MAX_LOADED_BYTES, unpackRows } from "../../../features/actors/machine/r
 import { type SavedActor, SLOTS, splitName } from "../../../features/actors/machine/state.ts";
 import { sortByWork } from "../../../features/actors/messages.ts";
 import type { Button, CommandWords, ViewTable } from "../../../live-page/protocol.ts";
+import { inspectValue } from "../output/inspect-value.ts";
 import type { ReplCommand, ReplContext } from "./command.ts";
 import {
   agoText,
@@ -271,7 +271,7 @@ const show = listingCommand({
     const actor = await readActor(name, context);
     const { version, timers, rowCount } = actor;
     const { state } = unpackState(actor.state);
-    const stateText = { text: inspect(state, { depth: 8, maxStringLength: MAX_TEXT_LENGTH }), hasLines: true };
+    const stateText = { text: inspectValue(state, { depth: 8, maxStringLength: MAX_TEXT_LENGTH }), hasLines: true };
     const scheduled = timers.map(({ id, method, atMs, failures }) => ({ id, method, atMs, failures }));
     const tables: ViewTable[] = [
       {

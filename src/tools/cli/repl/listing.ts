@@ -1,10 +1,10 @@
 /** Commands that list things. Each describes its tables once: the REPL prints them, and the live page draws them. */
 
-import { inspect } from "node:util";
 import { onOneLine } from "../../../base/codec/escape.ts";
 import { invalidArgument, shorten } from "../../../base/errors.ts";
 import { duration } from "../../../base/units.ts";
 import type { Cell, CommandWords, Listing, ViewRow, ViewTable } from "../../../live-page/protocol.ts";
+import { inspectValue } from "../output/inspect-value.ts";
 import { fitTable, type TextTable, UNLIMITED_WIDTH } from "../output/layout.ts";
 import { colours } from "../output/text.ts";
 import { type Arguments, joinLine, parseInteger, type ReplCommand, type ReplContext } from "./command.ts";
@@ -136,7 +136,7 @@ export function textOf(value: unknown, maxLength = MAX_CELL_LENGTH): string {
       ? `0x${Buffer.from(value.subarray(0, maxLength)).toString("hex")}`
       : typeof value === "string"
         ? value
-        : inspect(value, oneLine);
+        : inspectValue(value, oneLine);
   return shorten(text, maxLength);
 }
 

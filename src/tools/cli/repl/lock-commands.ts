@@ -2,6 +2,7 @@
 
 import { untilAborted } from "../../../base/async/wait.ts";
 import { onOneLine } from "../../../base/codec/escape.ts";
+import { fromHolderValue } from "../../../features/lock/holder-value.ts";
 import { locks, type OwnerDescription } from "../../../features/lock/machine.ts";
 import type { ViewTable } from "../../../live-page/protocol.ts";
 import { type Arguments, type ReplCommand, type ReplContext, untilCtrlC } from "./command.ts";
@@ -50,7 +51,7 @@ function ownerText({ process, caller, value }: OwnerDescription): string {
   const parts = [
     process && textOf(process),
     caller && `secret of ${textOf(caller)}`,
-    value === null ? null : `value ${textOf(value)}`,
+    value === null ? null : `value ${textOf(fromHolderValue(value))}`,
   ];
   return parts.filter(Boolean).join(", ") || "a client without a name";
 }

@@ -54,7 +54,7 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
   },
   throw: () => Promise.reject(Object.assign(new RangeError("no paper"), { code: "E_PAPER" })),
   unrecoverable: () => Promise.reject(new BadAddress("not an address")),
-  postpone: (job) => job.moveToDelayed({ delayMs: 3_600_000, signal: job.signal }),
+  postpone: (job) => job.moveToDelayed({ at: Temporal.Now.instant().add({ hours: 1 }), signal: job.signal }),
   crash: () =>
     new Promise(() => {
       setTimeout(() => {

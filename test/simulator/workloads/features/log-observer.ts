@@ -196,7 +196,7 @@ export class LogObserver {
       softStates: new Map([[WAITS_ACTOR, reports]]),
       timers: {
         set: (id, delayMs, options) => {
-          this.timers.set(id, delayMs, options?.monotonic === true);
+          this.timers.set(id, delayMs, options);
           context.timers.set(id, delayMs, options);
         },
         clear: (id) => {

@@ -4,6 +4,7 @@
  */
 
 import type { ApplyContext } from "../../../../src/machine/index.ts";
+import type { TimerOptions } from "../../../../src/machine/machine.ts";
 import type { Moment } from "../../checkers/timeline.ts";
 import type { WorkloadContext } from "../../workload.ts";
 
@@ -21,6 +22,8 @@ interface Timer {
   readonly set: Moment;
   readonly delayMs: number;
   readonly isMonotonic: boolean;
+  /** Set if the timer follows the wall clock of the leader, also when that is set. */
+  readonly isTimeOfDay?: boolean | undefined;
   /** Set if this timer stands for the end of a lease. Each renewal of the lease restarts the delay. */
   readonly lease?: string;
   /** The round in which the timer was first found to be due. */
@@ -51,8 +54,8 @@ export class TimerChecker {
     this.#checkOverdue(moment);
   }
 
-  set(id: string, delayMs: number, isMonotonic: boolean): void {
-    if (this.#last !== null) this.#timers.set(id, { set: this.#last.moment, delayMs, isMonotonic });
+  set(id: string, delayMs: number, { monotonic: isMonotonic = false, isTimeOfDay }: TimerOptions = {}): void {
+    if (this.#last !== null) this.#timers.set(id, { set: this.#last.moment, delayMs, isMonotonic, isTimeOfDay });
   }
 
   /**
@@ -82,14 +85,18 @@ export class TimerChecker {
     }
     count("timersFired");
     const { set, delayMs, isMonotonic } = timer;
-    const passedMs = isMonotonic ? (now.atMs - set.atMs) * fastestClock + 1 : now.maxElapsedMs - set.maxElapsedMs;
+    const maxMs = isMonotonic ? (now.atMs - set.atMs) * fastestClock + 1 : now.maxElapsedMs - set.maxElapsedMs;
+    const passedMs = timer.isTimeOfDay ? now.timeMs - set.timeMs : maxMs;
     if (passedMs < delayMs)
       report("timer-safety", `the timer ${id} fires after ${passedMs.toFixed(0)} of ${delayMs} ms`);
   }
 
   /** Returns a description of a timer that has to fire before the run ends, or null. */
   findPending(): string | null {
-    const isAwaited = ({ delayMs, lease }: Timer): boolean => lease === undefined && delayMs <= MAX_AWAITED_DELAY_MS;
+    // If the clock was set back, a time of day can be further away than its delay.
+    const leftMs = ({ set, delayMs, isTimeOfDay }: Timer): number =>
+      isTimeOfDay ? set.timeMs + delayMs - (this.#last?.moment ?? set).timeMs : delayMs;
+    const isAwaited = (timer: Timer): boolean => timer.lease === undefined && leftMs(timer) <= MAX_AWAITED_DELAY_MS;
     const [id, timer] = [...this.#timers].find(([, one]) => isAwaited(one)) ?? [];
     return timer === undefined ? null : `the timer ${id}, of ${timer.delayMs} ms, has not fired`;
   }
@@ -114,7 +121,8 @@ export class TimerChecker {
     for (const [id, timer] of this.#timers) {
       const { set, delayMs, isMonotonic, lease } = timer;
       const startMs = Math.max(set.minUptimeMs, lease === undefined ? 0 : this.#context.timeline.renewedAt(lease));
-      const passedMs = isMonotonic ? now.minUptimeMs - startMs : now.minElapsedMs - set.minElapsedMs;
+      const minMs = isMonotonic ? now.minUptimeMs - startMs : now.minElapsedMs - set.minElapsedMs;
+      const passedMs = timer.isTimeOfDay ? now.timeMs - set.timeMs : minMs;
       timer.dueRound = passedMs <= delayMs + 1 ? undefined : (timer.dueRound ?? number);
       if (timer.dueRound === undefined || number - timer.dueRound < MAX_ROUNDS) continue;
       const late = `after ${passedMs.toFixed(0)} of ${delayMs} ms`;

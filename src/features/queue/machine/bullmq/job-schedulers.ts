@@ -62,7 +62,8 @@ export const jobSchedulerCommands = {
     if (replaced !== undefined) deleteJob(queue, replaced, context, true);
     const count = row === undefined ? 1 : row.count + Number(isContinued);
     state.jobSchedulers.put(queue.name, { id, job: job.id, timeMs, count, template });
-    const added = toAddedJob(queue, takeNumber(queue, job.id), job, context);
+    const dated = context.version > 1 ? ({ ...job, isTimeOfDay: true } as const) : job;
+    const added = toAddedJob(queue, takeNumber(queue, job.id), dated, context);
     withinBounds(queue, LARGEST_QUEUE, () => addJob(queue, added, context));
     return "added";
   },

@@ -2,6 +2,7 @@
 
 import { delayOf, type When } from "../../../../base/api/when.ts";
 import { sleep } from "../../../../base/async/wait.ts";
+import { containsTemporal } from "../../../../base/codec/temporal.ts";
 import type { Timer } from "../../../../base/environment.ts";
 import { ConclaveError } from "../../../../base/errors.ts";
 import { type TraceContexts, tracing } from "../../../../base/tracing.ts";
@@ -136,10 +137,11 @@ export class JournalClient implements JournalAccess {
 
   write({ step, until, child, isRunning }: StepWrite): Promise<Written> {
     if (!step.hasFailed) limitData(this.#client, step.value as JobData | undefined, `result of step "${step.name}"`);
-    const delayMs = until && Math.ceil(delayOf("a wait", until, this.#clock.timeMs()) ?? 0);
+    const delay = until && delayOf("a wait", until, this.#clock.timeMs());
+    const delayMs = delay && Math.ceil(delay.delayMs);
     const descendant =
       child && this.#owner.toDescendants([{ ...child, data: decodeData("data", child.data as Uint8Array) }])[0];
-    const written = this.#add({ ...this.#toSent(step), delayMs, child: descendant, isRunning });
+    const written = this.#add({ ...this.#toSent(step), ...delay, delayMs, child: descendant, isRunning });
     if (!isRunning) this.#end(keyOfStep(step), step.order === undefined || step.hasFailed ? step.reason : undefined);
     if (step.hasFailed) this.failedAttempts = step.failures;
     return written;
@@ -233,12 +235,14 @@ export class JournalClient implements JournalAccess {
   }
 
   /**
-   * Returns the number of writes for the next command. A large write is sent alone, and children are sent apart from other
-   * steps. The cluster might reject these, and the results of other steps must not be lost with them. A child is also sent
-   * alone if its queue has bounds, which a batch might never fit, and if it is retried, which can be much work.
+   * Returns the number of writes for the next command. A large write and a value of Temporal are sent alone, and children
+   * are sent apart from other steps. The cluster might reject these, and the results of other steps must not be lost with
+   * them. A child is also sent alone if its queue has bounds, which a batch might never fit, and if it is retried, which
+   * can be much work.
    */
   #countBatch(): number {
     const kindOf = ({ step }: Write): string => {
+      if (step?.value instanceof Uint8Array && containsTemporal(step.value)) return keyOfStep(step);
       if (step?.child === undefined) return "step";
       const isBounded = step.child.maxJobs < MAX_JOBS || step.child.maxBytes < MAX_BYTES;
       return isBounded || this.#indexes.has(keyOfStep(step)) ? keyOfStep(step) : "child";

@@ -1,6 +1,6 @@
 /** The stand-in for a `TakenJob` in a thread. It passes the calls of the job to the main thread. */
 
-import { requireDelay, toWhen } from "../../../../base/api/when.ts";
+import { isTimeObject, requireDelay, toTimeMs, toWhen, type When } from "../../../../base/api/when.ts";
 import { isAborted } from "../../../../base/async/abort.ts";
 import { standardClock as clock } from "../../../../base/async/clock.ts";
 import { beginMoment } from "../../../../base/async/moment.ts";
@@ -106,12 +106,13 @@ export class ThreadJob implements JobHost {
     };
     return {
       ack: (options, result) => end(() => this.#bridge.ask("ack", this.fencingToken, withoutSignal(options), result)),
-      nack: (options = {}) => end(() => this.#bridge.ask("nack", this.fencingToken, withoutSignal(options))),
+      nack: (options = {}) =>
+        end(() => this.#bridge.ask("nack", this.fencingToken, withoutSignal(withPlainTime(options)))),
       moveToDelayed: (when) =>
         end(() => {
           // Only checks, because the main thread computes the delay. Its clock can be that of a test cluster.
           requireDelay("job.moveToDelayed", when, DELAY_OPTIONS, clock.timeMs());
-          return this.#bridge.ask("moveToDelayed", this.fencingToken, withoutSignal(toWhen(when)));
+          return this.#bridge.ask("moveToDelayed", this.fencingToken, withoutSignal(withPlainTime(toWhen(when))));
         }),
       waitForChildren: (children) =>
         end(() => this.#bridge.ask("waitForChildren", this.fencingToken, mapChildren(children, encodeChild))),
@@ -174,9 +175,13 @@ function withoutSignal<Options extends CallOptions>({ signal, ...options }: Opti
   return options;
 }
 
+/** Nor can a value of Temporal. */
+const withPlainTime = <Options extends When>(options: Options): Options =>
+  isTimeObject(options.at) ? { ...options, at: toTimeMs("`at`", options.at) } : options;
+
 function encodeChild(child: ChildJob): ChildJob {
   checkQueue(child);
-  return { ...child, data: encodeData("data", child.data) };
+  return { ...withPlainTime(child), data: encodeData("data", child.data) };
 }
 
 function checkQueue({ queue }: Partial<ChildJob> = {}): void {
