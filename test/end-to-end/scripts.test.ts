@@ -97,7 +97,7 @@ test.slow("start-cluster runs piped commands until `quit`, and exits with 1 if o
   launcher.child.stdin?.write(`${lines.join("\r\n")}\r\n`);
   assert.equal(await launcher.exited, { code: 1, signal: null });
   assert.match(resultsOf(launcher), /\nok, revision 1\nkilled n.*\nkilled n.*\nrestarted n\d, n\d\n1\n$/);
-  assert.match(launcher.errors, /^INVALID_ARGUMENT Unknown command "bogus".*\n$/);
+  assert.match(launcher.errors, /^INVALID_ARGUMENT Line 4: Unknown command "bogus".*\n$/);
 });
 
 test.slow("start-cluster keeps running after the end of its input, and says how to connect a client", async () => {
@@ -243,7 +243,7 @@ test.slow("each script reports a mistake in the configuration on one line, and e
   for (const script of ["start-cluster.ts", "start-node.ts", "start-directory.ts", "client.ts"]) {
     const { errors, exited } = await runToEnd(script, ["--config", file]);
     assert.is((await exited).code, 1, script);
-    assert.match(errors, /^CONFIG_INVALID .*c\.json: \S+: .*\n$/, script);
+    assert.match(errors, /^CONFIG_INVALID .*c\.json: line 1: \S+: .*\n$/, script);
   }
   const missing = await runToEnd("start-cluster.ts", ["--config", path.join(folder, "none.json")]);
   assert.match(missing.errors, /^CONFIG_INVALID .*none\.json: there is no such file.*\n$/);
@@ -311,7 +311,7 @@ test.slow("client.ts runs a command from its arguments, or one per line from a p
     assert.match(piped.output, /ok, revision 2\n5\n1 2\n/);
     assert.match(
       piped.errors,
-      /^INVALID_ARGUMENT BY has to be an integer, not "x"\.\nINVALID_ARGUMENT The quote " is not closed.*\n$/,
+      /^INVALID_ARGUMENT Line 3: BY has to be an integer, not "x"\.\nINVALID_ARGUMENT Line 4: The quote " is not closed.*\n$/,
     );
 
     const leader = await client(["--json", "leader"]);
