@@ -33,6 +33,8 @@ const JOB_COUNT = 100;
 const ROUNDS = 10;
 const ROUND_MS = 12_000;
 const RESTART_MS = 1_000;
+/** Each restart can add 8 s to its round, because `close` waits for the workers. */
+const TIMEOUT_MS = 600_000;
 const limits = { maxLogBytes: MAX_LOG_BYTES };
 
 /** Processes with a node, each under a supervisor, and further processes with only a client. */
@@ -180,8 +182,10 @@ for (const [name, scenario] of Object.entries(SCENARIOS)) {
   for (const hasOwnWorkers of [true, false]) {
     for (const hasRestarts of [false, true]) {
       const workers = `workers in ${hasOwnWorkers ? "the process of each node" : "another process"}`;
-      test.virtual(`${promise} while ${name}, with ${workers}${hasRestarts ? ", and restarts" : ""}`, () =>
-        run(scenario, hasOwnWorkers, hasRestarts),
+      test.virtual(
+        `${promise} while ${name}, with ${workers}${hasRestarts ? ", and restarts" : ""}`,
+        () => run(scenario, hasOwnWorkers, hasRestarts),
+        { timeoutMs: TIMEOUT_MS },
       );
     }
   }
