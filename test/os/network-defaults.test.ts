@@ -8,6 +8,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import type { AddressInfo } from "node:net";
 import * as path from "node:path";
 import { createServer } from "node:tls";
+import { pathToFileURL } from "node:url";
 import { promisify } from "node:util";
 import * as assert from "uvu/assert";
 import { createAuthority, folder, hasOpenSsl } from "../support/authority.ts";
@@ -17,6 +18,7 @@ import { afterTest, suite } from "../support/suite.ts";
 const test = suite("os: the network defaults of threads");
 
 const SOURCES = new URL("../../src/", import.meta.url).href;
+const JOB_FILE = path.join(folder, "job.mjs");
 
 /** Runs as a job in a thread, and returns what that thread makes of a server. */
 const JOB = `
@@ -40,7 +42,7 @@ const programOf = (setUp: string, port: number): string => `
   dns.setDefaultResultOrder("ipv6first");
   net.setDefaultAutoSelectFamily(false);
   const queue = (await testCluster({ nodes: 1 })).client.queue("checks");
-  queue.work(new URL("./job.mjs", import.meta.url));
+  queue.work(new URL("${pathToFileURL(JOB_FILE)}"));
   console.log(await queue.result(await queue.push(${port})));
   process.exit();`;
 
@@ -58,12 +60,13 @@ for (const way of runtime === "node" ? ["a call", "--use-openssl-ca"] : ["a call
         await once(server.listen(0, "127.0.0.1"), "listening");
         const isCall = way === "a call";
         const setUp = isCall ? `tls.setDefaultCACertificates([${JSON.stringify(readFileSync(ca, "utf8"))}])` : "";
-        const file = path.join(folder, "program.mjs");
-        writeFileSync(path.join(folder, "job.mjs"), JOB);
-        writeFileSync(file, programOf(setUp, (server.address() as AddressInfo).port));
-        const flags = { node: isCall ? [] : [way], deno: ["run", "--allow-all"], bun: [] }[runtime];
+        writeFileSync(JOB_FILE, JOB);
+        const program = programOf(setUp, (server.address() as AddressInfo).port);
+        const flags = { node: [...(isCall ? [] : [way]), "--input-type=module", "-e"], deno: ["eval"], bun: ["-e"] }[
+          runtime
+        ];
         const env = { ...process.env, ...(!isCall && { SSL_CERT_FILE: ca }) };
-        const { stdout } = await promisify(execFile)(process.execPath, [...flags, file], { env });
+        const { stdout } = await promisify(execFile)(process.execPath, [...flags, program], { env });
         assert.is(stdout, "trusted,ipv6first,false\n");
       },
     );
