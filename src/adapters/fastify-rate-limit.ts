@@ -15,7 +15,6 @@
 
 import type { EtcdClient } from "../backends/etcd/client.ts";
 import { checkOptions } from "../base/api/options.ts";
-import { invalidArgument } from "../base/errors.ts";
 import type { Client } from "../client.ts";
 import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
@@ -47,7 +46,7 @@ interface Store {
  * `exponentialBackoff`.
  *
  * @param name processes with the same name share their counters. It replaces the option `nameSpace`, which the plugin
- * does not pass to a store
+ * does not pass to a store. As with Redis, applications that leave it out share one default
  *
  * @example
  * ```ts
@@ -61,13 +60,12 @@ interface Store {
  * await app.close();
  * ```
  */
-export function rateLimitStore(client: Client | EtcdClient, name: string): new (options: StoreOptions) => Store {
-  if (name === undefined) {
-    throw invalidArgument(
-      "rateLimitStore needs a name, so that two applications do not share their counters. @fastify/rate-limit does not " +
-        'pass its option `nameSpace` to a store. Write `rateLimitStore(client, "shop")`, with the name of your application.',
-    );
-  }
+export function rateLimitStore(
+  client: Client | EtcdClient,
+  name = "fastify-rate-limit",
+): new (
+  options: StoreOptions,
+) => Store {
   checkOptions("rateLimitStore", { name }, { name: "string" });
   checkPackageVersion("@fastify/rate-limit", "10"); // Earlier versions pass `max` in the place of `timeWindow`.
   const windows = new Windows(client.space(RATE_LIMITS), name);

@@ -57,7 +57,6 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
   [(client) => client.queue("a", wrong({ maxItems: 1 })), 'Did you mean "maxJobs"?'],
   [(client) => client.on(wrong("leaders"), () => {}), 'A client has no event "leaders". Did you mean "leader"?'],
   [(client) => rateLimitStore(client, wrong({ name: "a" })), '"name" of rateLimitStore must have the type string'],
-  [(client) => rateLimitStore(client, wrong(undefined)), "does not pass its option `nameSpace` to a store"],
   [(client) => rateLimitClient(client, wrong({ name: "a" })), '"name" of rateLimitClient must have the type string'],
   [() => bootstrap(wrong({ ...node, forceNewCluster: "a" })), "bootstrap needs a node without data."],
   [() => bootstrap(wrong({ ...node, joinUrls: [url] })), 'bootstrap starts a new cluster, and "joinUrls" names'],
