@@ -42,7 +42,8 @@ const FURTHER = [
 ];
 
 const PREPARE =
-  "Check out the release 6.2.0 of https://github.com/taskforcesh/bullmq, install its dependencies, and build it. " +
+  "Check out the release 6.9.12 of https://github.com/taskforcesh/bullmq, install its dependencies, and build it. " +
+  "Its packages for linting, docs and releases are not needed. " +
   "See BullMQ's own instructions in its contributing.md, and the scripts in its package.json.";
 
 const command = createCommand("npm run test:bullmq --")

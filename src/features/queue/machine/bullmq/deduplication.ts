@@ -30,11 +30,12 @@ export interface BullmqDeduplication extends DeduplicationOptions {
 
 export function deduplicateAsBullmq(
   queue: QueueState,
-  { id, delayMs, at }: AddedJob,
+  added: AddedJob,
   options: BullmqDeduplication,
   context: Context,
 ): PushVerdict {
   const { state, name } = queue;
+  const { id, delayMs, at = context.loggedAt, createdAt = at } = added;
   const { id: key, extend, replace, followsActive, reschedules } = options;
   const ttlMs = followsActive ? 0 : (options.ttlMs ?? 0);
   const holder = holderOf(state, { queue: name, id: key });
@@ -71,7 +72,9 @@ export function deduplicateAsBullmq(
   if (extend && !replace) hold(holder, true);
   if (reschedules && !replace && isDelayed) {
     const rescheduled = enqueued(job, Math.max(1, delayMs), context, at);
-    transition(queue, "rescheduled", rescheduled, context);
+    // The job shows the duplicate's `delay`, which counts from its `timestamp`. Version 1 shows the time that was left.
+    const shown = context.version > 1 && { delayMs: Math.ceil(at + delayMs - createdAt) };
+    transition(queue, "rescheduled", { ...rescheduled, ...shown }, context);
   }
   return { id: holder, isAdded: false, isDuplicate: true };
 }
