@@ -29,6 +29,11 @@ export class KnownVersion {
     this.#hasVersion2 = false;
   }
 
+  /** Whether the cluster is known to accept these bytes. */
+  accepts(bytes: Uint8Array): boolean {
+    return this.#hasVersion2 || !containsTemporal(bytes);
+  }
+
   /** Waits for a leader, unless the answer is known. @throws ConclaveError a permanent error, such as `CLOSED` */
   async hasVersion2(): Promise<boolean> {
     if (this.#hasVersion2) return true;

@@ -97,6 +97,9 @@ test(
       ["fulfilled", "rejected", "fulfilled"],
     );
     assert.equal([(await client.get("c"))?.value, await client.actor(calendar, "a").get()], [2, null]);
+    const ofProgress = collectWarningsStartingWith('Queue "progress');
+    assert.is(await runJob(client, "progress", (job) => job.progress({ due }).then(() => "done")), "done");
+    assert.match(ofProgress.join(), "Temporal needs cluster version 2");
     const warnings = collectWarningsStartingWith("A broadcast");
     const gap = Promise.withResolvers<void>();
     await client.actor(calendar, "a").subscribe(() => assert.unreachable(), { onGap: gap.resolve });

@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { DEFAULT_LIMITS } from "../../src/base/limits.ts";
+import { queues } from "../../src/features/queue/machine/machine.ts";
 import { type Client, defineActor, type When } from "../../src/index.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -130,6 +131,53 @@ test(
   },
   LONG,
 );
+
+for (const jumpMs of [NIGHT, -2 * MINUTE]) {
+  test(`a sleep until a time follows a jump of ${jumpMs} ms while a step runs`, async ({ jumpClock }) => {
+    await using node = await startRelease();
+    const queue = node.client.queue("races");
+    const at = Date.now() + Math.max(0, jumpMs) + MINUTE;
+    const woken = Promise.withResolvers<number>();
+    queue.work((job) =>
+      Promise.all([
+        job.step("slow", () => woken.promise),
+        job.sleep("rest", new Date(at)).then(() => woken.resolve(Date.now())),
+      ]),
+    );
+    await queue.push(0);
+    await sleep(1_000);
+    jumpClock(jumpMs);
+    assert.is(Math.floor(((await woken.promise) - at) / 500), 0);
+  });
+}
+
+test("a deadline that has passed in a sleep wins against a message that comes after it", async ({ jumpClock }) => {
+  await using node = await startRelease();
+  const queue = node.client.queue("races");
+  const deadline = new Date(Date.now() + MINUTE);
+  queue.work((job) =>
+    Promise.race([job.sleep("deadline", deadline).then(() => "deadline"), job.receive("answer", { timeoutMs: NIGHT })]),
+  );
+  const id = await queue.push(0);
+  await sleep(1_000);
+  jumpClock(NIGHT);
+  await queue.send(id, "answer", "message");
+  assert.is(await queue.result(id), "deadline");
+});
+
+test("two job schedulers of BullMQ for one time are on time, if the host has slept between them", async ({
+  jumpClock,
+}) => {
+  await using node = await startRelease();
+  const timeMs = Date.now() + NIGHT + MINUTE;
+  for (const id of ["a", "b"]) {
+    const job = { id, data: "0", at: Date.now(), delayMs: timeMs - Date.now() };
+    await node.client.machine(queues).addSchedulerJob({ queue: "q", id, previous: null, template: "{}", timeMs, job });
+    if (id === "a") jumpClock(NIGHT);
+  }
+  await sleep(timeMs + 500 - Date.now());
+  assert.is((await node.client.queue("q").getJobCounts()).waiting, 2);
+});
 
 test("a lock outlasts a jump of the clock that makes a job due", async ({ jumpClock }) => {
   await using node = await startRelease();

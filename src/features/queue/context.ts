@@ -29,7 +29,7 @@ export interface QueueClientOptions extends QueueAccess {
   readonly outbox?: Outbox | undefined;
   /** Set only if processes share a node. */
   readonly reloads?: Reloads | undefined;
-  readonly version: Pick<KnownVersion, "hasVersion2">;
+  readonly version: Pick<KnownVersion, "accepts" | "hasVersion2">;
   readonly work: StartedWork;
   readonly waits: Waits;
   readonly openJobs: OpenJobs;

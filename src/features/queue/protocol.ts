@@ -73,6 +73,8 @@ export interface JournalStart {
 /** The facts from which a worker knows that a wait is over. */
 export interface JournalStatus {
   readonly elapsedMs: number;
+  /** The leader's time of day at `elapsedMs`. Only `recordSteps` has it, from cluster version 2. */
+  readonly loggedAt?: number;
   readonly messageCount: number;
 }
 

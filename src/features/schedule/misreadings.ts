@@ -52,7 +52,10 @@ function findDialect(cron: string): string | undefined {
   const [, wrapped] = /^cron\((.*)\)$/.exec(cron) ?? [];
   const fields = (wrapped ?? cron).trim().split(/\s+/);
   if (fields.length === 6 && (wrapped !== undefined || fields[2] === "?" || fields[4] === "?")) {
-    const own = quote(...fields.slice(0, 4).map(toStar), nameWeekdays(toStar(fields[4] as string), 1));
+    const own = quote(
+      ...fields.slice(0, 4).map(toStar),
+      nameWeekdays(toStar(fields[4] as string).replace(/^L$/, "7"), 1),
+    );
     const year = fields[5] === "*" ? "" : ", and limit the years with `startAt` and `endAt`";
     return `looks like one of AWS, which ends with the year. Here, six fields begin with the second. Write ${own}${year}.`;
   }
@@ -76,7 +79,7 @@ function findMistake(given: readonly string[]): string | undefined {
   if (given.length < 5 || given.length > 6) return undefined;
   const fields = given.length === 5 ? ["0", ...given] : given;
   for (const [i, [unit, length, unitMs]] of STEPPED.entries()) {
-    const step = Number(/^\*\/(\d+)$/.exec(fields[i] as string)?.[1]);
+    const step = Number(/^(?:\*|0|0-59|0-23|1-31)?\/(\d+)$/.exec(fields[i] as string)?.[1]);
     if (!(2 * step > length + 1) || (step === length && unit !== "days")) continue;
     const remedy = `Pass \`everyMs: ${step * unitMs}\` for that, or list the ${unit} with commas.`;
     return `does not mean every ${step} ${unit}, because a step starts again in each larger unit. ${remedy}`;

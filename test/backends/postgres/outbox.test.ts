@@ -685,4 +685,17 @@ for (const encoding of ["SQL_ASCII", "WIN1252"]) {
   });
 }
 
+slow("a transaction stores Temporal, and does not wait for long while no node can confirm that", async () => {
+  const { client, storage, transact, whenLeft } = await start();
+  const due = Temporal.Now.instant().add({ hours: 1 });
+  const children = [{ data: 0, at: due }];
+  const id = await transact((transaction) => client.queue("a").push({ due }, { transaction, children }));
+  await whenLeft("");
+  assert.ok(due.equals((await client.queue<{ due: Temporal.Instant }>("a").getJob(id))?.data.due ?? ""));
+  await client.close();
+  await using script = await connect({ storage });
+  const push = (data: unknown) => transact((transaction) => script.queue("a").push(data, { transaction, children }));
+  assert.equal(await Promise.all([codeOf(push({ due })), push(0).then(() => "added")]), ["NO_LEADER", "added"]);
+});
+
 test.run();

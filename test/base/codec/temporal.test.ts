@@ -6,6 +6,7 @@ import { copyOfPlain } from "../../../src/base/codec/plain-value.ts";
 import { containsTemporal } from "../../../src/base/codec/temporal.ts";
 import { decodeFromUser, decodeValue, encodeValue, readCommandValue } from "../../../src/base/codec/value-codec.ts";
 import { inspectValue } from "../../../src/tools/cli/output/inspect-value.ts";
+import { toJson } from "../../../src/tools/cli/repl/listing.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("codec: Temporal");
@@ -65,6 +66,7 @@ test("a subclass and damaged bytes are rejected, and a machine answers as releas
 test("the command line shows the time", () => {
   const text = inspectValue({ due: new Map([["a", [instant]]]) }, { depth: 8, breakLength: 200 });
   assert.match(text, "[ Temporal.Instant 2027-01-09T10:00:00.123456789Z ]");
+  assert.equal(toJson({ instant }), { instant: "2027-01-09T10:00:00.123456789Z" });
 });
 
 test.run();

@@ -17,6 +17,7 @@ const REWRITTEN = [
   ["0 9 ? * MON-FRI *", "0 9 * * MON-FRI", "11 Jan 2027 09:00:00"],
   ["0 9 ? * 2-6 *", "0 9 * * MON-FRI", "11 Jan 2027 09:00:00"],
   ["0 9 ? * 6L 2027", "0 9 * * 5L", "29 Jan 2027 09:00:00"],
+  ["0 9 ? * L *", "0 9 * * SAT", "16 Jan 2027 09:00:00"],
   ["0 0 9 ? * 3#2", "0 0 9 * * TUE#2", "12 Jan 2027 09:00:00"],
   ["0 0 9 ? * 1,7 *", "0 0 9 * * SUN,SAT", "16 Jan 2027 09:00:00"],
   ["0 0 9 * * ? *", "0 0 9 * * *", "11 Jan 2027 09:00:00"],
@@ -44,6 +45,7 @@ test("steps and time zones that mislead are refused with a remedy, and the usual
       .then(() => "accepted", String);
   for (const [cron, remedy] of Object.entries({
     "*/45 * * * *": "everyMs: 2700000",
+    "0/45 * * * *": "everyMs: 2700000",
     "*/90 * * * * *": "everyMs: 90000",
     "0 */18 * * *": "everyMs: 64800000",
     "0 0 */30 * *": "everyMs: 2592000000",

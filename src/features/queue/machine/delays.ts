@@ -3,10 +3,11 @@
  * `timeOfDay` follows the leader's wall clock instead. Its `dueMs` is only an estimate, by which it is listed.
  */
 
+import { timeOfDayOf } from "../journal.ts";
 import type { OpenJob } from "../records.ts";
 import { keepsPosition } from "./flows.ts";
 import { positionOf } from "./job-list.ts";
-import { enqueued, timeOfDayOf } from "./placement.ts";
+import { enqueued } from "./placement.ts";
 import type { Context, QueueState } from "./state.ts";
 import { amend, transition } from "./transition.ts";
 
@@ -48,7 +49,7 @@ function findDue({ lists, dated }: QueueState, untilMs: number, context: Context
 }
 
 /** Adjusts the `dueMs` of a workflow's waits for a time of day, because its worker sees only the elapsed time. */
-function withCurrentWaits({ state, name }: QueueState, job: OpenJob, context: Context): OpenJob {
+export function withCurrentWaits({ state, name }: QueueState, job: OpenJob, context: Context): OpenJob {
   let { journal } = job;
   if (job.timeOfDay === undefined || journal?.waits === undefined) return job;
   for (const index of journal.waits) {

@@ -117,6 +117,7 @@ export const queues = defineMachine({
   checkSizes: checkArgumentSizes,
   args: createQueueArgs(),
   kinds: createQueueKinds(),
+  since: { timeOfDayDue: 2 },
   earlier: { 1: queuesVersion1 },
   commands: settling(
     {

@@ -11,6 +11,7 @@ import {
   type ParentLink,
   type StoredJob,
 } from "../records.ts";
+import { withCurrentWaits } from "./delays.ts";
 import type { Parent } from "./flows.ts";
 import { enqueued, suspendedFor, wakeDelayOf } from "./placement.ts";
 import type { Context, QueueState, State } from "./state.ts";
@@ -22,9 +23,9 @@ const JOURNAL_IS_FULL = `The messages and the children's results of a job can ha
 export function deliver(queue: QueueState, job: StoredJob, isAwaited: boolean, context: Context): void {
   const delayMs = isAwaited && !isFinished(job) && job.journal?.waits ? wakeDelayOf(job) : null;
   const open = job as OpenJob;
-  if (delayMs === 0) transition(queue, "due", enqueued(open, 0, context), context);
+  if (delayMs === 0) transition(queue, "due", enqueued(withCurrentWaits(queue, open, context), 0, context), context);
   else if (delayMs !== null && context.elapsedMs + delayMs < (open.dueMs ?? 0))
-    transition(queue, "rescheduled", suspendedFor(open, delayMs, context), context);
+    transition(queue, "rescheduled", suspendedFor(withCurrentWaits(queue, open, context), delayMs, context), context);
   else amend(queue, job, context);
 }
 

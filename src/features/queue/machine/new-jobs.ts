@@ -85,12 +85,16 @@ export function toAddedJob(
  * Returns the delay of a job. Jobs that their senders want to be due at the same time must start in the order in
  * which they were added, although their commands have travelled for different times. So they share the earlier end.
  */
-function toSharedDelay({ lists }: QueueState, { delayMs, at }: DatedJob, { elapsedMs }: Context): number {
+function toSharedDelay({ lists }: QueueState, given: DatedJob, context: Context): number {
+  const { delayMs, at, isTimeOfDay } = given;
+  const { elapsedMs, loggedAt } = context;
   if (at === undefined || delayMs === 0) return delayMs;
   const key = { options: {}, dueMs: elapsedMs + delayMs, serial: Number.POSITIVE_INFINITY };
   const same = [lists.delayed.before(key), lists.delayed.after(key)].find(
     (job) => job && dueAtOf(job) === at + delayMs,
   );
+  // After a sleep of the host, `dueMs` no longer matches a time of day.
+  if (isTimeOfDay) return same?.timeOfDay === undefined ? delayMs : Math.max(1, same.timeOfDay - loggedAt);
   return same?.dueMs === undefined ? delayMs : Math.max(1, same.dueMs - elapsedMs);
 }
 

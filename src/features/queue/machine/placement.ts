@@ -2,7 +2,7 @@
 
 import type { Delay } from "../../../base/api/delay.ts";
 import { invalid } from "../../shared/checks.ts";
-import type { StoredStep } from "../journal.ts";
+import { timeOfDayOf } from "../journal.ts";
 import type { Suspension } from "../protocol.ts";
 import { createdAtOf, type OpenJob } from "../records.ts";
 import { keepsPosition } from "./flows.ts";
@@ -31,9 +31,6 @@ export function delayed(job: OpenJob, { delayMs, isTimeOfDay }: Delay, context: 
   return isTimeOfDay && delayMs > 0 ? { ...next, timeOfDay: toDueMs(context.loggedAt, Math.ceil(delayMs)) } : next;
 }
 
-/** Returns the end of a wait with `isTimeOfDay`, in milliseconds since 1970. */
-export const timeOfDayOf = ({ startedAt, delayMs = 0 }: StoredStep): number => toDueMs(startedAt, delayMs);
-
 /**
  * Returns a job as delayed until the first of its waits is due. If its message has come since the worker has last read
  * the journal, the job runs again at once.
@@ -55,7 +52,7 @@ export function suspended(
   const stored = delayMs > 0 ? journals.pack(name, journal, context) : journal;
   const next = suspendedFor({ ...job, journal: stored }, delayMs, context);
   const times = journals.waitsOf(name, journal).flatMap((step) => (step.isTimeOfDay ? timeOfDayOf(step) : []));
-  return delayMs > 0 && times.length > 0 ? { ...next, timeOfDay: Math.min(...times) } : next;
+  return delayMs > 0 && times.length > 0 ? { ...next, timeOfDay: Math.min(...times, Number.MAX_SAFE_INTEGER) } : next;
 }
 
 /** Returns a job that stays in the waits of its journal for some time. After that time, it is waiting. */

@@ -345,6 +345,7 @@ export class AttemptEnd<T> implements EndCalls {
   #toReport(): Report {
     const { job } = this.#taken.reservation;
     const progress = this.#taken.requests.unstoredProgress;
-    return progress ? { ...job, progress } : { ...job };
+    // A progress that the cluster refuses must not keep the attempt from ending.
+    return progress && this.#client.version.accepts(progress) ? { ...job, progress } : { ...job };
   }
 }

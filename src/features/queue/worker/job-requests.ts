@@ -2,6 +2,7 @@
 
 import { checkOptions } from "../../../base/api/options.ts";
 import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import { hasCode, messageOf } from "../../../base/errors.ts";
 import { OWN_REQUEST } from "../../../client/call.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import { translateRejections } from "../../shared/rejections.ts";
@@ -45,7 +46,16 @@ export class JobRequests<T> implements RequestCalls {
     this.#progress ??= new ProgressSender({
       clock: this.#client.environment.clock,
       signal: ended,
-      store: (progress) => this.#client.machine(OWN_REQUEST).progress({ ...reservation.job, progress }),
+      store: (progress) =>
+        this.#client
+          .machine(OWN_REQUEST)
+          .progress({ ...reservation.job, progress })
+          .catch((error: unknown) => {
+            const { queue, id } = reservation.job;
+            const text = `The progress of job "${id}" was dropped. ${messageOf(error)}`;
+            if (hasCode(error, "NOT_SUPPORTED")) warnOfQueue(this.#client.environment, "progress-dropped", queue, text);
+            throw error;
+          }),
     });
     return this.#progress.set(value);
   }

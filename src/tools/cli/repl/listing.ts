@@ -1,6 +1,7 @@
 /** Commands that list things. Each describes its tables once: the REPL prints them, and the live page draws them. */
 
 import { onOneLine } from "../../../base/codec/escape.ts";
+import { isTemporal } from "../../../base/codec/temporal.ts";
 import { invalidArgument, shorten } from "../../../base/errors.ts";
 import { duration } from "../../../base/units.ts";
 import type { Cell, CommandWords, Listing, ViewRow, ViewTable } from "../../../live-page/protocol.ts";
@@ -86,6 +87,7 @@ export function toJson(value: unknown, depth = 0): unknown {
   if (depth > MAX_JSON_DEPTH) return "…";
   if (typeof value === "bigint") return String(value);
   if (typeof value !== "object" || value === null || value instanceof Date) return value;
+  if (isTemporal(value)) return String(value);
   if (value instanceof ArrayBuffer) return toJson(new Uint8Array(value));
   if (ArrayBuffer.isView(value)) {
     return { base64: Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString("base64") };

@@ -91,7 +91,7 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     const code = await step("ship", 2).catch((error) => error.code);
     const approval = job.receive("approval");
     await Promise.race([approval, job.sleep("nap", 1)]);
-    const child = await job.child<Job<unknown>>("echo", { name: "echo", data: 1n });
+    const child = await job.child<Job<unknown>>("echo", { name: "echo", data: 1n, at: Temporal.Now.instant() });
     await job.step("ask", () => job.progress("started"));
     return [date, code, child.data, job.patched("new"), await approval, job.attempt];
   },

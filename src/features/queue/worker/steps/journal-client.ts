@@ -242,7 +242,8 @@ export class JournalClient implements JournalAccess {
    */
   #countBatch(): number {
     const kindOf = ({ step }: Write): string => {
-      if (step?.value instanceof Uint8Array && containsTemporal(step.value)) return keyOfStep(step);
+      const data = step?.value ?? step?.child?.data;
+      if (step !== null && data instanceof Uint8Array && containsTemporal(data)) return keyOfStep(step);
       if (step?.child === undefined) return "step";
       const isBounded = step.child.maxJobs < MAX_JOBS || step.child.maxBytes < MAX_BYTES;
       return isBounded || this.#indexes.has(keyOfStep(step)) ? keyOfStep(step) : "child";

@@ -5,7 +5,7 @@ import { type CountedPromise, countHandlers } from "../../../../base/async/handl
 import { emptyTree } from "../../../../base/collections/tree.ts";
 import { describeThrown } from "../../../../base/stack.ts";
 import { MAX_JOURNAL_BYTES, MAX_STEPS } from "../../bounds.ts";
-import { keyOfStep, type Step, type StepName } from "../../journal.ts";
+import { keyOfStep, type Step, type StepName, timeOfDayOf } from "../../journal.ts";
 import { hashOf, runAttempt, toFailedStep } from "./attempt.ts";
 import type { RunRequest, StepRequest } from "./calls.ts";
 import type { DataVersions } from "./data-versions.ts";
@@ -14,6 +14,9 @@ import type { StepsHost } from "./host.ts";
 import type { StepWrite } from "./journal-client.ts";
 import type { JournalCopy } from "./journal-copy.ts";
 import { encodeStepResult, type FailedEnding, toBug, toStepReason } from "./outcomes.ts";
+
+/** A wait for a time of day beside a running step reads the leader's clock this often, because that clock can jump. */
+const CLOCK_CHECK_MS = 15_000;
 
 const NEVER = Number.POSITIVE_INFINITY;
 
@@ -29,6 +32,8 @@ export interface StepCall {
   readonly request: StepRequest;
   /** The `dueMs` of a waiting call. */
   dueMs: number;
+  /** The end of a wait for a time of day, by the leader's clock. `poll` adjusts `dueMs` to it. */
+  timeOfDay?: number;
   /** The error of a call that has failed, and the misuse that the function of a busy call has committed. */
   error?: unknown;
   readonly outcome: PromiseWithResolvers<unknown> & { readonly promise: CountedPromise<unknown> };
@@ -129,6 +134,7 @@ export class OpenStepCalls {
       const isHeld = functionHash === undefined || functionHash === hashOf(call.request) ? stored.isHeld : undefined;
       if (hasUndo) this.#undoable.set(keyOfStep(stored), call.request as RunRequest);
       const step = { ...call.step, attempts, failures, reason, hasUndo, isInDoubt, isHeld, messageOccurrence };
+      if (stored.isTimeOfDay) call.timeOfDay = timeOfDayOf(stored);
       if (order !== undefined) this.#setState(call, "finished", stored);
       else this.#setState(call, dueMs === undefined || isHeld ? "new" : "waiting", step, dueMs);
     }
@@ -181,10 +187,19 @@ export class OpenStepCalls {
   async poll(waits: readonly StepCall[]): Promise<void> {
     if (this.#isPolling) return;
     this.#isPolling = true;
-    const dueMs = Math.min(...waits.map((call) => call.dueMs));
+    const checkMs = this.#copy.elapsedMs + CLOCK_CHECK_MS;
+    const dueMs = Math.min(
+      ...waits.map((call) => (call.timeOfDay === undefined ? call.dueMs : Math.min(call.dueMs, checkMs))),
+    );
     const needsMessages = waits.some(({ step }) => step.type !== "sleep");
     await this.#host.journal.poll(dueMs, needsMessages).then(
-      (status) => this.#copy.updateStatus(status),
+      (status) => {
+        this.#copy.updateStatus(status);
+        const { elapsedMs, loggedAt } = status;
+        for (const call of waits)
+          if (call.timeOfDay !== undefined && loggedAt !== undefined)
+            call.dueMs = elapsedMs + call.timeOfDay - loggedAt;
+      },
       (error) => this.#owner.stop({ error }),
     );
     this.#isPolling = false;
@@ -256,7 +271,10 @@ export class OpenStepCalls {
       this.#copy.updateStatus(written);
       this.hasStoredSteps = true;
       this.isCancelled ||= written.isCancelled;
-      this.#setState(call, state, step, written.dueMs);
+      const { dueMs, elapsedMs, loggedAt } = written;
+      if (write.until?.at !== undefined && dueMs !== undefined && loggedAt !== undefined)
+        call.timeOfDay = loggedAt + dueMs - elapsedMs;
+      this.#setState(call, state, step, dueMs);
       return true;
     } catch (error) {
       if (step.value === undefined || this.#owner.isOver) this.#block(error);

@@ -146,7 +146,10 @@ export class ThreadJob implements JobHost {
       begin: (step) => void this.#bridge.tell("beginStep", this.fencingToken, step),
       async write(write) {
         checkQueue(write.child);
-        const written = await ask<Awaited<ReturnType<JournalAccess["write"]>>>("write", write);
+        const written = await ask<Awaited<ReturnType<JournalAccess["write"]>>>("write", {
+          ...write,
+          ...(write.child && { child: withPlainTime(write.child) }),
+        });
         if (write.step.order !== undefined) job.attempt = 1;
         return written;
       },
