@@ -391,7 +391,7 @@ export function nextPayload(payloads: PayloadHandle[] | undefined): PayloadHandl
 }
 
 /** Like `readValue`, for untrusted input: also limits the keys. @throws RangeError, TypeError like `readValue` */
-export function readUntrusted(reader: ByteReader, keyLimit = limitProgramKeys(reader)): unknown {
+function readUntrusted(reader: ByteReader, keyLimit = limitProgramKeys(reader)): unknown {
   return read(reader, { keys: null, objects: maxObjects(reader), parts: NO_LIMIT, keyLimit }, 0);
 }
 

@@ -48,8 +48,8 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/worker/runner.ts",
-        find: 'hasCode(error, "TOO_LARGE")',
-        replace: 'hasCode(error, "TOO_LARGE", "QUOTA_EXCEEDED")',
+        find: 'hasCode(error, "TOO_LARGE", ',
+        replace: 'hasCode(error, "TOO_LARGE", "QUOTA_EXCEEDED", ',
       },
       { file: "features/queue/worker/attempt-end.ts", find: "waits && !taken.isCancelled ?", replace: "false ?" },
     ],
