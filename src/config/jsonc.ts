@@ -19,7 +19,7 @@ type Parsed =
 /** No problem quotes the file, because the user might have named a file with secrets by mistake. */
 const PROBLEMS: Readonly<Record<ReturnType<typeof printParseErrorCode>, string>> = {
   InvalidSymbol:
-    "this word is no number, true, false or null. A key or string needs double quotes, and a comment begins with //",
+    "this word is not a number, true, false or null. A key or string needs double quotes, and a comment begins with //",
   InvalidNumberFormat: "a number is malformed",
   PropertyNameExpected: "a key in double quotes is missing, or a comma is repeated",
   ValueExpected: "a value is missing, or a comma is repeated",

@@ -1,4 +1,4 @@
-/** Texts, lists and paths as environment files have them. */
+/** Strings, lists and paths as environment files have them. */
 
 import { homedir } from "node:os";
 import * as assert from "uvu/assert";

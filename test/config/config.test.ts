@@ -181,7 +181,7 @@ test("a file may have comments and final commas", async () => {
 
 const MISTAKES: readonly (readonly [written: string, mistake: string, error: string])[] = [
   ['7101" },', '7101" }', "line 6: this is not valid JSON: a comma is missing"],
-  ["// The", "# The", "line 2: this is not valid JSON: this word is no number, true, false or null"],
+  ["// The", "# The", "line 2: this is not valid JSON: this word is not a number, true, false or null"],
   ['"n2"', "“n2”", "line 6: this is not valid JSON: replace the curly quotes"],
   [' "nodes"', '\u00a0"nodes"', "line 3: this is not valid JSON: remove the invisible character U+00A0"],
   ["],\n}", "],", "line 8: this is not valid JSON: the file ends too early"],

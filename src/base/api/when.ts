@@ -20,7 +20,7 @@ export type TimeObject = DateObject | { readonly epochMilliseconds: number };
  */
 export type Time = TimeObject | number;
 
-/** Also accepts the values of Temporal that are no times, so that `toTimeMs` can explain that. */
+/** Also accepts the values of Temporal that are not times, so that `toTimeMs` can explain that. */
 export const isTimeObject = (value: unknown): value is TimeObject =>
   isDateObject(value) || (isObject(value) && ("epochMilliseconds" in value || isTemporal(value)));
 

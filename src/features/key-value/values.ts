@@ -26,7 +26,11 @@ export function lengthOf(value: Value): number {
 /** Quotes a key for an error message, and truncates it if it is long. */
 export const quoteKey = (key: string): string => `"${key.length > 64 ? `${key.slice(0, 64)}…` : key}"`;
 
-/** Returns the value that a program stored. @throws ConclaveError `BAD_MESSAGE` if its bytes are forged; `NOT_SUPPORTED` without Temporal */
+/**
+ * Returns the value that a program stored.
+ *
+ * @throws ConclaveError `BAD_MESSAGE` if its bytes are forged; `NOT_SUPPORTED` without Temporal
+ */
 export function decodeKeyValue(key: string, value: Value): unknown {
   if (!isEncoded(value)) return value;
   try {

@@ -163,7 +163,8 @@ async function open(file: string, mode: OpenMode): Promise<DiskFile> {
 async function space(folder: string): Promise<DiskSpace> {
   if (!isPermitted({ name: "sys", kind: "statfs" })) throw new Error("Deno does not permit statfs");
   // The counts are in units of `frsize`. `bsize` is the preferred size of a transfer, such as 1 MiB in Docker Desktop.
-  const { frsize, blocks, bavail } = await inPool(() => fsp.statfs(folder));
+  // Node 26.0 has only `bsize`.
+  const { bsize, frsize = bsize, blocks, bavail } = await inPool(() => fsp.statfs(folder));
   // Some file systems of networks and sandboxes report zeros.
   if (!(blocks * frsize > 0)) throw new Error("the file system does not report its size");
   return { totalBytes: blocks * frsize, freeBytes: bavail * frsize };
