@@ -26,7 +26,13 @@ import { KnownVersion } from "./known-version.ts";
 import { LastSeenIndex } from "./last-seen-index.ts";
 import { type LeaderInfo, LeaderTracker, type LinkFailure } from "./leader-tracker.ts";
 import { checkTtl, clusterLeases, Leases, submitWithLease } from "./leases.ts";
-import { type MachineClient, machineClient, type StateMachineClient, withOptions } from "./machine-client.ts";
+import {
+  type EarlierArgs,
+  type MachineClient,
+  machineClient,
+  type StateMachineClient,
+  withOptions,
+} from "./machine-client.ts";
 import type { ClientOptions, CommandOptions, ReadOptions, WatchOptions } from "./options.ts";
 import { Queries } from "./queries.ts";
 import { Requests } from "./requests.ts";
@@ -109,6 +115,7 @@ export class ClientCore implements StateMachineClient {
   readonly #watches: Watches;
   /** The clients of machines, by the options that they add to each call (`this` for none), and by definition. */
   readonly #machines = new WeakMap<object, WeakMap<object, unknown>>();
+  readonly #earlierArgs: Readonly<Record<string, EarlierArgs>>;
   readonly #listeners: Listeners = { leader: new Set(), "link-failed": new Set() };
   readonly #closing = new AbortController();
   /**
@@ -117,8 +124,9 @@ export class ClientCore implements StateMachineClient {
    */
   #clusterId = "";
 
-  /** @throws ConclaveError `INVALID_ARGUMENT` */
-  constructor(options: ClientOptions, given: ClientEnvironment) {
+  /** @param earlierArgs by the names of the machines @throws ConclaveError `INVALID_ARGUMENT` */
+  constructor(options: ClientOptions, given: ClientEnvironment, earlierArgs: Readonly<Record<string, EarlierArgs>>) {
+    this.#earlierArgs = earlierArgs;
     const environment = { ...given, closed: this.#closing.signal };
     this.environment = environment;
     const { directories = [], nodes = [] } = options;
@@ -277,7 +285,8 @@ export class ClientCore implements StateMachineClient {
   ): MachineClient<C, Q, A, Emitted> {
     const machines = this.#machines.get(added ?? this) ?? new WeakMap<object, unknown>();
     if (!machines.has(machine)) {
-      machines.set(machine, machineClient(machine as AnyMachine, added ? withOptions(this, added) : this));
+      const client = added ? withOptions(this, added) : this;
+      machines.set(machine, machineClient(machine as AnyMachine, client, this.#earlierArgs[machine.name]));
       this.#machines.set(added ?? this, machines);
     }
     return machines.get(machine) as MachineClient<C, Q, A, Emitted>;

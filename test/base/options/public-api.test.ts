@@ -202,6 +202,8 @@ const NOT_OPTIONS = [
   /^(Client|BrowserClient|ClusterAdmin|etcd\.EtcdClient|KeyvStore|ConclaveError)\(/,
   // Other packages call these functions, or define them.
   /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|Transaction\.set|StoreClient\.|recordSpans)/,
+  // A time, and no options.
+  /^Job\.sleep\(duration\)$/,
   // Implementations of interfaces, results of other functions.
   /\((client|database|root|job|task|definition|machine|failing|socket|type|request|response)\)$/,
 ];

@@ -4,7 +4,7 @@ import type { CommandContext, EarlierRules } from "../../../machine/typed/defini
 import { args, fields } from "../../shared/arguments.ts";
 import { createSaveFields, TIMER_FIELDS } from "./arguments.ts";
 import { resumeSetAside } from "./due-actors.ts";
-import type { ActorTimer, DueCall, DueNotice, State } from "./state.ts";
+import type { DueCall, DueNotice, State } from "./state.ts";
 
 /** Version 1 sets a one-way call aside after this many failures. The delays between them add up to about a day. */
 export const MAX_FAILURES = 36;
@@ -14,29 +14,8 @@ export const hasFailedTooOften = (
   { version }: CommandContext<never>,
 ): boolean => version === 1 && failures >= MAX_FAILURES;
 
-interface Save {
-  readonly actor: { readonly timers: readonly (ActorTimer | number)[] } | null;
-  readonly ownCalls?: unknown;
-  readonly formerJoins?: unknown;
-}
-
-const isDated = (timer: ActorTimer | number): timer is ActorTimer =>
-  typeof timer !== "number" && "isTimeOfDay" in timer;
-const toDelay = ({ isTimeOfDay: _, ...timer }: ActorTimer): ActorTimer => timer;
-
-/** Leaves out the fields that version 1 rejects. */
-function toEarlierSave({ ownCalls, formerJoins, ...save }: Save): Save | undefined {
-  const { actor } = save;
-  if (!actor?.timers.some(isDated)) return (ownCalls ?? formerJoins) ? save : undefined;
-  return {
-    ...save,
-    actor: { ...actor, timers: actor.timers.map((timer) => (isDated(timer) ? toDelay(timer) : timer)) },
-  };
-}
-
 export const actorsVersion1: EarlierRules<State, DueNotice> = {
   args: { save: args(createSaveFields(fields(TIMER_FIELDS))) },
-  convertArgs: { save: toEarlierSave },
   commands: {
     /** Ignores the calls that keep failing. */
     resumeSetAside: (state, { id, isDiscarded }: Pick<DueCall, "id" | "isDiscarded">, context): boolean =>

@@ -6,7 +6,7 @@ import { ConclaveError } from "../../../base/errors.ts";
 import { SHORT_TIMEOUT_MS } from "../../../client/call.ts";
 import { temporalTooEarly } from "../../../client/known-version.ts";
 import type { JobRow, QueueClientOptions } from "../context.ts";
-import { toPlainDelays } from "../machine/version-1.ts";
+import { toPlainDelays } from "../earlier-args.ts";
 import type { JobData } from "../records.ts";
 
 const NO_ANSWER =

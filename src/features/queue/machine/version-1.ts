@@ -1,6 +1,5 @@
 /** The rules of queues in cluster version 1, where they differ from the current rules. */
 
-import { isObject, type PlainObject } from "../../../base/codec/plain-value.ts";
 import type { EarlierRules } from "../../../machine/typed/definition.ts";
 import type { QueueChange } from "../transitions.ts";
 import { createDelayingArgs } from "./arguments.ts";
@@ -25,32 +24,8 @@ function upgrade(state: State, context: Context): void {
   }
 }
 
-/** Returns the arguments of a command with plain delays in place of its times of day, or undefined if it has none. */
-export function toPlainDelays<Args extends object>(args: Args): Args | undefined {
-  return hasTimeOfDay(args) ? (withoutTimeOfDay(args) as Args) : undefined;
-}
-
-/** The fields of arguments that can contain further delays. */
-const PARTS = ["jobs", "rows", "descendants", "steps", "child"];
-
-function hasTimeOfDay(part: unknown): boolean {
-  if (Array.isArray(part)) return part.some(hasTimeOfDay);
-  return isObject(part) && ("isTimeOfDay" in part || PARTS.some((name) => hasTimeOfDay((part as PlainObject)[name])));
-}
-
-function withoutTimeOfDay(part: unknown): unknown {
-  if (Array.isArray(part)) return part.map(withoutTimeOfDay);
-  if (!isObject(part)) return part;
-  const { isTimeOfDay: _, ...others } = part as PlainObject;
-  for (const name of PARTS) if (name in others) others[name] = withoutTimeOfDay(others[name]);
-  return others;
-}
-
-const args = createDelayingArgs({});
-
 export const queuesVersion1: EarlierRules<State, QueueChange> = {
-  args,
-  convertArgs: Object.fromEntries(Object.keys(args).map((name) => [name, toPlainDelays])),
+  args: createDelayingArgs({}),
   upgrade,
   commands: settling({ schedule }, releaseWaitingParents),
   tables: {
