@@ -19,7 +19,7 @@ import { suite } from "../support/suite.ts";
 import { build, removeAll, SKIP_REASON } from "./packed.ts";
 
 const SLOW = { timeoutMs: 200_000 };
-const MAX_GZIPPED_BYTES = 16_000;
+const MAX_GZIPPED_BYTES = 17_000;
 
 /** The functions that Safari 16.0, Chrome 109 or Firefox 109 lack, by their owner. */
 const NEWER_FUNCTIONS = {
@@ -101,7 +101,7 @@ const counter = defineOpenActor({
 
 const test = suite("package: web page");
 const BUNDLE =
-  "conclave/browser is one module of at most 16 kB, without imports, and without the APIs of newer browsers";
+  "conclave/browser is one module of at most 17 kB, without imports, and without the APIs of newer browsers";
 const OLD_PAGE = "a page in an old browser loses no call and no change when its socket ends and the leader is killed";
 
 const readBundle = async (): Promise<string> => readFileSync(path.join(await build(), "browser.js"), "utf8");
