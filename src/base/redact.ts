@@ -5,15 +5,21 @@
  */
 
 /** Patterns that suggest a secret. Each must take linear time, because some strings come from clients. */
-const SIGNS_OF_SECRETS = [
+const SIGNS_OF_CREDENTIALS = [
   /^(?![a-z]:\\)[^:]*:.*@/is, // user:password@host, but not a path of Windows
-  /^\w+:\/\/[^/[:]*:(?!\d*(\/|$))/, // The same in a URL that was cut off, as at a "#" in a .env file
   /(pass|password|pwd|secret|token|key)\s*=/i,
+];
+const SIGNS_OF_SECRETS = [
+  ...SIGNS_OF_CREDENTIALS,
+  /^\w+:\/\/[^/[:]*:(?!\d*(\/|$))/, // A password in a URL that was cut off, as at a "#" in a .env file
   /conclave-(secret|access)-[\w-]{30}/,
   /\beyJ[\w-]{10}/, // A JSON Web Token
 ];
 
 export const REDACTED = "(not shown: it may have a password or secret)";
+
+/** Unlike `mayHaveSecret`, this is false for a list of ordinary URLs. */
+export const hasCredentials = (text: string): boolean => SIGNS_OF_CREDENTIALS.some((sign) => sign.test(text));
 
 export const mayHaveSecret = (text: string): boolean => SIGNS_OF_SECRETS.some((sign) => sign.test(text));
 

@@ -98,6 +98,7 @@ test("no error about an address or a setting has a part of a password or secret 
       for (const use of USES) assert.not.match(await errorOf(use(text)), WORDS, `${use} ${text}`);
   };
   await check([`${createSecret()}zqxj`, "ws://ann:zqxj", "ann:\\zqxj@db", ...textsWith("ws", "54329/zqxj")]);
+  await check(textsWith("ws", "a, zqxj 'zqxj"));
   await fc.assert(
     fc.property(passwords, (password) => check(textsWith("ws", password))),
     { numRuns: 2 },

@@ -5,6 +5,7 @@
 
 import { homedir } from "node:os";
 import { isDeepStrictEqual } from "node:util";
+import { hasCredentials } from "../redact.ts";
 
 /** White space includes the carriage return and the byte order mark. Copied text can also have a zero-width space. */
 const trim = (text: string): string => text.replaceAll("\u200B", "").trim();
@@ -32,6 +33,8 @@ export const splitList = (text: string): string[] =>
  * empty item, which the caller rejects: with an empty list of `joinUrls`, a node would start a cluster of its own.
  */
 export function readList(strings: readonly string[]): string[] {
+  // A password can contain commas and spaces, and `redact` would not recognize its pieces.
+  if (strings.some(hasCredentials)) return strings.map(readText);
   const items = splitList(strings.join(",")).filter((item) => item !== "");
   return items.length === 0 && strings.length > 0 ? [""] : items;
 }
