@@ -31,7 +31,7 @@ export const DEADLINE_MUTANTS: readonly Mutant[] = [
     name: "time-of-day-ignores-the-clock",
     rule: "A timer for a time of day follows the leader's wall clock, also when that jumps.",
     profile: "faulty",
-    features: ["queues"],
+    features: ["queue-schedules"],
     faultKinds: ["clock-jump"],
     caughtBy: ["timer-safety", "timer-on-time"],
     edits: [{ file: "machine/deadlines.ts", find: '"time-of-day": "timeMs"', replace: '"time-of-day": "elapsedMs"' }],
