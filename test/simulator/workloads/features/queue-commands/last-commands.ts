@@ -5,6 +5,7 @@ import { consumerOf } from "../../../../../src/features/queue/protocol.ts";
 import { GROUPS, QUEUES, REPEATED, type Send, VISIBILITY_TIMEOUT_MS, WITHOUT_LIMITS } from "./random-commands.ts";
 
 const CONSUMER = "last";
+const FAR_MS = 5_000;
 
 /** Ends the limits, and all that adds further jobs. */
 export async function stopAdding(send: Send): Promise<void> {
@@ -16,9 +17,13 @@ export async function stopAdding(send: Send): Promise<void> {
   }
 }
 
-/** Runs the jobs that can start now. Returns a description of the unfinished jobs, or null if there are none. */
-export async function runJobs(send: Send): Promise<string | null> {
-  for (const queue of QUEUES) await wakeJobs(send, queue);
+/**
+ * Runs the jobs that can start now. Returns a description of the unfinished jobs, or null if there are none.
+ *
+ * @param timeMs the leader's time of day, if its clock might have been set back
+ */
+export async function runJobs(send: Send, timeMs = Number.POSITIVE_INFINITY): Promise<string | null> {
+  for (const queue of QUEUES) await wakeJobs(send, queue, timeMs);
   for (let hasRun = true; hasRun;) {
     hasRun = false;
     for (const queue of QUEUES) {
@@ -35,10 +40,13 @@ export async function runJobs(send: Send): Promise<string | null> {
   return null;
 }
 
-/** Wakes the blocked jobs, and the suspended jobs, because their waits might have no end. */
-async function wakeJobs(send: Send, queue: string): Promise<void> {
+/**
+ * Wakes the blocked jobs, and the suspended jobs, because their waits might have no end. Also wakes the jobs that are due
+ * much later than any delay, because a time of day waits for a clock that was set back.
+ */
+async function wakeJobs(send: Send, queue: string, timeMs: number): Promise<void> {
   await send("sweep", { queue, states: ["delayed"], action: "promote", isBlocked: true });
-  for (const { id } of (await send("jobs", { queue, state: "delayed", cursor: null, limit: 100 })).jobs) {
+  for (const { id, dueAt = 0 } of (await send("jobs", { queue, state: "delayed", cursor: null, limit: 100 })).jobs) {
     const journal = await send("journal", {
       queue,
       id,
@@ -47,7 +55,7 @@ async function wakeJobs(send: Send, queue: string): Promise<void> {
       firstMessage: 0,
       withValues: false,
     });
-    if (journal?.waits !== undefined) await send("changeDelay", { queue, id, delayMs: 0 });
+    if (journal?.waits !== undefined || dueAt > timeMs + FAR_MS) await send("changeDelay", { queue, id, delayMs: 0 });
   }
 }
 

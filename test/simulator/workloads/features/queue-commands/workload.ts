@@ -52,7 +52,7 @@ export const createQueueCommandWorkload: CreateFeatureWorkload = (context) => {
     },
     async findUnreleased(worker) {
       await stopAdding(senderOf(worker));
-      return runJobs(senderOf(worker));
+      return runJobs(senderOf(worker), context.log.loggedAt);
     },
   };
 };
