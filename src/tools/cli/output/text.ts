@@ -68,13 +68,13 @@ export function leaderText(leader: LeaderInfo | null): string {
 export function errorText(error: unknown, place = ""): string {
   const code = error instanceof Error && "code" in error ? String(error.code) : "INTERNAL";
   const message = redactArguments(messageOf(error)).replace(`${code}: `, "");
-  return `${errorColours.red(code)} ${onOneLine(`${place}${shorten(message)}`)}`;
+  return `${errorColours.red(code)} ${onOneLine(`${place}${cutMiddle(message)}`)}`;
 }
 
 const MAX_ERROR_CHARS = 4_000;
 
 /** Leaves out the middle of a message that quotes a huge argument. The cause and the remedy are at its ends. */
-const shorten = (message: string): string =>
+const cutMiddle = (message: string): string =>
   message.length <= MAX_ERROR_CHARS ? message : `${message.slice(0, 500)}…${message.slice(-500)}`;
 
 /**

@@ -178,7 +178,7 @@ function withoutSignal<Options extends CallOptions>({ signal, ...options }: Opti
   return options;
 }
 
-/** Nor can a value of Temporal. */
+/** Converts `at` to a number, because a value of Temporal can't enter another thread. */
 const withPlainTime = <Options extends When>(options: Options): Options =>
   isTimeObject(options.at) ? { ...options, at: toTimeMs("`at`", options.at) } : options;
 
