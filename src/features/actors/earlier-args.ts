@@ -8,12 +8,13 @@ const isDated = (timer: ActorTimer | number): timer is ActorTimer =>
 const toDelay = ({ isTimeOfDay: _, ...timer }: ActorTimer): ActorTimer => timer;
 
 /** Leaves out the fields that version 1 rejects. */
-function toEarlierSave({ ownCalls, formerJoins, ...save }: SaveRequest): SaveRequest | undefined {
-  const { actor } = save;
-  if (!actor?.timers.some(isDated)) return (ownCalls ?? formerJoins) ? save : undefined;
+function toEarlierSave(request: SaveRequest): SaveRequest | undefined {
+  const { actor } = request;
+  if (!(request.ownCalls || request.formerJoins || actor?.timers.some(isDated))) return undefined;
+  const { ownCalls: _ownCalls, formerJoins: _formerJoins, ...save } = request;
   return {
     ...save,
-    actor: { ...actor, timers: actor.timers.map((timer) => (isDated(timer) ? toDelay(timer) : timer)) },
+    actor: actor && { ...actor, timers: actor.timers.map((timer) => (isDated(timer) ? toDelay(timer) : timer)) },
   };
 }
 
