@@ -1,16 +1,14 @@
 /**
- * The connection of one browser at its gateway. Messages only change its queues. The gateway calls `work` in turns,
- * which starts the requests that the user's limits allow, and sends what the socket takes. So a browser never gets an
- * error for being fast, and no browser can keep the process from its other work.
+ * The connection of one browser at its gateway: its socket, its token and its heartbeats. Messages only change its
+ * queues. The gateway calls `work` in turns, which starts the requests that the user's limits allow, and sends what the
+ * socket takes. So no browser can keep the process from its other work.
  */
 
 import type { AcceptedSocket } from "../base/environment.ts";
 import { ConclaveError, hasCode, messageOf, shorten } from "../base/errors.ts";
 import { warn } from "../base/warning.ts";
-import { splitName } from "../features/actors/machine/state.ts";
-import type { TokenLimit } from "../security/token-limits.ts";
-import { ATTEMPT_MS, HANDLED_BYTES_PER_MS, type SharedRate, type TokenRate } from "../security/token-rates.ts";
-import { findDenial, type TokenVerifier, type User } from "../security/tokens.ts";
+import type { TokenRate } from "../security/token-rates.ts";
+import type { TokenVerifier, User } from "../security/tokens.ts";
 import type { ActorEvent } from "../transport/actor-system/index.ts";
 import { BrowserOutput, SOCKET_BYTES_PER_MS } from "./browser-output.ts";
 import {
@@ -25,31 +23,14 @@ import {
   REQUEST_WINDOW,
   type ToBrowser,
 } from "./protocol.ts";
-import {
-  accessOf,
-  BrowserCall,
-  type BrowserRequest,
-  type CallRequest,
-  encodeFailure,
-  Following,
-  isFromViewer,
-  type OpenRequest,
-  type Requester,
-  type Resource,
-  requestBytesOf,
-  type Services,
-  startRequest,
-} from "./requests.ts";
+import { REQUEST_MS, type RequestOwner, RequestScheduler, type RequestServices } from "./request-scheduler.ts";
+import { encodeFailure } from "./requests.ts";
 import { tabOf, type VolatileMessages, type VolatileRequest } from "./volatile.ts";
 
 /** The browser sends a message about once in each interval of heartbeats. */
 const MAX_SILENT_BEATS = 2;
-/** The memory of a waiting request, besides its strings and its value. */
-const WAITING_BYTES = 256;
-/** Estimates of the time for a connection, a request, a WebSocket message, and each message in it. */
-const COST_MS = { connection: 5, request: 0.05, chunk: 0.02, message: 0.002 };
-/** A subscription can wake an actor. This cost lets a user subscribe to about `TOKEN_LIMITS.actors` in a minute. */
-const JOINING_MS = 1;
+/** Estimates of the time for a connection, a WebSocket message, and each message in it. */
+const COST_MS = { connection: 5, chunk: 0.02, message: 0.002 };
 /** A user loses a connection if the user keeps sending until the rate is exceeded for longer than this. */
 const FLOODING_MS = 1_000;
 /** A connection can send this many chunks and messages before its token is accepted, and after it was closed. */
@@ -60,24 +41,12 @@ const REVOKED = "The token was revoked.";
 const OUTDATED = "The page and the server are from different releases. Reload the page.";
 const FLOODING = "This user has sent too much. The page connects again soon.";
 
-type Waiting = BrowserRequest | Extract<FromBrowser, { type: "token" }>;
-
 /** The parts of a gateway that all its browsers use. */
-export interface Shared extends Services {
+export interface Shared extends RequestServices {
   readonly verifier: TokenVerifier;
   readonly volatile: VolatileMessages;
-  readonly limits: Readonly<Record<Resource | "connections", TokenLimit>>;
-  /** The rate of requests. Above it, requests wait. */
-  readonly work: SharedRate;
-  /** The rate of input. It is separate from `work`, because input costs time even while its requests wait. */
-  readonly receiving: TokenRate;
   /** The rate of output, which one request can multiply through subscriptions. Above it, the outbox fills. */
   readonly sending: TokenRate;
-  /**
-   * The rate of subscriptions to actors. Only a user's own rate counts, because all browsers return at once after a
-   * restart.
-   */
-  readonly joining: TokenRate;
   /** Calls `work` of the browser soon. */
   wake(browser: BrowserSession): void;
   /** Records `bufferedBytes` of the browser. */
@@ -87,7 +56,7 @@ export interface Shared extends Services {
   handleClosed(browser: BrowserSession): void;
 }
 
-export class BrowserSession implements Requester {
+export class BrowserSession implements RequestOwner {
   readonly shared: Shared;
   readonly output: BrowserOutput;
   /** The time of the next heartbeat. */
@@ -95,19 +64,9 @@ export class BrowserSession implements Requester {
   tab: string | null = null;
   readonly #socket: AcceptedSocket;
   readonly #inbox = new ChunkReader(FROM_BROWSER_CODEC, MAX_REQUEST_BYTES);
+  readonly #requests: RequestScheduler;
   /** Null until the gateway has accepted a token. */
   #user: User | null = null;
-  /** The requests that have not started, in their order. */
-  #waiting: Waiting[] = [];
-  /** The memory of the waiting requests, and of the calls whose outcome the browser has not confirmed. */
-  #heldBytes = 0;
-  /** The request for which the types of actors were read most recently. */
-  #checked: Waiting | null = null;
-  /** True while a token or a type of actors is checked. The later requests wait for that. */
-  #isChecking = false;
-  readonly #open = new Map<number, OpenRequest>();
-  readonly #behind = new Set<Following>();
-  readonly #joining = new Set<OpenRequest>();
   /** The input for which no user is charged. */
   readonly #uncounted = { bytes: 0, chunks: 0, messages: 0 };
   #hasHello = false;
@@ -121,11 +80,16 @@ export class BrowserSession implements Requester {
       add: (workMs) => shared.sending.add(this.subject ?? "", workMs),
       isExceeded: () => shared.sending.waitMs(this.subject ?? "") > 0,
     });
+    this.#requests = new RequestScheduler(this);
     socket.handle({
       onMessage: (chunk) => this.#guard(() => this.#receiveChunk(chunk)),
       onText: () => this.close("BAD_MESSAGE", "This path is for the client of conclave/browser."),
       onClose: () => this.#end(),
     });
+  }
+
+  get user(): User | null {
+    return this.#user;
   }
 
   /** Null until the gateway has accepted a token. */
@@ -135,13 +99,13 @@ export class BrowserSession implements Requester {
 
   /** The estimated memory that this connection buffers outside of its socket. */
   get bufferedBytes(): number {
-    return this.#inbox.bufferedBytes + this.#heldBytes + this.output.bufferedBytes;
+    return this.#inbox.bufferedBytes + this.#requests.heldBytes + this.output.bufferedBytes;
   }
 
   send(message: ToBrowser): void {
     if (this.#isClosed) return;
     this.output.add(message);
-    if (message.type === "result" && message.value.length > MIN_WINDOW_BYTES) this.#tolerate(message);
+    if (message.type === "result" && message.value.length > MIN_WINDOW_BYTES) this.#requests.tolerate(message);
     this.wake();
   }
 
@@ -149,63 +113,16 @@ export class BrowserSession implements Requester {
     this.shared.wake(this);
   }
 
-  /** Any large result can be what the browser loads in `onGap`. The result of `load` belongs to its own actor. */
-  #tolerate({ id, value }: Extract<ToBrowser, { type: "result" }>): void {
-    const call = this.#open.get(id);
-    const name = call instanceof BrowserCall && call.isLoad ? call.access[1] : null;
-    for (const other of this.#open.values()) {
-      if (other instanceof Following && (name === null || name === other.access[1])) other.tolerate(value.length);
-    }
-  }
-
-  setBehind(request: Following, isBehind: boolean): void {
-    if (isBehind) this.#behind.add(request);
-    else this.#behind.delete(request);
-    if (isBehind) this.shared.wake(this);
-  }
-
-  setJoining(request: OpenRequest, isJoining: boolean): void {
-    if (isJoining) this.#joining.add(request);
-    else if (this.#joining.delete(request) && this.#waiting.length > 0) this.shared.wake(this);
-  }
-
-  hold(bytes: number): () => void {
-    this.#heldBytes += bytes;
-    return () => {
-      this.#heldBytes -= bytes;
-    };
-  }
-
-  use(resource: Resource, amount = 1): () => void {
-    const limit = this.shared.limits[resource];
-    const subject = this.subject;
-    limit.add(subject, amount);
-    return () => limit.add(subject, -amount);
-  }
-
-  addBytes(bytes: number, fixedMs = COST_MS.request): void {
-    if (this.#user !== null) this.shared.work.add(this.#user.subject, fixedMs + bytes / HANDLED_BYTES_PER_MS);
-  }
-
-  remove(id: number): void {
-    this.#open.delete(id);
-  }
-
   /** Starts and sends what it can. Returns true if something is left that no message will announce. Never throws. */
   work(): boolean {
     this.#guard(() => {
       if (this.#isClosed || !this.#checkToken()) return;
-      while (!this.#isChecking && this.#startNext());
-      for (const request of this.#behind) {
-        if (!this.output.canCatchUp) break;
-        if (!request.isWatch || this.#canUse("reads")) request.catchUp();
-      }
+      this.#requests.work();
       if (this.output.flush() && !this.output.isEmpty) this.shared.wake(this);
     });
     if (this.#isClosed) return false;
     this.shared.updateBuffers(this);
-    const hasOutput = !this.output.isEmpty || this.output.hasHeldItems;
-    return hasOutput || this.#behind.size > 0 || (this.#waiting.length > 0 && !this.#isChecking);
+    return !this.output.isEmpty || this.output.hasHeldItems || this.#requests.hasWork;
   }
 
   /** Closes the connection, and returns false, if its token has expired or is revoked. */
@@ -270,7 +187,7 @@ export class BrowserSession implements Requester {
       if (uncounted.bytes > MAX_OPENING_BYTES || ++uncounted.chunks > MAX_UNCOUNTED_MESSAGES) this.terminate();
       if (this.#isClosed) return;
     }
-    if (!this.#isChecking) this.#silentBeats = 0;
+    if (!this.#requests.isChecking) this.#silentBeats = 0;
     const messages = this.#inbox.add(chunk);
     if (this.#user === null) {
       this.#uncounted.messages += messages.length;
@@ -290,8 +207,10 @@ export class BrowserSession implements Requester {
   /** A `consumed` goes to the executor at once, and an `end` might have to search the waiting requests. */
   #costMsOf(message: FromBrowser): number {
     const isCostly =
-      message.type === "consumed" || message.type === "mark" || (message.type === "end" && !this.#open.has(message.id));
-    return isCostly ? COST_MS.request : COST_MS.message;
+      message.type === "consumed" ||
+      message.type === "mark" ||
+      (message.type === "end" && !this.#requests.isOpen(message.id));
+    return isCostly ? REQUEST_MS : COST_MS.message;
   }
 
   /** @throws RangeError if the browser breaks the protocol */
@@ -302,18 +221,16 @@ export class BrowserSession implements Requester {
       case "hello":
         if (message.version !== PROTOCOL_VERSION) this.close("NOT_SUPPORTED", OUTDATED);
         else if (this.shared.cluster.isLost) this.sendAway();
-        else void this.#check(this.#acceptToken(message.token));
+        else void this.#requests.waitFor(this.#acceptToken(message.token));
         break;
       case "heartbeat":
         if (message.needsResponse) this.#sendHeartbeat(false);
         break;
-      case "consumed": {
-        const request = this.#open.get(message.id);
-        if (request instanceof BrowserCall) request.call.setConsumed(message.consumed);
+      case "consumed":
+        this.#requests.setConsumed(message.id, message.consumed);
         break;
-      }
       case "end":
-        this.#endRequest(message.id);
+        this.#requests.end(message.id);
         break;
       case "volatile":
         this.#sendVolatile(message);
@@ -326,9 +243,7 @@ export class BrowserSession implements Requester {
         this.wake();
         break;
       default:
-        if (this.#waiting.push(message) > 2 * REQUEST_WINDOW) throw new RangeError("it has too many requests");
-        this.#heldBytes += sizeOf(message);
-        this.shared.wake(this);
+        this.#requests.add(message);
     }
   }
 
@@ -337,17 +252,7 @@ export class BrowserSession implements Requester {
     const user = this.#user;
     if (user === null || !this.#checkToken() || !volatile.admit(user.subject)) return;
     this.tab ??= tabOf(user.subject, request.tabId);
-    void volatile.send(user, this.tab, request).then((reason) => reason !== null && this.#forbid(0, reason));
-  }
-
-  #endRequest(id: number): void {
-    const open = this.#open.get(id);
-    open?.end();
-    const index = open ? -1 : this.#waiting.findIndex((other) => other.type !== "token" && other.id === id);
-    const request = this.#waiting[index];
-    // An earlier attempt of a call might run, so the executor has to cancel it.
-    if (request?.type === "call") this.#waiting[index] = { ...request, isCancelled: true, isStreaming: false };
-    else if (request !== undefined) this.#heldBytes -= sizeOf(this.#waiting.splice(index, 1)[0] ?? request);
+    void volatile.send(user, this.tab, request).then((reason) => reason !== null && this.forbid(0, reason));
   }
 
   /** No heartbeat is needed while other messages wait, because any message shows that the gateway is alive. */
@@ -356,96 +261,19 @@ export class BrowserSession implements Requester {
     this.send({ type: "heartbeat", sinceMs: this.shared.cluster.sinceMs, isReceiving });
   }
 
-  /** Starts the first waiting request. Returns false if it has to wait. */
-  #startNext(): boolean {
-    const [request] = this.#waiting;
-    const user = this.#user;
-    if (request === undefined || user === null || !this.#canStart(request)) return false;
-    if (request.type !== "token" && this.#checked !== request && this.#needsActorTypes(user, request)) {
-      this.#checked = request;
-      this.addBytes(0);
-      void this.#check(this.shared.actorTypes.read());
-      return false;
-    }
-    this.#waiting.shift();
-    this.#checked = null;
-    this.#heldBytes -= sizeOf(request);
-    this.addBytes(sizeOf(request), request.type === "call" ? ATTEMPT_MS : COST_MS.request);
-    if (request.type === "token") {
-      // A new token is checked against all open requests, and might call `authenticate`. It does not count as `work`,
-      // because all browsers renew at about the same time after a restart, and the requests of all users would wait.
-      this.shared.receiving.add(user.subject, COST_MS.connection + this.#open.size * COST_MS.request);
-      void this.#check(this.#acceptToken(request.token));
-    } else this.#start(user, request);
-    return true;
-  }
-
-  /** Whether the known types of actors do not allow a request, although the current types might. */
-  #needsActorTypes(user: User, request: BrowserRequest): boolean {
-    return request.type === "call" && isFromViewer(user, request) && this.#isForViewers(request) !== true;
-  }
-
-  /** Returns undefined if no process runs the type. The call then waits for a process, which checks it in any case. */
-  #isForViewers({ name, method }: CallRequest): boolean | undefined {
-    return this.shared.actorTypes.find(splitName(name)[0])?.forViewers.includes(method);
-  }
-
-  #canStart(request: Waiting): boolean {
-    if (request.type === "token") return this.#canUse(null) && this.shared.receiving.waitMs(this.subject ?? "") <= 0;
-    if (this.output.isCongested) return false;
-    if (request.type === "subscribe") return this.#canUse(null) && this.shared.joining.waitMs(this.subject ?? "") <= 0;
-    if (request.type !== "call") return this.#canUse("reads");
-    for (const { access } of this.#joining) if (access[1] === request.name) return false;
-    return this.#canUse("requests") && (requestBytesOf(request.value) === 0 || this.#canUse("requestBytes"));
-  }
-
-  #canUse(resource: Resource | null): boolean {
-    const { limits, work } = this.shared;
-    const subject = this.subject ?? "";
-    return work.waitMs(subject) <= 0 && (resource === null || limits[resource].hasCapacity(subject));
-  }
-
-  /** @throws RangeError if the browser breaks the protocol */
-  #start(user: User, request: BrowserRequest): void {
-    const { id } = request;
-    if (id === 0 || this.#open.has(id)) throw new RangeError("a request has the id of another");
-    const isUnlisted = request.type === "call" && isFromViewer(user, request) && this.#isForViewers(request) === false;
-    const reason = isUnlisted
-      ? `The token allows only viewing this actor, and its \`forViewers\` does not list "${shorten(request.method, 60)}".`
-      : findDenial(user, ...accessOf(user, request));
-    if (reason !== null) {
-      this.#forbid(id, reason);
-      return;
-    }
-    const { limits, joining } = this.shared;
-    const isFollowing = request.type === "subscribe" || request.type === "watch";
-    if (request.type === "subscribe" && request.isActor) joining.add(user.subject, JOINING_MS);
-    try {
-      if (
-        isFollowing &&
-        !(limits.subscriptions.hasCapacity(user.subject) && limits.reportBytes.hasCapacity(user.subject))
-      ) {
-        throw new ConclaveError("BUSY", "This user, or all users together, have too many subscriptions and watches.");
-      }
-      this.#open.set(id, startRequest(this, user, request));
-    } catch (error) {
-      const mayHaveRun = request.type === "call" && request.repetition > 0;
-      const failure = mayHaveRun ? new ConclaveError("UNKNOWN_OUTCOME", messageOf(error)) : error;
-      this.send({ type: "failed", id, value: encodeFailure(failure, failure instanceof ConclaveError) });
-    }
-  }
-
-  #forbid(id: number, reason: string): void {
+  forbid(id: number, reason: string): void {
     const who = { peer: "page", caller: this.subject ?? "", remoteAddress: this.#socket.channel.address };
     this.shared.report({ type: "access-denied", actor: "gateway", ...who, reason, count: 1 });
     this.send({ type: "forbidden", id, reason });
   }
 
-  async #check(checking: Promise<void>): Promise<void> {
-    this.#isChecking = true;
-    await checking;
-    this.#isChecking = false;
-    this.shared.wake(this);
+  /**
+   * A new token is checked against all open requests, and might call `authenticate`. It does not count as `work`,
+   * because all browsers renew at about the same time after a restart, and the requests of all users would wait.
+   */
+  renewToken(user: User, token: string): Promise<void> {
+    this.shared.receiving.add(user.subject, COST_MS.connection + this.#requests.openCount * REQUEST_MS);
+    return this.#acceptToken(token);
   }
 
   /** Never rejects. */
@@ -475,22 +303,15 @@ export class BrowserSession implements Requester {
     }
   }
 
-  /** Ends the requests that the new token does not allow, and the calls of another user. */
   #setUser(user: User): void {
     const before = this.#user;
     if (before === null) this.#socket.endHandshake();
     this.shared.limits.connections.add(before?.subject ?? null, -1);
     this.shared.limits.connections.add(user.subject, 1);
     this.#user = user;
-    if (before?.subject !== user.subject) this.tab = null;
-    for (const [id, request] of [...this.#open].reverse()) {
-      const reason = findDenial(user, ...request.access);
-      if (request instanceof BrowserCall && before?.subject !== user.subject) {
-        request.leave();
-        this.#open.delete(id);
-      } else if (reason !== null) request.deny(encodeFailure(new ConclaveError("FORBIDDEN", reason), true));
-      else if (request instanceof Following && before?.subject !== user.subject) request.changeUser();
-    }
+    const isOtherUser = before?.subject !== user.subject;
+    if (isOtherUser) this.tab = null;
+    this.#requests.applyToken(user, isOtherUser);
   }
 
   #findEnd({ expiresAt, secretIds }: User): string | null {
@@ -501,19 +322,10 @@ export class BrowserSession implements Requester {
   #end(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    // Begins with the newest request, because the end of a call can send the next one.
-    for (const request of [...this.#open.values()].reverse()) request.leave();
-    this.#open.clear();
-    this.#waiting = [];
+    this.#requests.clear();
     this.output.clear();
     this.#inbox.clear();
     this.shared.limits.connections.add(this.subject, -1);
     this.shared.handleClosed(this);
   }
-}
-
-function sizeOf(request: Waiting): number {
-  let bytes = WAITING_BYTES;
-  for (const field of Object.values(request)) bytes += (field as { length?: number }).length ?? 0;
-  return bytes;
 }

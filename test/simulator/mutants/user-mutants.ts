@@ -27,7 +27,7 @@ export const USER_MUTANTS: readonly Mutant[] = [
     rule: "A token with another subject makes the former user leave, and the new user join.",
     ...USERS,
     caughtBy: ["users-exact", "hooks-paired"],
-    edits: [{ file: "gateway/browser-session.ts", find: "request.changeUser();", replace: "{}" }],
+    edits: [{ file: "gateway/request-scheduler.ts", find: "request.changeUser();", replace: "{}" }],
   },
   {
     name: "reload-is-leave",
@@ -42,7 +42,7 @@ export const USER_MUTANTS: readonly Mutant[] = [
     ...USERS,
     caughtBy: ["users-exact"],
     edits: [
-      { file: "gateway/browser-session.ts", find: "if (access[1] === request.name) return false;", replace: "{}" },
+      { file: "gateway/request-scheduler.ts", find: "if (access[1] === request.name) return false;", replace: "{}" },
     ],
   },
   {
