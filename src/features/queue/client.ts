@@ -23,6 +23,7 @@ import { MAX_BYTES, MAX_JOBS } from "./bounds.ts";
 import { finishOperation } from "./caller/batches.ts";
 import { JOBS, type Release, STARTS_AND_JOBS, type Subject } from "./caller/call-order.ts";
 import { declareSchedule } from "./caller/declare-schedule.ts";
+import { JobBuilder } from "./caller/job-builder.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
 import { type FlowNode, type JobInfo, JobReader, type ListedJob, notFound } from "./caller/reader.ts";
 import { checkGroupLimits, checkQueueLimits, toAffectedGroup, toDrainedStates, toRetryFilter } from "./caller/scope.ts";
@@ -83,6 +84,7 @@ export class WorkQueue<T> implements Queue<T> {
   readonly name: string;
   readonly #client: QueueClientOptions;
   readonly #defaultJobOptions: JobOptions;
+  readonly #builder: JobBuilder;
   readonly #pusher: Pusher;
   readonly #reader: JobReader<T>;
   /** The caller of the most recent `take` or `work`. Further calls reuse it, because it knows if the queue is drained. */
@@ -98,7 +100,9 @@ export class WorkQueue<T> implements Queue<T> {
     this.#client = client;
     this.name = name;
     this.#defaultJobOptions = defaultJobOptions;
-    this.#pusher = new Pusher(client, { queue: name, maxJobs, maxBytes }, defaultJobOptions).standFor(this);
+    const target = { queue: name, maxJobs, maxBytes };
+    this.#builder = new JobBuilder(client, target, defaultJobOptions).standFor(this);
+    this.#pusher = new Pusher(client, target, this.#builder);
     this.#reader = new JobReader(client, name);
   }
 
@@ -324,7 +328,7 @@ export class WorkQueue<T> implements Queue<T> {
     checkMaxRunMs(this.#defaultJobOptions.maxRunMs);
     const defaults = toSentOptions("queue", {}, this.#defaultJobOptions);
     const options = { queue: this.name, visibilityTimeoutMs, defaultAttempts: defaults.attempts ?? DEFAULT_ATTEMPTS };
-    this.#caller = { options, defaults, pusher: this.#pusher, drained: null, maxCalls: 1 };
+    this.#caller = { options, defaults, builder: this.#builder, drained: null, maxCalls: 1 };
     return this.#caller;
   }
 
