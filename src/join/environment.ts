@@ -1,5 +1,6 @@
 /** The environment of a node that `join` starts, with the secrets and certificates that its options name. */
 
+import { standardClock } from "../base/async/clock.ts";
 import type { Environment } from "../base/environment.ts";
 import { ConclaveError, invalidArgument } from "../base/errors.ts";
 import { ownField, ownFields } from "../base/own-fields.ts";
@@ -42,7 +43,7 @@ export function securityOf(options: EnvironmentOptions, read?: SecretReader): En
   const { environment } = ownFields(options);
   const existing = environment && ownField(environment, "security");
   if (!hasSecurityOptions(options, existing) && existing) return existing;
-  return createSecurity(options, read, environment && (() => environment.clock.timeMs()));
+  return createSecurity(options, environment?.clock ?? standardClock, read);
 }
 
 const EMPTY_SECRETS =

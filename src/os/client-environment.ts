@@ -8,6 +8,6 @@ import { PROCESS_NAME } from "./process/process-name.ts";
 
 /** @throws ConclaveError `SECRET_INVALID`, `INVALID_ARGUMENT` */
 export async function createClientEnvironment(options: SecurityOptions): Promise<ClientEnvironment> {
-  const security = createSecurity(options, await loadSecurityFiles(options));
+  const security = createSecurity(options, standardClock, await loadSecurityFiles(options));
   return { clock: standardClock, random: standardRandom, network, security, processName: PROCESS_NAME };
 }

@@ -35,7 +35,7 @@ export const realEnvironment: Environment = {
    */
   get security() {
     const variables = JSON.stringify(readSecretVariables());
-    if (variables !== last?.variables) last = { variables, security: createSecurity({}) };
+    if (variables !== last?.variables) last = { variables, security: createSecurity({}, standardClock) };
     return last.security;
   },
 };

@@ -1,5 +1,6 @@
 /** Creates the secrets and certificates of a process from the options of its program. */
 
+import type { Clock } from "../base/environment.ts";
 import { ConclaveError, invalidArgument } from "../base/errors.ts";
 import { ownFields } from "../base/own-fields.ts";
 import { WITHOUT_SECRETS } from "./authenticator.ts";
@@ -67,13 +68,13 @@ export async function loadSecurityFiles(options: SecurityOptions): Promise<Secre
 /**
  * Returns undefined if there is no secret, and no other option.
  *
- * @param timeMs returns the time of day by which secrets expire. Default: that of the system
+ * @param clock tells when secrets and their revocations expire
  * @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT`
  */
 export function createSecurity(
   given: SecurityOptions,
+  clock: Pick<Clock, "timeMs">,
   read = readSecretFile,
-  timeMs?: () => number,
 ): Security | undefined {
   const options = ownOptions(given);
   const { insecure: isInsecure = false, tls, proxies = [] } = options;
@@ -96,7 +97,8 @@ export function createSecurity(
   const authorities = secrets.map(({ authority }) => authority);
   const allowsNoSecret = strings.includes(NO_SECRET);
   if (allowsNoSecret && proxies.length > 0) throw invalidArgument(PROXIES_WITHOUT_SECRET);
-  const revokedSecrets = new RevokedIds(timeMs ?? (() => Date.now()));
+  const timeMs = (): number => clock.timeMs();
+  const revokedSecrets = new RevokedIds(timeMs);
   const authenticator = new SecretAuthenticator({ secrets, allowsNoSecret, revokedSecrets, timeMs });
   // Only the cluster's own secret can verify peers. With a derived secret, this process would treat every other holder
   // of that secret as a node.

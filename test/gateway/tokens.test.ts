@@ -1,6 +1,7 @@
 /** A gateway accepts only valid tokens, and only until they expire or are revoked. */
 
 import * as assert from "uvu/assert";
+import { standardClock } from "../../src/base/async/clock.ts";
 import { BrowserGateway } from "../../src/gateway/gateway.ts";
 import { createSecret, type Grant } from "../../src/index.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
@@ -295,7 +296,7 @@ test(
   "a page connects with its next token after the text of an error, an expired token, and a token of a replaced secret",
   withGateway(async ({ server }) => {
     const secret = createSecret();
-    const gateway = new BrowserGateway(server, { security: createSecurity({ secret }) });
+    const gateway = new BrowserGateway(server, { security: createSecurity({ secret }, standardClock) });
     const derive = (expiresAt: number): string => deriveSecret(parseSecret(secret), { allow: ALL, expiresAt });
     const tokens = ["502 Bad Gateway", derive(1), tokenFor("ann", ALL), derive(Date.now() + 600_000)];
     const browser = await connectTo(gateway, { accessToken: () => tokens.shift() ?? null });

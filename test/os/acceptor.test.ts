@@ -6,6 +6,7 @@ import * as net from "node:net";
 import * as tls from "node:tls";
 import * as assert from "uvu/assert";
 import { WebSocket, WebSocketServer } from "#ws";
+import { standardClock } from "../../src/base/async/clock.ts";
 import type { AcceptedSocket, ListenOptions } from "../../src/base/environment.ts";
 import { network } from "../../src/os/network/network.ts";
 import { admitRequest, createHttpServer } from "../../src/os/network/requests.ts";
@@ -31,7 +32,7 @@ import { afterTest, suite } from "../support/suite.ts";
 
 const test = suite("os: acceptor");
 
-const security = createSecurity({ secret: SECRET });
+const security = createSecurity({ secret: SECRET }, standardClock);
 
 async function share(path: string, server = createServer(), browsers = NO_BROWSERS) {
   afterTest(() => void server.close());

@@ -297,7 +297,10 @@ const badAddresses: Record<string, { readonly options: Partial<ListenOptions>; r
 for (const [name, { options, message }] of Object.entries(badAddresses)) {
   listening(`listening on ${name} fails with LISTEN_FAILED and one line that says what to change`, async () => {
     const error = await ws
-      .listen({ ...LISTEN, security: createSecurity({ secret: [], insecure: true }), ...options }, () => {})
+      .listen(
+        { ...LISTEN, security: createSecurity({ secret: [], insecure: true }, standardClock), ...options },
+        () => {},
+      )
       .catch((reason: unknown) => reason);
     assert.instance(error, ConclaveError);
     if (!(error instanceof ConclaveError)) return;
@@ -371,7 +374,7 @@ listening(
     const server = await serve({
       maxConnections: 1,
       upgradeTimeoutMs: 60_000,
-      security: createSecurity({ secret: [createSecret()], insecure: true }),
+      security: createSecurity({ secret: [createSecret()], insecure: true }, standardClock),
     });
     const { port } = server.listener;
     const silent = Array.from({ length: 1_001 }, () => net.createConnection(port, "127.0.0.1"));

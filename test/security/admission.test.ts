@@ -7,6 +7,7 @@ import { type AddressInfo, connect as connectTcp, type NetConnectOpts } from "no
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
+import { standardClock } from "../../src/base/async/clock.ts";
 import type { Network } from "../../src/base/environment.ts";
 import { connect, type FixedHostsOptions, join } from "../../src/index.ts";
 import { realEnvironment } from "../../src/os/real-environment.ts";
@@ -42,7 +43,7 @@ const CHANNELS: Readonly<Record<string, Channel>> = {
 
 /** Returns the names of the channels that are admitted, with a star if they need no secret. */
 async function admitted(options: SecurityOptions): Promise<string> {
-  const security = createSecurity(options);
+  const security = createSecurity(options, standardClock);
   const nothing = new Uint8Array(0);
   const exchange = { dialerHello: nothing, acceptorHello: nothing, certificate: null };
   const names: string[] = [];

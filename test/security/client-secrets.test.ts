@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
+import { standardClock } from "../../src/base/async/clock.ts";
 import { ByteWriter } from "../../src/base/codec/bytes.ts";
 import { DEFAULT_LIMITS } from "../../src/base/limits.ts";
 import { startDirectory } from "../../src/directory/start.ts";
@@ -78,7 +79,7 @@ test("a process with a client secret can't register at a directory, or claim to 
     const [port = 0] = await freePorts(1);
     const url = `ws://127.0.0.1:${port}`;
     const directory = await startDirectory({
-      environment: { ...realEnvironment, security: createSecurity({ secret: SECRET }) },
+      environment: { ...realEnvironment, security: createSecurity({ secret: SECRET }, standardClock) },
       cluster: "conclave",
       url,
       host: "127.0.0.1",

@@ -9,6 +9,7 @@
 // @own-process: it measures the memory.
 
 import * as assert from "uvu/assert";
+import { standardClock } from "../../src/base/async/clock.ts";
 import { ByteReader, joinBytes } from "../../src/base/codec/bytes.ts";
 import type { Client } from "../../src/index.ts";
 import { network } from "../../src/os/network/network.ts";
@@ -76,7 +77,7 @@ async function attackWith(cluster: Nodes, secret: string, maxFrames: number, prn
 /** Sends changed messages of handshakes to a node, without a secret. */
 async function attackHandshake(cluster: Nodes, prng: Prng): Promise<number> {
   const url = cluster.peers[prng.pick(Object.keys(cluster.peers))] ?? "";
-  const security = createSecurity({ secret: [secretFor({ right: "read" })] });
+  const security = createSecurity({ secret: [secretFor({ right: "read" })] }, standardClock);
   const secured = {
     ...network,
     connect: (...[to, options, handlers]: Parameters<typeof network.connect>) =>

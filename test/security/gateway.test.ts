@@ -8,6 +8,7 @@ import * as assert from "uvu/assert";
 import type { MessageTable } from "../../src/backends/postgres/messages.ts";
 import { TableNetwork } from "../../src/backends/postgres/table-network.ts";
 import { onAbort } from "../../src/base/async/abort.ts";
+import { standardClock } from "../../src/base/async/clock.ts";
 import type { Network, Socket } from "../../src/base/environment.ts";
 import { Participant } from "../../src/join/takeover/participant.ts";
 import type { NodeLock } from "../../src/join/takeover/takeover.ts";
@@ -50,7 +51,7 @@ interface Dialed extends LinkEnd {
 
 function dialOver(network: Network, url: string, secret: string | null, hello: Partial<Hello>): Dialed {
   const end = linkEnd("client", { limits: DEFAULT_LINK_LIMITS, hello });
-  const security = secret === null ? undefined : createSecurity({ secret });
+  const security = secret === null ? undefined : createSecurity({ secret }, standardClock);
   let socket: Socket;
   Link.dial({ ...end.owner, security }, { ...network, connect: (...args) => (socket = network.connect(...args)) }, url);
   afterTest(() => socket.terminate());
@@ -61,7 +62,11 @@ function dialOver(network: Network, url: string, secret: string | null, hello: P
 async function setUp({ network }: VirtualHost, gatewaySecrets = [SECRET], nodeSecrets = [SECRET]) {
   const dials = { count: 0 };
   const start = async (name: string, secret: readonly string[]): Promise<ActorSystem> => {
-    const environment = { ...realEnvironment, network: network.at(name), security: createSecurity({ secret }) };
+    const environment = {
+      ...realEnvironment,
+      network: network.at(name),
+      security: createSecurity({ secret }, standardClock),
+    };
     const findRelay = () => {
       if (name === "node") return null;
       dials.count++;
@@ -163,8 +168,10 @@ async function setUpTakeover() {
 
 test("a gateway requires a secret although a concurrent call of join allows clients without one", async () => {
   const { server, participant, finish, dial } = await setUpTakeover();
-  const strict = participant.join({ server }, createSecurity({ secret: SECRET }));
-  await finish(Promise.all([strict, participant.join({}, createSecurity({ secret: [SECRET, "none"] }))]));
+  const strict = participant.join({ server }, createSecurity({ secret: SECRET }, standardClock));
+  await finish(
+    Promise.all([strict, participant.join({}, createSecurity({ secret: [SECRET, "none"] }, standardClock))]),
+  );
   const { code } = await closing(dial(null));
   await finish(participant.client.close());
   assert.is(code, CloseCode.secretRequired);
@@ -172,7 +179,7 @@ test("a gateway requires a secret although a concurrent call of join allows clie
 
 test("a client that leaves during a takeover leaves no timer in the gateway", async () => {
   const { server, clock, participant, finish, dial } = await setUpTakeover();
-  await finish(participant.join({ server }, createSecurity({ secret: SECRET })));
+  await finish(participant.join({ server }, createSecurity({ secret: SECRET }, standardClock)));
   const before = clock.timers;
   const client = dial(readerOf("eve"));
   await eventually("the timers of the handshake and of the wait", () => clock.timers === before + 2);

@@ -1,6 +1,7 @@
 /** The proofs in a handshake, attacked by a process that can read, change, repeat and send everything, but has no secret. */
 
 import * as assert from "uvu/assert";
+import { standardClock } from "../../src/base/async/clock.ts";
 import { hasCode } from "../../src/base/errors.ts";
 import { admit, IN_PROCESS } from "../../src/security/admission.ts";
 import type { Authenticator, Exchange, Verifier } from "../../src/security/authenticator.ts";
@@ -166,7 +167,7 @@ test("a proof with the grants of another secret is rejected", async () => {
 test("a dialer without a secret is rejected with SECRET_REQUIRED, unless the cluster is about to get its first secret", async () => {
   const nothing = (): Uint8Array => new Uint8Array(0);
   await rejects("SECRET_REQUIRED", shakeHands(withSecrets([SECRET]), withSecrets([SECRET]), { proof: nothing }));
-  const open = admit(createSecurity({ secret: [SECRET, "none"] }), IN_PROCESS);
+  const open = admit(createSecurity({ secret: [SECRET, "none"] }, standardClock), IN_PROCESS);
   assert.ok(open.type === "admitted");
   assert.is((await shakeHands(withSecrets([SECRET]), open.verifier, { proof: nothing })).right, "node");
 });

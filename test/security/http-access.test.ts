@@ -4,6 +4,7 @@ import { once } from "node:events";
 import type { IncomingMessage } from "node:http";
 import { get } from "node:https";
 import * as assert from "uvu/assert";
+import { standardClock } from "../../src/base/async/clock.ts";
 import { findRightDenial } from "../../src/os/network/http-guard.ts";
 import { admit, IN_PROCESS } from "../../src/security/admission.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
@@ -15,7 +16,7 @@ import { suite } from "../support/suite.ts";
 const test = suite("security: rights of HTTP handlers");
 
 function statusWith(secrets: readonly string[], required: Right, authorization?: string): number {
-  const admission = admit(createSecurity({ secret: secrets }), IN_PROCESS);
+  const admission = admit(createSecurity({ secret: secrets }, standardClock), IN_PROCESS);
   if (admission.type !== "admitted") throw new Error(admission.reason);
   return findRightDenial(admission.verifier, required, authorization)?.status ?? 200;
 }

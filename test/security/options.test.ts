@@ -8,6 +8,7 @@ import { fileURLToPath } from "node:url";
 import { inspect } from "node:util";
 import * as assert from "uvu/assert";
 import { connect as connectEtcd, type EtcdOptions } from "../../src/backends/etcd/index.ts";
+import { standardClock } from "../../src/base/async/clock.ts";
 import { type ConnectOptions, connect, type FixedHostsOptions, join } from "../../src/index.ts";
 import { realEnvironment } from "../../src/os/real-environment.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
@@ -132,7 +133,7 @@ test("an allowed origin that no browser sends is an error", async () => {
 });
 
 test("security options beside an environment with its own security are errors", async () => {
-  const environment = { ...realEnvironment, security: createSecurity({ secret: [], insecure: true }) };
+  const environment = { ...realEnvironment, security: createSecurity({ secret: [], insecure: true }, standardClock) };
   for (const options of [{ secret: SECRET }, { insecure: false }]) {
     await rejects(start({ ...options, environment }), "INVALID_ARGUMENT", /has its own `security`/);
   }

@@ -9,6 +9,7 @@ import * as net from "node:net";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { standardClock } from "../../src/base/async/clock.ts";
 import { environmentOf } from "../../src/join/environment.ts";
 import { configOfSettings } from "../../src/join/options.ts";
 import { channelOf } from "../../src/os/network/exposure.ts";
@@ -33,7 +34,7 @@ import { afterTest, suite } from "../support/suite.ts";
 
 const test = suite("security: inherited fields");
 
-const security = createSecurity({ secret: SECRET, insecure: true });
+const security = createSecurity({ secret: SECRET, insecure: true }, standardClock);
 const handler = { right: "read", respond: () => ({ body: "" }) } as const;
 
 function pollute(fields: object): void {

@@ -7,6 +7,7 @@
 
 import * as net from "node:net";
 import * as assert from "uvu/assert";
+import { standardClock } from "../../src/base/async/clock.ts";
 import { ByteWriter } from "../../src/base/codec/bytes.ts";
 import type { Network } from "../../src/base/environment.ts";
 import { hasCode } from "../../src/base/errors.ts";
@@ -109,7 +110,11 @@ async function checkAttack(attack: () => Promise<void>): Promise<void> {
 }
 
 async function listen(network: Network, host: string, port: number): Promise<number> {
-  const environment = { ...realEnvironment, network, security: createSecurity({ secret: SECRET, insecure: true }) };
+  const environment = {
+    ...realEnvironment,
+    network,
+    security: createSecurity({ secret: SECRET, insecure: true }, standardClock),
+  };
   const system = new ActorSystem({ environment, cluster: "test", name: "node" });
   afterTest(() => void system.close());
   return system.listen({ host, port });

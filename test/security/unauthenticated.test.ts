@@ -6,6 +6,7 @@
 import * as net from "node:net";
 import * as tls from "node:tls";
 import * as assert from "uvu/assert";
+import { standardClock } from "../../src/base/async/clock.ts";
 import type { NodeEvent } from "../../src/index.ts";
 import { network } from "../../src/os/network/network.ts";
 import { createSecurity } from "../../src/security/create-security.ts";
@@ -19,7 +20,7 @@ import { suite } from "../support/suite.ts";
 const test = suite("security: unauthenticated clients");
 
 test("a connection that sends its request too slowly is closed, also if it uses TLS", async () => {
-  const security = createSecurity({ secret: SECRET });
+  const security = createSecurity({ secret: SECRET }, standardClock);
   const server = await serve({ upgradeTimeoutMs: 300, ...(security === undefined ? {} : { security }) });
   const socket = tls.connect({ port: server.listener.port, host: "127.0.0.1", rejectUnauthorized: false });
   socket.write("GET / HTTP/1.1\r\nX: ");

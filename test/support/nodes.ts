@@ -8,6 +8,7 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
+import { standardClock } from "../../src/base/async/clock.ts";
 import type { Environment } from "../../src/base/environment.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../src/base/limits.ts";
 import type { BrowserClient, BrowserOptions } from "../../src/browser.ts";
@@ -314,7 +315,10 @@ export class Nodes {
 
   /** Returns an actor system. It can send any message, and claim anything in its hello. */
   readonly system = ({ secret, ...options }: Partial<SystemOptions> & { secret?: string } = {}): ActorSystem => {
-    const environment = { ...realEnvironment, ...(secret !== undefined && { security: createSecurity({ secret }) }) };
+    const environment = {
+      ...realEnvironment,
+      ...(secret !== undefined && { security: createSecurity({ secret }, standardClock) }),
+    };
     const backoff = { firstMs: 5, longestMs: 50 };
     const system = new ActorSystem({ environment, cluster: CLUSTER, name: "client", backoff, ...options });
     this.#clients.push(system);

@@ -1,5 +1,6 @@
 /** The secrets and tokens of a test cluster, and links over which tests attack its nodes. */
 
+import { standardClock } from "../../src/base/async/clock.ts";
 import { ByteWriter } from "../../src/base/codec/bytes.ts";
 import type { Network, Socket } from "../../src/base/environment.ts";
 import type { ErrorCode } from "../../src/base/errors.ts";
@@ -45,7 +46,7 @@ export async function openLink(url: string, secret: string, hello: Partial<Hello
       return socket;
     },
   };
-  Link.dial({ ...end.owner, security: createSecurity({ secret }) }, dialing, url);
+  Link.dial({ ...end.owner, security: createSecurity({ secret }, standardClock) }, dialing, url);
   await opened(end);
   const [socket] = sockets;
   if (socket === undefined) throw new Error("there is no connection");

@@ -24,12 +24,11 @@ import { createHardLink, retryWhileInUse, writeFlushed } from "../../os/disk/fol
 import { connectToPortOrSocket, toUnixSocketUrl } from "../../os/network/unix-socket.ts";
 import { getNetworkNamespace, getUserId } from "../../os/process/host.ts";
 import { realEnvironment } from "../../os/real-environment.ts";
-import { createSecurity } from "../../security/create-security.ts";
 import { createSecret } from "../../security/secret.ts";
 import type { Security } from "../../security/security.ts";
 import { isNotFoundError, lostLockError, toDiskError } from "../../storage/index.ts";
 import { findSharedFolder, ONE_HOST_FOLDER, readDataDir } from "../data-dir.ts";
-import { type EnvironmentOptions, environmentOf } from "../environment.ts";
+import { type EnvironmentOptions, environmentOf, securityOf } from "../environment.ts";
 import { gatewaySecurityOf } from "../gateway.ts";
 import type { HeldNodeLock, NodeHolder, NodeLock } from "../takeover/takeover.ts";
 import { registerProcess } from "./processes.ts";
@@ -209,7 +208,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
     if (secret === null) return;
     this.#secret = secret;
     // Update the objects in place, because clients and gateways keep references, and read them for each connection.
-    for (const [security, options] of this.#securities) Object.assign(security, createSecurity({ ...options, secret }));
+    for (const [security, options] of this.#securities) Object.assign(security, securityOf({ ...options, secret }));
   }
 
   /** Returns null while the file `address` is missing or incomplete, or was written by an earlier owner of the lock. */

@@ -1,6 +1,7 @@
 /** A client, a relay and a node, as three actor systems. */
 
 import * as assert from "uvu/assert";
+import { standardClock } from "../../../src/base/async/clock.ts";
 import type { Network, Socket } from "../../../src/base/environment.ts";
 import { createSecret } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/os/real-environment.ts";
@@ -21,7 +22,7 @@ const test = virtualSuite("link: relay");
 const [RELAY, NODE] = ["ws://relay:1", "ws://node:1"];
 
 const readerOf = (id: string, expiresAt?: number): Security | undefined =>
-  createSecurity({ secret: secretFor({ right: "read", id, ...(expiresAt && { expiresAt }) }) });
+  createSecurity({ secret: secretFor({ right: "read", id, ...(expiresAt && { expiresAt }) }) }, standardClock);
 
 async function setUp({ network }: VirtualHost, nodeSecret = SECRET, wrap = (socket: Socket) => socket) {
   const start = async (name: string, security: Security | undefined, own: Network, isRelay: boolean) => {
@@ -47,8 +48,8 @@ async function setUp({ network }: VirtualHost, nodeSecret = SECRET, wrap = (sock
       return wrap(ofRelay.connect(url, options, { ...handlers, onClose }));
     },
   };
-  await start("relay", createSecurity({ secret: SECRET }), counting, true);
-  const node = await start("node", createSecurity({ secret: nodeSecret }), network.at("node"), false);
+  await start("relay", createSecurity({ secret: SECRET }, standardClock), counting, true);
+  const node = await start("node", createSecurity({ secret: nodeSecret }, standardClock), network.at("node"), false);
   const peers: Peer[] = [];
   node.spawn("open", { ...protocol, rightOf: () => "none" }, () => (batch) => {
     for (const delivery of batch) {
@@ -82,7 +83,7 @@ async function setUp({ network }: VirtualHost, nodeSecret = SECRET, wrap = (sock
 test("a node sees the same identity and name of a client through a relay as over a direct link", async (host) => {
   const { connect, getPeer } = await setUp(host);
   const secrets = [SECRET, secretFor({ right: "read", subject: "reports", expiresAt: Date.now() + 60_000 })];
-  for (const security of secrets.map((secret) => createSecurity({ secret }))) {
+  for (const security of secrets.map((secret) => createSecurity({ secret }, standardClock))) {
     const [direct, relayed] = [await getPeer(connect(security, NODE)), await getPeer(connect(security))];
     const describe = (peer?: Peer) => [peer?.identity, peer?.hello.name, peer?.hello.url];
     assert.equal(describe(relayed), describe(direct));
@@ -91,7 +92,7 @@ test("a node sees the same identity and name of a client through a relay as over
 
 test("a relayed client gets the hello of the node, and its messages arrive in both directions", async (host) => {
   const { connect, dial } = await setUp(host);
-  const security = createSecurity({ secret: secretFor({ right: "write" }) });
+  const security = createSecurity({ secret: secretFor({ right: "write" }) }, standardClock);
   assert.is((await opened(dial(security))).remote?.name, "node");
   const actor = connect(security).ref(`${NODE}/actor`, protocol);
   // These responses exceed the window of the flow control, so acknowledgements have to pass too.
@@ -101,7 +102,7 @@ test("a relayed client gets the hello of the node, and its messages arrive in bo
 
 test("a client without the right of a node can't delegate", async (host) => {
   const { dial } = await setUp(host);
-  const security = createSecurity({ secret: secretFor({ right: "admin" }) });
+  const security = createSecurity({ secret: secretFor({ right: "admin" }) }, standardClock);
   assert.is((await closing(dial(security, { isDelegated: true }, NODE))).code, CloseCode.wrongIdentity);
 });
 
@@ -167,7 +168,7 @@ test("a relay closes a link whose tiny messages pile up, long before their bytes
     },
   });
   const { dial } = await setUp(host, SECRET, stuck);
-  const end = dial(createSecurity({ secret: secretFor({ right: "read" }) }));
+  const end = dial(createSecurity({ secret: secretFor({ right: "read" }) }, standardClock));
   const socket = (await opened(end)).divert(() => {});
   isStuck = true;
   const ping = linkFrame(LinkKind.ping);
