@@ -88,6 +88,12 @@ test("the search for a time does not visit each second of a skipped or repeated 
   assert.match(await search("0 0 1W,2W,3W * +0,6", "2027-01-01T00:00:00Z", 300_000), /never matches a date/);
 });
 
+test("a time zone can have an alias that Temporal rejects, if `Intl` knows it", async () => {
+  const times = timesOf("@daily", "JST", "2026-02-01T00:00:00Z", 1);
+  if ("Bun" in globalThis) assert.match(await times.then(String, messageOf), /"JST" is invalid/);
+  else assert.equal(await times, ["2026-02-01T15:00"]);
+});
+
 test("an invalid expression or time zone is rejected, with the reason", async () => {
   const check = async (expression: string, why: RegExp, timeZone = "UTC"): Promise<void> => {
     const error = await timesOf(expression, timeZone, "2026-01-01T00:00:00Z", 1).catch((thrown: unknown) => thrown);
