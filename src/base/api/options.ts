@@ -141,7 +141,7 @@ function checkTable(owner: string, prefix: string, options: unknown, types: Tabl
   const values = options as Readonly<Record<string, unknown>>;
   for (const name in values) {
     if (Object.hasOwn(types, name) && !isMistakenlyInternal(values[name], types[name])) continue;
-    const advice = ADVICE.get(name) ?? suggestName(name, getPublicNames(types));
+    const advice = suggestName(name, getPublicNames(types));
     throw invalidArgument(`Unknown option "${prefix}${redact(name)}" of ${owner}. ${advice}`);
   }
   for (const name in types) {
@@ -220,21 +220,12 @@ export function suggestName(
   return nearest === null ? advice : `Did you mean "${nearest}"?`;
 }
 
-/** The advice for unknown options whose remedy is in another call. */
-const ADVICE = new Map([
-  ["maxAttempts", 'Jobs have the option "attempts". Pass it to `push`, or in `defaultJobOptions` of `client.queue`.'],
-  ["maxCloseMs", "Pass it to `join` or `connect`."],
-  ["visibilityTimeoutMs", "Pass it to `work` or `take` of a queue."],
-]);
-
 /** Our names for options that have another name elsewhere, mostly in BullMQ. `timeoutMs` only limits a call. */
 const OUR_NAMES = new Map([
   ["timeout", "maxRunMs"],
   ["timeoutMs", "maxRunMs"],
   ["max", "limit"],
   ["duration", "windowMs"],
-  ["durationMs", "windowMs"],
-  ["maxItems", "maxJobs"],
   ["jobId", "id"],
 ]);
 

@@ -54,7 +54,7 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
   [() => Reflect.apply(createSecret, null, [{ right: "read" }]), "createSecret has no options."],
   [(client) => Reflect.apply(client.counter, client, ["a", { ttlMs: 1 }]), "counter has no options."],
   [({ cluster }) => Reflect.apply(cluster.status, cluster, [{ timeoutMs: 1 }]), "cluster.status has no options."],
-  [(client) => client.queue("a", wrong({ maxItems: 1 })), 'Did you mean "maxJobs"?'],
+  [(client) => client.queue("a", wrong({ maxJob: 1 })), 'Did you mean "maxJobs"?'],
   [(client) => client.on(wrong("leaders"), () => {}), 'A client has no event "leaders". Did you mean "leader"?'],
   [(client) => rateLimitStore(client, wrong({ name: "a" })), '"name" of rateLimitStore must have the type string'],
   [(client) => rateLimitClient(client, wrong({ name: "a" })), '"name" of rateLimitClient must have the type string'],

@@ -199,13 +199,6 @@ test("a worker's `defaultJobOptions` supply `backoff` and `maxRunMs` to jobs tha
     );
   }));
 
-test("the errors for `maxAttempts` and for a misplaced `visibilityTimeoutMs` say where these options belong", (host) =>
-  withQueue(host, async ({ connectAs }) => {
-    const client = await connectAs("worker");
-    assert.throws(() => client.queue("q", { maxAttempts: 1 } as object), /"attempts".*`defaultJobOptions`/);
-    assert.throws(() => client.queue("q", OPTIONS as object), /`work` or `take`/);
-  }));
-
 test("consumers that never receive a job cost it one attempt, until the first of them asks again", () => {
   const machine = new TestQueues();
   machine.push("a");
