@@ -13,13 +13,13 @@ import { type KeyvStore, keyvStore } from "../../src/adapters/keyv.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { createProject, npmInstall, removeAll, SKIP_REASON } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";
-import { testedVersionsOf } from "../support/tested-versions.ts";
+import { testedVersionsOf, withVersion } from "../support/tested-versions.ts";
 import { KEYV_CONFIG, KEYV_TESTS } from "./keyv-behaviour.ts";
 
-const SUITE = "@keyv/test-suite@2.1.2";
+const SUITE = withVersion("@keyv/test-suite");
 /** Replaces the packages that the tests do not import by a small one that they do. */
 const UNUSED = Object.fromEntries(
-  ["sqlite3", "vitest", "@vitest/coverage-v8"].map((name) => [name, "npm:timekeeper@2.3.1"]),
+  ["sqlite3", "vitest", "@vitest/coverage-v8"].map((name) => [name, `npm:${withVersion("timekeeper")}`]),
 );
 type Expect = typeof expect & { assertions(count: number): void };
 type Body = (context: { readonly expect: Expect }) => unknown;

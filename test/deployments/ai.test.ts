@@ -4,6 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
+import { pinned } from "../support/tested-versions.ts";
 import { programOf } from "./guide.ts";
 import { installProject, removeAll, run } from "./project.ts";
 
@@ -43,7 +44,7 @@ test.slow(
   "an agent of the package `ai` repeats no call of its model, and pays only what a person has approved",
   async () => {
     const files = { "agent.js": programOf("agent.js", "run-a-workflow"), "main.js": MAIN };
-    const project = await installProject("ai", { packages: { ai: "7.1.27", zod: "4.7.4" }, files });
+    const project = await installProject("ai", { packages: pinned("ai", "zod"), files });
     const output = await run(process.execPath, ["main.js"], project);
     assert.match(output, /^(Refund \d+ euros.*\n){2}done \[ 40 \] 2\n$/);
   },

@@ -7,6 +7,7 @@ import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { createProject, PROJECT } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";
+import { pinned } from "../support/tested-versions.ts";
 import { binOf } from "./guide.ts";
 import { installProject, removeAll, run } from "./project.ts";
 
@@ -62,7 +63,7 @@ let installed: Promise<string> | undefined;
 for (const { file, flags, runtime } of BUNDLES) {
   const [command = "", ...args] = runtime;
   test.slow(`a bundle of esbuild with ${flags.join(" ")} runs on ${path.basename(command)}`, async () => {
-    installed ??= installProject("bundled", { packages: { esbuild: "0.28.2" }, files: { "main.js": PROGRAM } });
+    installed ??= installProject("bundled", { packages: pinned("esbuild"), files: { "main.js": PROGRAM } });
     const project = await installed;
     const target = createProject(file);
     const bundle = path.join(target, file);

@@ -10,12 +10,12 @@ import * as assert from "uvu/assert";
 import { VERSION } from "../../src/server/version.ts";
 import { copySources, createProject, npmInstall, PROJECT } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";
+import { withVersion } from "../support/tested-versions.ts";
 import { binOf } from "./guide.ts";
 import { removeAll, run, writeFiles } from "./project.ts";
 
 /** Bun and Deno are those of this project. */
-const PNPM = "pnpm@12.31.0";
-const YARN = "@yarnpkg/cli-dist@4.19.0";
+const MANAGERS = ["pnpm", "@yarnpkg/cli-dist"].map(withVersion);
 const GUIDE = readFileSync(path.join(PROJECT, "src/guides/how-to/install.md"), "utf8");
 
 const PROGRAM = `
@@ -48,7 +48,7 @@ const getRepository = once(async () => {
 /** The PATH of a user who has pnpm and Yarn, without the other programs of this project, which `npm test` adds. */
 const getPath = once(async () => {
   const tools = createProject("tools");
-  await npmInstall(tools, [PNPM, YARN]);
+  await npmInstall(tools, MANAGERS);
   const folders = (process.env["PATH"] ?? "").split(path.delimiter).filter((folder) => !folder.startsWith(PROJECT));
   return [path.dirname(binOf(tools, "pnpm")), ...folders].join(path.delimiter);
 });

@@ -13,23 +13,24 @@ import { POLL_MS } from "../end-to-end/cluster.ts";
 import { PROJECT } from "../package/packed.ts";
 import { PostgresServer } from "../support/postgres.ts";
 import { afterTest, suite } from "../support/suite.ts";
-import { PINNED_VERSIONS, testedVersionsOf } from "../support/tested-versions.ts";
+import { pinned } from "../support/tested-versions.ts";
 import { binOf, programOf, quote, readGuide, start } from "./guide.ts";
 import { installProject, removeAll, run, writeFiles } from "./project.ts";
 
 const GUIDE = "move-a-nestjs-application";
-const NEST = ["bullmq", "common", "core", "platform-express"].map((name) => `@nestjs/${name}`);
-const SHARED = [...NEST, "@types/node", "bullmq", "pg", "reflect-metadata", "rxjs"];
-const OF_TABLE = ["@nestjs/cache-manager", "@nestjs/throttler", "cache-manager"];
-const PINNED = {
-  ...Object.fromEntries(SHARED.map((name) => [name, PINNED_VERSIONS[name]])),
-  ...Object.fromEntries(OF_TABLE.map((name) => [name, testedVersionsOf(name)[0]])),
-  "@nestjs/platform-socket.io": "12.9.0",
-  "@nestjs/testing": "12.9.0",
-  "@nestjs/websockets": "12.9.0",
-  "@types/jest": "30.0.1",
-  jest: "30.5.2",
-};
+const NEST = [
+  "bullmq",
+  "cache-manager",
+  "common",
+  "core",
+  "platform-express",
+  "platform-socket.io",
+  "testing",
+  "throttler",
+  "websockets",
+];
+const OTHERS = ["@types/jest", "@types/node", "bullmq", "cache-manager", "jest", "pg", "reflect-metadata", "rxjs"];
+const PINNED = pinned(...NEST.map((name) => `@nestjs/${name}`), ...OTHERS);
 const PACKAGES = process.env["CONCLAVE_TEST_NEWEST"]
   ? Object.fromEntries(Object.keys(PINNED).map((name) => [name, "latest"]))
   : PINNED;

@@ -8,11 +8,12 @@ import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { createProject } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";
+import { pinned } from "../support/tested-versions.ts";
 import { deploy, OPTIONS } from "./blue-green.ts";
 import { binOf, post, programOf, start } from "./guide.ts";
 import { installProject, removeAll, writeFiles } from "./project.ts";
 
-const PACKAGES = { next: "16.5.3", react: "19.3.1", "react-dom": "19.3.1" };
+const PACKAGES = pinned("next", "react", "react-dom");
 const ENV = { NEXT_TELEMETRY_DISABLED: "1", HOSTNAME: "127.0.0.1" };
 const LONG = { timeoutMs: 600_000 };
 
@@ -193,7 +194,7 @@ for (const bundler of ["--turbopack", "--webpack"]) {
   test.slow(
     `with ${bundler}, BullMQ's jobs from routes and pages reach the worker, under next dev and next start`,
     async () => {
-      const packages = { ...PACKAGES, bullmq: "6.9.14", ioredis: "6.2.0" };
+      const packages = { ...PACKAGES, ...pinned("bullmq", "ioredis") };
       const project = await installProject(`bullmq${bundler}`, { packages, files: BULLMQ_FILES });
       const check = async (command: readonly string[], nextId: string): Promise<void> => {
         const { port, running } = await serve(project, [binOf(project, "next"), ...command, "--hostname", "127.0.0.1"]);

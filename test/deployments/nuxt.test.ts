@@ -8,6 +8,7 @@ import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { createProject } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";
+import { pinned } from "../support/tested-versions.ts";
 import { binOf, post, programOf, start } from "./guide.ts";
 import { installProject, removeAll, writeFiles } from "./project.ts";
 
@@ -44,7 +45,7 @@ test.after(removeAll);
 let installed: Promise<string> | undefined;
 
 async function resetProject(): Promise<string> {
-  installed ??= installProject("nuxt-app", { packages: { nuxt: "4.8.0" } });
+  installed ??= installProject("nuxt-app", { packages: pinned("nuxt") });
   const project = await installed;
   rmSync(path.join(project, ".conclave"), { recursive: true, force: true });
   writeFiles(project, FILES);

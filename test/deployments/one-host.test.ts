@@ -14,6 +14,7 @@ import { type Client, ConclaveError } from "../../src/client.ts";
 import { type Command, POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { CALLS, type RecordedLoad, runUnderLoad } from "../end-to-end/recorded-load.ts";
 import { suite } from "../support/suite.ts";
+import { pinned } from "../support/tested-versions.ts";
 import { installProject, removeAll, run } from "./project.ts";
 
 const test = suite("deployments: one host");
@@ -138,7 +139,7 @@ let installed: Promise<string> | undefined;
 /** Returns the project, and a new working directory in it. */
 async function prepare(): Promise<{ project: string; cwd: string }> {
   const files = { "app.js": APP, "primary.js": PRIMARY, "threads.js": THREADS, "reloads.js": RELOADS, "once.js": ONCE };
-  installed ??= installProject("one-host", { packages: { pm2: "7.1.5" }, files });
+  installed ??= installProject("one-host", { packages: pinned("pm2"), files });
   const project = await installed;
   const cwd = mkdtempSync(path.join(project, "run-"));
   writeFileSync(path.join(cwd, "package.json"), "{}"); // So it has data of its own.

@@ -13,27 +13,13 @@ import { freePorts } from "../../scripts/bench/ports.ts";
 import { POLL_MS, PROJECT, type Running } from "../end-to-end/cluster.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { suite } from "../support/suite.ts";
+import { pinned } from "../support/tested-versions.ts";
 import { SLOW_START } from "../support/warnings.ts";
 import { binOf, programOf, quote, readGuide, start } from "./guide.ts";
 import { installProject, removeAll, run, writeFiles } from "./project.ts";
 
 const NAME = "use-pages-with-your-stack";
 const GUIDE = readGuide(NAME);
-
-const VERSIONS: Readonly<Record<string, string>> = {
-  "@hono/node-server": "2.2.0",
-  "@types/node": "26.6.13",
-  "@types/react": "19.3.5",
-  "@types/react-dom": "19.3.0",
-  "@vitejs/plugin-react": "6.4.0",
-  hono: "5.0.9",
-  next: "16.5.3",
-  react: "19.3.1",
-  "react-dom": "19.3.1",
-  typescript: "7.1.2",
-  valibot: "1.6.0",
-  vite: "8.4.6",
-};
 
 const SHARED = ["room.ts", "token.ts", "client.ts", "use-room.ts", "chat.tsx"];
 const VITE = ["main.tsx", "vite.config.ts"];
@@ -61,8 +47,7 @@ let installed: Promise<string> | undefined;
 /** Writes the shared files and these files of the guide into an otherwise empty project. */
 async function createProject(names: readonly string[]): Promise<Project> {
   const listed = [...GUIDE.matchAll(/^npm install (.+)/gm)].flatMap(([, line = ""]) => line.split(" "));
-  assert.equal(listed.sort(), Object.keys(VERSIONS).sort());
-  installed ??= installProject("stacks", { packages: VERSIONS });
+  installed ??= installProject("stacks", { packages: pinned(...listed) });
   const folder = await installed;
   for (const name of [...VITE, ...SERVERS, "next-server.ts", "next-env.d.ts", "app", ".next", ".conclave", "dist"]) {
     rmSync(path.join(folder, name), { recursive: true, force: true });

@@ -7,6 +7,7 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { PROJECT } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";
+import { pinned } from "../support/tested-versions.ts";
 import { binOf } from "./guide.ts";
 import { installProject, removeAll, run, writeFiles } from "./project.ts";
 
@@ -101,7 +102,7 @@ let installed: Promise<string> | undefined;
 
 for (const [name, framework] of Object.entries(FRAMEWORKS)) {
   test.slow(`the tests of the guides pass under ${name}, with fake timers and without`, async () => {
-    installed ??= installProject("tested", { packages: { vitest: "5.1.2", jest: "30.5.2" } });
+    installed ??= installProject("tested", { packages: pinned("vitest", "jest") });
     const project = await installed;
     const { imports, useFakeTimers, followCluster, others, isCommonJs = false } = framework;
     const real = CART.replace('import { test } from "node:test";', imports) + createJobTest(followCluster);

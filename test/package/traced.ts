@@ -4,6 +4,7 @@ import { cpSync } from "node:fs";
 import * as path from "node:path";
 import { EXPORTS } from "../../scripts/release/entries.ts";
 import { installProject, writeFiles } from "../deployments/project.ts";
+import { pinned } from "../support/tested-versions.ts";
 import { createProject, run } from "./packed.ts";
 
 /** The bodies of the programs, in which `load` stands for `import` or `require`. Each program prints its results. */
@@ -90,7 +91,7 @@ export interface Traced {
 
 /** Installs the package, and traces each program separately. */
 export async function tracePrograms(): Promise<Traced> {
-  const project = await installProject("traced", { packages: { "@vercel/nft": "1.11.36", pg: "8.23.1" } });
+  const project = await installProject("traced", { packages: pinned("@vercel/nft", "pg") });
   writeFiles(project, { ...SOURCES, "square.mjs": "export default (job) => job.data ** 2;", "trace.mjs": TRACER });
   return { project, traces: JSON.parse(await run(process.execPath, ["trace.mjs", ...Object.keys(SOURCES)], project)) };
 }

@@ -5,19 +5,15 @@
 import { writeFileSync } from "node:fs";
 import * as path from "node:path";
 import { suite } from "../support/suite.ts";
+import { withVersion } from "../support/tested-versions.ts";
 import { createProject, npmInstall, PROJECT, pack, removeAll, run, SKIP_REASON } from "./packed.ts";
 import { TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
 import { FETCH_SERVER, NODE_SERVERS, ROOM, ROOM_PAGE, ROOM_PROGRAM, UNTYPED_PAGE } from "./typed-actors.ts";
 
 const SLOW = { timeoutMs: 300_000 };
-const PACKAGES = [
-  "typescript@5.9.3",
-  "@types/node@26.6.13",
-  "@types/bun@1.5.0",
-  "hono@5.0.9",
-  "@hono/node-server@2.2.0",
-  "vite@8.4.6",
-];
+/** It is old on purpose: the guide to the installation promises that the types work with this version. */
+const OLDEST_TYPESCRIPT = "typescript@5.9.3";
+const PACKAGES = ["@types/node", "@types/bun", "hono", "@hono/node-server", "vite"].map(withVersion);
 
 const FILES = {
   "room.mts": ROOM,
@@ -47,7 +43,7 @@ const CHECKS: Record<string, [files: readonly (keyof typeof FILES)[], options: o
 
 async function install(): Promise<string> {
   const project = createProject("types");
-  await npmInstall(project, [await pack(), ...PACKAGES]);
+  await npmInstall(project, [await pack(), OLDEST_TYPESCRIPT, ...PACKAGES]);
   for (const [name, text] of Object.entries(FILES)) writeFileSync(path.join(project, name), text);
   return project;
 }

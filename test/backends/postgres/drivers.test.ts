@@ -13,16 +13,16 @@ import { createProject, npmInstall, removeAll, run } from "../../package/packed.
 import { codeOf } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
 import { suite } from "../../support/suite.ts";
-import { PINNED_VERSIONS } from "../../support/tested-versions.ts";
+import { withVersion } from "../../support/tested-versions.ts";
 
 const test = suite("PostgreSQL: Prisma and pg-native");
 const getServer = sharedPostgres(test);
 test.after(removeAll);
 
-const PG = `pg@${PINNED_VERSIONS["pg"]}`;
-const PRISMA_7 = ["prisma", "@prisma/client", "@prisma/adapter-pg"].map((name) => `${name}@7.10.1`);
-const PRISMA_8 = "@prisma/orm-postgres@8.1.0";
-const PG_NATIVE = "pg-native@3.9.1";
+const PG = withVersion("pg");
+const PRISMA_7 = ["prisma", "@prisma/client", "@prisma/adapter-pg"].map(withVersion);
+const PRISMA_8 = withVersion("@prisma/orm-postgres");
+const PG_NATIVE = withVersion("pg-native");
 
 function load(project: string, source: string) {
   const file = path.join(project, "database.js");
