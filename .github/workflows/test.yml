@@ -15,18 +15,7 @@ concurrency:
 
 jobs:
   linux:
-    runs-on: ubuntu-latest
-    timeout-minutes: 60
-    # .ci/install installs packages of Debian as root. Tests kill processes, and `--init` removes their orphans.
-    container:
-      image: node:26-bookworm
-      options: --init
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-          fetch-depth: 0 # The tests build the earlier releases.
-      - run: .ci/run
+    uses: ./.github/workflows/parts.yml
 
   others:
     strategy:
