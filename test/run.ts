@@ -4,7 +4,8 @@
  *
  *     node test/run.ts [PATTERN...] [--full] [--slow-only] [--virtual-only] [--without TAG] [--list]
  *
- * Without arguments, it needs only the packages that `npm ci` installs, and prints one line for each folder.
+ * Without arguments, it needs only the packages that `npm ci` installs, leaves out the files with the tag `@heavy`, and
+ * prints one line for each folder.
  *
  * - PATTERN selects the files whose path contains it, and prints one line for each file.
  * - `--full` includes slow tests (`test.slow` in support/suite.ts), and gives random tests all their values.
@@ -12,6 +13,8 @@
  * - `--virtual-only` runs only the quick tests in virtual time, for example with another `CONCLAVE_TEST_SEED`.
  * - `--without` leaves out the files that have a tag. `--without full-tier` also leaves out each `test.full`.
  * - `--list` prints the selected files, and runs nothing.
+ *
+ * With a folder in `CONCLAVE_TEST_RECORD`, it runs only the files that have not passed before: see support/test-record.ts.
  */
 
 import { mkdtempSync, rmSync } from "node:fs";
@@ -20,22 +23,16 @@ import * as path from "node:path";
 import { parseArgs } from "node:util";
 import { ProgressLine } from "../scripts/bench/progress-line.ts";
 import { installPackages } from "./packages/install.ts";
-import { findTestFiles, parseTag, readTestFile, type Tag, type TestFile, type TestKind } from "./support/test-files.ts";
+import { describeHeavyFiles } from "./support/heavy-files.ts";
+import { findTestFiles, parseTag, readTestFile, type TestFile } from "./support/test-files.ts";
 import { type FileRun, TestProcess } from "./support/test-process.ts";
+import { type Result, readPass, recordResult } from "./support/test-record.ts";
+import { type Selection, selectTests } from "./support/test-selection.ts";
 
 const PROCESSORS = os.availableParallelism();
 const RUNTIME = "Deno" in globalThis ? "deno" : "Bun" in globalThis ? "bun" : "node";
 const SEED = process.env["CONCLAVE_TEST_SEED"];
-
-interface Result {
-  readonly file: string;
-  readonly passed: number;
-  /** The tests that can't run on this host. Each prints its reason. */
-  readonly skipped: number;
-  /** The tests that belong to another tier, or that the arguments have not selected. */
-  readonly leftOut: number;
-  readonly failed: number;
-}
+const RECORD = process.env["CONCLAVE_TEST_RECORD"];
 
 const { positionals, values } = parseArgs({
   options: {
@@ -48,26 +45,21 @@ const { positionals, values } = parseArgs({
   allowPositionals: true,
 });
 
-/** Returns the tags of the files that this runtime leaves out. */
-function findTagsOfOtherRuntimes(): Tag[] {
-  if (RUNTIME === "node") return [];
-  return values.full ? ["node-only"] : ["node-only", `${RUNTIME}-in-full`];
-}
-
-const without = [...values.without.map((word) => parseTag(word, "--without")), ...findTagsOfOtherRuntimes()];
-if (!values.full) without.push("slow");
-const isPlainRun = RUNTIME === "node" && !values.full && !values["virtual-only"] && positionals.length === 0;
-if (isPlainRun) without.push("other-packages");
-/** Returns true if `npm test` omits or shortens tests of the file that are not added as slow. */
-const needsAllTests = (file: TestFile): boolean =>
-  file.hasShortenedTests || file.tags.has("slow") || file.tags.has("other-packages");
-const files = findTestFiles()
-  .filter((name) => positionals.length === 0 || positionals.some((pattern) => name.includes(pattern)))
+const selection: Selection = {
+  runtime: RUNTIME,
+  isNamed: positionals.length > 0,
+  full: values.full,
+  slowOnly: values["slow-only"],
+  virtualOnly: values["virtual-only"],
+  without: values.without.map((word) => parseTag(word, "--without")),
+};
+const selected = findTestFiles()
+  .filter((name) => !selection.isNamed || positionals.some((pattern) => name.includes(pattern)))
   .map(readTestFile)
-  .filter((file) => !without.some((tag) => file.tags.has(tag)))
-  .filter((file) => !values["slow-only"] || file.hasSlowTests || needsAllTests(file))
-  .filter((file) => !values["virtual-only"] || file.hasVirtualTests)
+  .filter((file) => selectTests(file, selection).length > 0)
   .sort((a, b) => Number(b.tags.has("long")) - Number(a.tags.has("long")) || a.name.localeCompare(b.name));
+const results = selected.flatMap((file) => (RECORD && readPass(RECORD, file.name)) || []);
+const files = selected.filter((file) => !results.some((result) => result.file === file.name));
 
 /** The test files share this folder, so that the package is not built for each of them. */
 const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-tests-"));
@@ -85,16 +77,7 @@ const numberAfter = (output: string, label: string): number => {
   return matches.reduce((sum, match) => sum + Number(match[1]), 0);
 };
 
-/** Returns the kinds of tests that run in a file. */
-function selectTests(file: TestFile): TestKind[] {
-  if (values["virtual-only"]) return ["virtual"];
-  // A test in virtual time uses no sockets, disks or timers of its runtime, so a sample is enough on Deno and Bun.
-  if (!values.full) return RUNTIME === "node" || file.tags.has("every-runtime") ? ["real", "virtual"] : ["real"];
-  const slow: TestKind[] = without.includes("full-tier") ? ["slow"] : ["slow", "full"];
-  return values["slow-only"] && !needsAllTests(file) ? slow : ["real", "virtual", ...slow];
-}
-
-const results: Result[] = [];
+const cpuSecondsByFile = new Map<string, number>();
 const progress = new ProgressLine({ isSilent: process.stderr.isTTY !== true });
 const showsEachFile = values.full || positionals.length > 0;
 
@@ -115,7 +98,7 @@ function summarize(title: string, some: readonly Result[]): string {
 /** Prints the line of a folder, if all of its files have run. A folder with only slow tests gets no line. */
 function reportFolder(name: string): void {
   const finished = results.filter(({ file }) => folderOf(file) === name);
-  if (finished.length < files.filter((file) => folderOf(file.name) === name).length) return;
+  if (finished.length < selected.filter((file) => folderOf(file.name) === name).length) return;
   if (sum(finished, "passed") + sum(finished, "failed") > 0) console.log(summarize(name, finished));
 }
 
@@ -130,6 +113,8 @@ function report(file: string, run: FileRun, earlierFiles: readonly string[]): vo
   const failed = Math.max(total - passed, hasExited || total + notRun === 0 ? 1 : 0);
   const result = { file, passed, skipped, leftOut: notRun - skipped, failed };
   results.push(result);
+  if (RECORD) recordResult(RECORD, result, output);
+  if (cpuSeconds !== null) cpuSecondsByFile.set(file, cpuSeconds);
   progress.clear();
   const times = `${seconds.toFixed(1)} s${cpuSeconds === null ? "" : `, CPU ${cpuSeconds.toFixed(1)} s`}`;
   if (showsEachFile || failed > 0) console.log(`${summarize(file, [result])} (${times})`);
@@ -143,7 +128,7 @@ function report(file: string, run: FileRun, earlierFiles: readonly string[]): vo
     for (const note of notes) console.log(`  ${note.replace(/^note: /, "")}`);
   }
   if (!showsEachFile) reportFolder(folderOf(file));
-  progress.show(() => `${results.length} of ${files.length} files have run`);
+  progress.show(() => `${results.length} of ${selected.length} files have run`);
 }
 
 async function runFiles(queue: TestFile[], atOnce: number): Promise<void> {
@@ -151,7 +136,7 @@ async function runFiles(queue: TestFile[], atOnce: number): Promise<void> {
     /** By the kinds of tests that they run. */
     const shared = new Map<string, TestProcess>();
     for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
-      const kinds = selectTests(file).join();
+      const kinds = selectTests(file, selection).join();
       const isShared = !file.tags.has("own-process") && !(values.full && file.hasSlowRealTests);
       const env = { ...environment, CONCLAVE_TESTS: kinds };
       const child = (isShared ? shared.get(kinds) : null) ?? new TestProcess(env, isShared);
@@ -167,16 +152,18 @@ async function runFiles(queue: TestFile[], atOnce: number): Promise<void> {
 }
 
 const isAlone = (file: TestFile): boolean => values.full && file.tags.has("alone");
-if (files.length === 0) {
+if (selected.length === 0) {
   console.error("No test file is selected. Check the pattern, and the tags of the files that it matches.");
   process.exit(1);
 }
 if (values.list) {
-  const lines = files.map((file) => `${file.name} ${selectTests(file)}${isAlone(file) ? " alone" : ""}`);
+  const lines = files.map((file) => `${file.name} ${selectTests(file, selection)}${isAlone(file) ? " alone" : ""}`);
   console.log(lines.join("\n"));
   process.exit(0);
 }
 
+if (results.length > 0) console.log(`${results.length} of ${selected.length} files have passed before.`);
+const isWholePlainRun = RUNTIME === "node" && process.argv.length === 2 && results.length === 0;
 if (values.full || files.some((file) => file.tags.has("other-packages"))) installPackages();
 await runFiles(
   files.filter((file) => !isAlone(file)),
@@ -186,6 +173,7 @@ await runFiles(
 await runFiles(files.filter(isAlone), 1);
 
 progress.clear();
+if (isWholePlainRun) for (const line of describeHeavyFiles(cpuSecondsByFile)) console.log(line);
 const passed = sum(results, "passed");
 const skipped = sum(results, "skipped");
 const failed = sum(results, "failed");

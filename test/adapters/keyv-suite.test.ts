@@ -68,7 +68,7 @@ const test = suite("adapters: Keyv's own tests");
 const TITLE = "the store passes the package @keyv/test-suite";
 if (SKIP_REASON !== null) test.skipSlow(TITLE, SKIP_REASON);
 else {
-  test(
+  test.slow(
     TITLE,
     async () => {
       const project = createProject("keyv");

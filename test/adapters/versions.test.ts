@@ -1,6 +1,6 @@
 /** Adapters in a program whose packages are too old or too new. */
 
-// @node-only
+// @heavy @node-only
 // @own-process: it changes the current folder, and needs a process that has not loaded the packages.
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";

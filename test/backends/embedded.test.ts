@@ -1,6 +1,6 @@
 /** The shared suite with embedded nodes. */
 
-// @every-runtime @long
+// @heavy @every-runtime @long
 
 import { suite } from "../support/suite.ts";
 import { addEmbeddedTests } from "./embedded.ts";

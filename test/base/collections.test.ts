@@ -1,5 +1,7 @@
 /** Tests of the collections, against a `Set` and a `Map`. */
 
+// @heavy
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { MAX_UNSEEDED_KEYS, SeededMap } from "../../src/base/collections/seeded-map.ts";

@@ -1,5 +1,7 @@
 /** The connection of a page: its token, its states, and bad networks. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { connect } from "../../src/browser.ts";
 import { startSite, stateOf } from "../gateway/site.ts";

@@ -1,5 +1,7 @@
 /** A subscription with `load` keeps a page's copy of an actor's data current, without a lost or doubled change. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { Rejection } from "../../src/index.ts";
 import { startSite } from "../gateway/site.ts";

@@ -1,5 +1,7 @@
 /** Once faults have ended, a connected page's new calls succeed and its data becomes current, or it gets an error. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { standardClock } from "../../src/base/async/clock.ts";
 import { startSite, stateOf } from "../gateway/site.ts";

@@ -1,5 +1,7 @@
 /** The program's calls outlast a slow takeover. Calls for which a late response is useless fail early. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { keyvStore } from "../../src/adapters/keyv.ts";
 import { Redlock } from "../../src/adapters/redlock.ts";

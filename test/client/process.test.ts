@@ -1,5 +1,7 @@
 /** Clients in processes of their own: they exit when they should, and do not crash. */
 
+// @heavy
+
 import { spawn } from "node:child_process";
 import * as path from "node:path";
 import * as assert from "uvu/assert";

@@ -1,5 +1,7 @@
 /** Clients that reach only one URL of the cluster: programs behind a load balancer or a tunnel. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { type Network, NO_SOCKET, type Socket } from "../../src/base/environment.ts";
 import { type Client, type ConclaveError, type ConnectOptions, connect, defineActor } from "../../src/index.ts";

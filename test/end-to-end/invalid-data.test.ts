@@ -1,5 +1,7 @@
 /** Invalid data on every port of a running cluster. */
 
+// @heavy
+
 import { connect as connectTcp } from "node:net";
 import * as assert from "uvu/assert";
 import { WebSocket } from "ws";

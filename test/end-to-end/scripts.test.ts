@@ -1,6 +1,6 @@
 /** The programs in `scripts/`, as users run them. */
 
-// @long
+// @heavy @long
 
 import { once } from "node:events";
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";

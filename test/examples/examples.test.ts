@@ -188,7 +188,7 @@ const skipReason = SKIP_REASON ?? NO_BROWSER;
 if (skipReason !== null) {
   test.skipSlow(CHAT, skipReason);
 } else {
-  test(CHAT, () => withBrowser(chat), { timeoutMs: 240_000 });
+  test.slow(CHAT, () => withBrowser(chat), { timeoutMs: 240_000 });
   test.full(CHAT_PAGE, () => withBrowser(checkChatPage));
   test.full(CHAT_PHONE, () => withBrowser(checkChatOnPhone));
   test.after(removeAll);

@@ -1,5 +1,7 @@
 /** `close` lets the functions that a client has started finish, and only then gives back its jobs and locks. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { standardClock } from "../../src/base/async/clock.ts";
 import { ScheduledJob, type ScheduledJobOptions } from "../../src/features/schedule/client.ts";

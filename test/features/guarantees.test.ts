@@ -1,5 +1,7 @@
 /** The times and limits that the guides of the features state, with default options. All in virtual time. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { keyvStore } from "../../src/adapters/keyv.ts";
 import { ServerGroup } from "../../src/adapters/socket.io/server-group.ts";

@@ -1,5 +1,7 @@
 /** A time of day follows the wall clock, which jumps when a host has slept or its clock is set. A delay does not. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { DEFAULT_LIMITS } from "../../src/base/limits.ts";
 import { queues } from "../../src/features/queue/machine/machine.ts";

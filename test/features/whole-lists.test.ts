@@ -1,5 +1,7 @@
 /** A list without `limit` is complete, or throws. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { createSecret } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";

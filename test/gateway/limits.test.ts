@@ -3,6 +3,8 @@
  * program.
  */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { decodeValue, encodeValue } from "../../src/base/codec/value-codec.ts";
 import { Feeds } from "../../src/gateway/feeds.ts";

@@ -1,5 +1,6 @@
 /** Gateways and pages in a process whose `Object.prototype` is polluted. */
 
+// @heavy
 // @own-process: it changes `Object.prototype`.
 
 import * as assert from "uvu/assert";

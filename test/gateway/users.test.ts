@@ -1,5 +1,7 @@
 /** An actor knows the users whose pages are subscribed to it, and runs hooks when they come and go. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { actors } from "../../src/features/actors/machine/machine.ts";
 import { decodeSlots, SLOTS } from "../../src/features/actors/machine/state.ts";

@@ -1,5 +1,7 @@
 /** Volatile messages reach the other pages of an actor if that costs nothing else, and are dropped otherwise. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { encodeValue } from "../../src/base/codec/value-codec.ts";
 import type { Sender } from "../../src/browser.ts";

@@ -3,7 +3,7 @@
  * version, and must get the same results and states from them as the code that has written them.
  */
 
-// @every-runtime
+// @heavy @every-runtime
 
 import { readFileSync } from "node:fs";
 import { dirname } from "node:path";

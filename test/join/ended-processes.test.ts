@@ -1,5 +1,7 @@
 /** The node of one host sees that a process has ended. `short-lived.test.ts` simulates the same with many faults. */
 
+// @heavy
+
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import * as fs from "node:fs";

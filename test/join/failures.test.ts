@@ -1,6 +1,6 @@
 /** A process whose node has stopped either recovers or fails loudly. */
 
-// @node-only
+// @heavy @node-only
 // @own-process: it causes uncaught exceptions.
 
 import { once } from "node:events";

@@ -3,7 +3,7 @@
  * includes the steps that use no `Disk`: folders, locks, sockets and the address.
  */
 
-// @node-only
+// @heavy @node-only
 // @own-process: it replaces functions of `node:fs`, and counts the open files.
 
 import fs from "node:fs";

@@ -1,5 +1,6 @@
 /** The option `server` of `join`, with pages that have real sockets. test/hosts has a browser and a proxy. */
 
+// @heavy
 // @own-process: it replaces the global WebSocket, and sets CONCLAVE_SECRET.
 
 import { once } from "node:events";

@@ -1,5 +1,6 @@
 /** First starts that would leave data behind. */
 
+// @heavy
 // @own-process: it changes environment variables and the working directory, and replaces the output of warnings.
 
 import { spawnSync } from "node:child_process";

@@ -1,5 +1,6 @@
 /** Tests of `join` on one host. test/deployments has those with pm2 and `node:cluster`. */
 
+// @heavy
 // @own-process: it changes NODE_ENV, and listens for process warnings.
 
 import { execSync } from "node:child_process";

@@ -1,5 +1,7 @@
 /** Nodes with certificates of the user's own, in PEM files. */
 
+// @heavy
+
 import { X509Certificate } from "node:crypto";
 import { copyFileSync, mkdtempSync, readFileSync } from "node:fs";
 import * as path from "node:path";

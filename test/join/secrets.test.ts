@@ -1,5 +1,7 @@
 /** Clusters with secrets: who may connect, and what each secret allows. Real sockets and TLS. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { BrowserGateway } from "../../src/gateway/gateway.ts";
 import { createSecret, type NodeEvent } from "../../src/index.ts";

@@ -1,5 +1,7 @@
 /** Programs that reach a cluster with a secret through the HTTP servers of other programs. */
 
+// @heavy
+
 import { mkdtempSync, rmSync } from "node:fs";
 import * as http from "node:http";
 import * as https from "node:https";

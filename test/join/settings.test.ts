@@ -1,5 +1,6 @@
 /** No setting from an environment file starts an empty cluster. */
 
+// @heavy
 // @own-process: it changes environment variables and the working directory, and replaces the output of warnings.
 
 import { spawnSync } from "node:child_process";

@@ -1,5 +1,6 @@
 /** Conclave replaces no global, and changes nothing of the program's server but its listeners. */
 
+// @heavy
 // @own-process: it compares the globals.
 
 import nodeCrypto from "node:crypto";

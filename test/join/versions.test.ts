@@ -1,5 +1,7 @@
 /** Nodes of two releases of Conclave, of which the second has a higher cluster version. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { saveBackup, testRestore } from "../../src/backup.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";

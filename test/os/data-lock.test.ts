@@ -1,5 +1,7 @@
 /** One process at a time can lock a data directory. A lock is released when its owner ends. */
 
+// @heavy
+
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, promises } from "node:fs";
@@ -15,7 +17,7 @@ import { lockFolder } from "../../src/os/disk/data-lock.ts";
 import { claimOwnership, type Owner } from "../../src/os/disk/data-lock-owner.ts";
 import { asPlatform, IS_WINDOWS, NO_SHELL, NO_SIGNALS } from "../support/platform.ts";
 import { RUNTIME_ARGUMENTS } from "../support/runtime.ts";
-import { runs, suite } from "../support/suite.ts";
+import { suite } from "../support/suite.ts";
 import { codeOf } from "./code-of.ts";
 
 const test = suite("os: data lock");
@@ -305,7 +307,7 @@ test("only one of several processes takes over a stale lock", async () => {
   assert.equal(result, ["DATA_LOCKED", "DATA_LOCKED", "DATA_LOCKED", "locked"]);
 });
 
-test("only one of several simultaneous calls takes over a stale lock", async () => {
+test.random("only one of several simultaneous calls takes over a stale lock", async (runs) => {
   const abandoned = await fresh();
   const gone = await startHolder(abandoned);
   await end(gone.child, "SIGKILL");

@@ -1,6 +1,6 @@
 /** The built `conclave/browser`: its size, and a page in a Chromium that lacks the APIs of newer browsers. */
 
-// @node-only
+// @slow @node-only
 
 import { once } from "node:events";
 import { readFileSync } from "node:fs";

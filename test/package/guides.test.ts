@@ -278,8 +278,7 @@ if (SKIP_REASON === null) {
         test.skipSlow(`the program in ${guide} that begins with ${begin} runs`, NO_ETCD);
         continue;
       }
-      const add = /postgres|pg-boss|browser/.test(guide) ? test.slow : test;
-      add(
+      test.slow(
         `the program in ${guide} that begins with \`${begin.split("\n").at(-1)}\` runs, and stops without an error`,
         async () => {
           const code = blocks.find((block) => block.startsWith(begin));

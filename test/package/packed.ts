@@ -15,7 +15,6 @@ import {
 import { rename } from "node:fs/promises";
 import * as os from "node:os";
 import * as path from "node:path";
-import { IS_QUICK_RUN } from "../support/suite.ts";
 
 export const PROJECT = path.join(import.meta.dirname, "..", "..");
 
@@ -23,9 +22,7 @@ export const PROJECT = path.join(import.meta.dirname, "..", "..");
 export const SKIP_REASON =
   "Deno" in globalThis || "Bun" in globalThis
     ? "the tests on Node build the package, and run it on every runtime"
-    : IS_QUICK_RUN
-      ? 'slow: "npm run test:full" runs it'
-      : null;
+    : null;
 
 /** The environment without the variables that `npm test` sets, because they would change the npm that the tests run. */
 const environment = Object.fromEntries(

@@ -13,7 +13,7 @@
  * The complete JavaScript programs with which guides begin run here too, if they end by themselves.
  */
 
-// @full-tier @node-only @long
+// @slow @full-tier @node-only @long
 
 import { existsSync, globSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as path from "node:path";

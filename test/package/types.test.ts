@@ -1,6 +1,6 @@
 /** The types of the built package, with both supported compilers, and with the types of common servers. */
 
-// @node-only @full-tier
+// @slow @node-only @full-tier
 
 import { writeFileSync } from "node:fs";
 import * as path from "node:path";

@@ -26,7 +26,7 @@ import {
   isVoter,
   type Member,
 } from "../../src/raft/index.ts";
-import { runs, suite } from "../support/suite.ts";
+import { suite } from "../support/suite.ts";
 import { textOfMembers } from "./golden/notation.ts";
 import { quorumsOverlap, setsOf } from "./majorities.ts";
 import { urlOf } from "./server.ts";
@@ -263,27 +263,30 @@ const anyHistory = fc
     return history;
   });
 
-test("after any changes, names are unique, there are voters, and a joint configuration can end", async () => {
-  await fc.assert(
-    fc.property(anyHistory, (history) => {
-      for (const configuration of history) {
-        const ids = configuration.members.map(({ id }) => id);
-        assert.is(new Set(ids).size, ids.length);
-        for (const set of setsOf(configuration)) assert.ok(set.length > 0);
-        assert.equal([...getVoters(configuration)].sort(), [...new Set(setsOf(configuration).flat())].sort());
-        const [newSet, oldSet = newSet] = getVoterSets(configuration);
-        assert.equal([oldSet, newSet], setsOf(configuration));
-        assert.not(isJoint(leaveJoint(configuration)));
-        assert.equal(getVoterSets(leaveJoint(configuration)), [newSet], "the new set remains");
-        const votingMembers = configuration.members.filter(({ role }) => role !== "learner");
-        assert.ok(votingMembers.every(({ promotion }) => promotion === null));
-      }
-    }),
-    { numRuns: runs(500) },
-  );
-});
+test.random(
+  "after any changes, names are unique, there are voters, and a joint configuration can end",
+  async (runs) => {
+    await fc.assert(
+      fc.property(anyHistory, (history) => {
+        for (const configuration of history) {
+          const ids = configuration.members.map(({ id }) => id);
+          assert.is(new Set(ids).size, ids.length);
+          for (const set of setsOf(configuration)) assert.ok(set.length > 0);
+          assert.equal([...getVoters(configuration)].sort(), [...new Set(setsOf(configuration).flat())].sort());
+          const [newSet, oldSet = newSet] = getVoterSets(configuration);
+          assert.equal([oldSet, newSet], setsOf(configuration));
+          assert.not(isJoint(leaveJoint(configuration)));
+          assert.equal(getVoterSets(leaveJoint(configuration)), [newSet], "the new set remains");
+          const votingMembers = configuration.members.filter(({ role }) => role !== "learner");
+          assert.ok(votingMembers.every(({ promotion }) => promotion === null));
+        }
+      }),
+      { numRuns: runs(500) },
+    );
+  },
+);
 
-test("the quorums of consecutive configurations overlap (4.3)", async () => {
+test.random("the quorums of consecutive configurations overlap (4.3)", async (runs) => {
   await fc.assert(
     fc.property(anyHistory, (history) => {
       history.forEach((configuration, i) => {

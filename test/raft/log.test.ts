@@ -5,7 +5,7 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { type Entry, entryBytes, Log, logIndex, term } from "../../src/raft/index.ts";
-import { runs, suite } from "../support/suite.ts";
+import { suite } from "../support/suite.ts";
 import { entriesOf, first } from "./messages.ts";
 
 const test = suite("raft: Log");
@@ -227,7 +227,7 @@ class Model {
   }
 }
 
-test("after any operations the log behaves like the simple implementation", async () => {
+test.random("after any operations the log behaves like the simple implementation", async (runs) => {
   const operation = fc.oneof(
     fc.record({ do: fc.constant("append" as const), back: fc.constant(0), newTerm: fc.boolean(), size: fc.nat(9) }),
     fc.record({ do: fc.constant("append" as const), back: fc.constant(0), newTerm: fc.boolean(), size: fc.nat(9) }),

@@ -5,7 +5,7 @@
  *     RUNS=5000 node test/raft/random.test.ts   more runs
  */
 
-// @full-tier @node-only
+// @heavy @full-tier @node-only
 
 import * as process from "node:process";
 import * as assert from "uvu/assert";

@@ -1,5 +1,7 @@
 /** The certificates of nodes. OpenSSL checks them, because the code that creates them is our own. */
 
+// @heavy
+
 import { spawnSync } from "node:child_process";
 import { X509Certificate } from "node:crypto";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";

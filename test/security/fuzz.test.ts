@@ -23,12 +23,12 @@ import { connect, uncaught } from "../support/network.ts";
 import { type Nodes, withNodes } from "../support/nodes.ts";
 import { frameOf, type LinkEndEvent } from "../support/peers.ts";
 import { ask, openLink, SECRET, secretFor } from "../support/secrets.ts";
-import { runs, suite } from "../support/suite.ts";
+import { suite } from "../support/suite.ts";
 import { Kind } from "../support/systems.ts";
 
 const test = suite("security: fuzzing");
 
-const FRAMES = Number(process.env["FRAMES"] ?? runs(20_000));
+const FRAMES = Number(process.env["FRAMES"] ?? 20_000);
 const FRAMES_PER_CHECK = 1_000_000;
 const MAX_MESSAGE_BYTES = 8 * 1024 * 1024;
 

@@ -1,5 +1,7 @@
 /** Only proof makes an error final: a client with the right secret outlasts whatever responds in place of its node. */
 
+// @heavy
+
 import { once } from "node:events";
 import { type AddressInfo, createServer, type Socket } from "node:net";
 import { createServer as createTlsServer } from "node:tls";

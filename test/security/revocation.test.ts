@@ -3,6 +3,8 @@
  * not applied the revocation yet.
  */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { connect } from "../../src/index.ts";
 import { codeOf } from "../support/network.ts";

@@ -1,6 +1,6 @@
 /** Processes without a secret that open connections, and then send nothing or almost nothing. */
 
-// @alone
+// @heavy @alone
 // @own-process: it measures the memory.
 
 import * as net from "node:net";

@@ -1,5 +1,7 @@
 /** Timers are on time across elections, restarts and downtime, and waiting for them writes nothing. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { Limits } from "../../src/base/limits.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";

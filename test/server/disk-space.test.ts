@@ -1,6 +1,6 @@
 /** Nodes copy and write no more than they have to, and no more than fits on their disks. */
 
-// @full-tier
+// @heavy @full-tier
 
 import * as assert from "uvu/assert";
 import { type Queue, saveBackup } from "../../src/index.ts";

@@ -1,5 +1,7 @@
 /** Clusters whose jobs have their payloads on disk: restarts, new members, damage, and the bounds. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { DiskSpace } from "../../src/base/environment.ts";
 import { type ConclaveError, hasCode, type Queue, saveBackup } from "../../src/index.ts";

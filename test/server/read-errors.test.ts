@@ -1,6 +1,6 @@
 /** Nodes whose files are intact, but can't be read for a while, or for good. */
 
-// @full-tier
+// @heavy @full-tier
 
 import * as assert from "uvu/assert";
 import { type Client, saveBackup } from "../../src/index.ts";

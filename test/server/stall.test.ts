@@ -1,6 +1,6 @@
 /** A follower whose event loop was blocked reads the messages that have arrived before it starts an election. */
 
-// @deno-in-full @bun-in-full
+// @heavy @deno-in-full @bun-in-full
 
 import { spawn } from "node:child_process";
 import * as path from "node:path";

@@ -15,7 +15,7 @@ import {
 } from "../../src/storage/index.ts";
 import { recordBytesOf } from "../../src/storage/payload-format.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
-import { runs, suite } from "../support/suite.ts";
+import { suite } from "../support/suite.ts";
 import { FOLDER } from "./plain-log.ts";
 import { headerOf } from "./plain-snapshot.ts";
 
@@ -55,37 +55,40 @@ async function download(reader: BackupReader): Promise<Uint8Array> {
   return new Uint8Array(Buffer.concat(parts));
 }
 
-test("a backup has each live payload once and no other, in whichever order and however often rows refer to them", () => {
-  const ids = fc.array(fc.nat(COUNT - 1), { maxLength: 2 * COUNT, size: "max" });
-  const property = fc.property(ids, fc.constantFrom(1, 1_000, 100_000), async (liveIds, maxReadBytes) => {
-    const disk = new MemoryDisk([FOLDER]);
-    disk.putFile(PATH, await download(await openBackup(liveIds, maxReadBytes)));
-    const backup = await verifyBackup(disk, PATH);
-    const { payloads } = await open(disk);
-    await copyPayloadFiles(disk, PATH, backup, payloads, () => {});
-    const handles: PayloadHandle[] = [];
-    for await (const piece of readBackup(disk, PATH, backup.files)) if (Array.isArray(piece)) handles.push(...piece);
-    const contents = await payloads.read(handles);
-    assert.equal(
-      contents.map((content) => Buffer.from(content ?? "").toString("hex")),
-      liveIds.map((id) => Buffer.from(contentOf(id)).toString("hex")),
-    );
-    const liveBytes = [...new Map(handles.map((one) => [one.id, recordBytesOf(one)])).values()];
-    assert.is(
-      totalBytesOf({ bytes: 0, files: backup.files }),
-      liveBytes.reduce((sum, bytes) => sum + bytes, 0),
-    );
-  });
-  const all = Array.from({ length: COUNT }, (_, id) => id);
-  return fc.assert(property, {
-    numRuns: runs(100),
-    examples: [
-      [[], 1],
-      [all, 1_000],
-      [all.toReversed(), 1],
-    ],
-  });
-});
+test.random(
+  "a backup has each live payload once and no other, in whichever order and however often rows refer to them",
+  (runs) => {
+    const ids = fc.array(fc.nat(COUNT - 1), { maxLength: 2 * COUNT, size: "max" });
+    const property = fc.property(ids, fc.constantFrom(1, 1_000, 100_000), async (liveIds, maxReadBytes) => {
+      const disk = new MemoryDisk([FOLDER]);
+      disk.putFile(PATH, await download(await openBackup(liveIds, maxReadBytes)));
+      const backup = await verifyBackup(disk, PATH);
+      const { payloads } = await open(disk);
+      await copyPayloadFiles(disk, PATH, backup, payloads, () => {});
+      const handles: PayloadHandle[] = [];
+      for await (const piece of readBackup(disk, PATH, backup.files)) if (Array.isArray(piece)) handles.push(...piece);
+      const contents = await payloads.read(handles);
+      assert.equal(
+        contents.map((content) => Buffer.from(content ?? "").toString("hex")),
+        liveIds.map((id) => Buffer.from(contentOf(id)).toString("hex")),
+      );
+      const liveBytes = [...new Map(handles.map((one) => [one.id, recordBytesOf(one)])).values()];
+      assert.is(
+        totalBytesOf({ bytes: 0, files: backup.files }),
+        liveBytes.reduce((sum, bytes) => sum + bytes, 0),
+      );
+    });
+    const all = Array.from({ length: COUNT }, (_, id) => id);
+    return fc.assert(property, {
+      numRuns: runs(100),
+      examples: [
+        [[], 1],
+        [all, 1_000],
+        [all.toReversed(), 1],
+      ],
+    });
+  },
+);
 
 test("two backups give a file the same name only if it has the same records", async () => {
   const namesOf = async (ids: readonly number[]) => (await openBackup(ids, 1)).info.files.map(({ name }) => name);

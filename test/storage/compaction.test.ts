@@ -4,7 +4,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { IdentityFile, inspect, SnapshotStore, Wal, type WalBatch } from "../../src/storage/index.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
-import { runs, suite } from "../support/suite.ts";
+import { suite } from "../support/suite.ts";
 import { batch, entry, FOLDER, logOf, PlainLog, walOptions } from "./plain-log.ts";
 import { collect, headerOf, text } from "./plain-snapshot.ts";
 
@@ -48,75 +48,78 @@ const step = fc.oneof(
   { weight: 1, arbitrary: fc.record({ type: fc.constant("install" as const), ahead: fc.integer({ min: 1, max: 4 }) }) },
 );
 
-test("after a crash at any moment, snapshot and log together hold all durable entries, the term and the vote", async () => {
-  await fc.assert(
-    fc.property(
-      fc.array(step, { minLength: 1, maxLength: 9 }),
-      fc.constantFrom(1, 150, 400),
-      async (steps, maxSegmentBytes) => {
-        const disk = new MemoryDisk([FOLDER]);
-        const { store, wal } = await start(disk, maxSegmentBytes);
-        const durable: WalBatch[] = [];
-        const crashes: CrashState[] = [];
-        let next: WalBatch[] = [];
-        let snapshot = 0;
-        let term = 1;
-        disk.onOperation = () => {
-          const { unsyncedBytes, unsyncedNames } = disk;
-          for (let namesKept = 0; namesKept <= unsyncedNames; namesKept++) {
-            for (const bytesKept of [0, Math.floor(unsyncedBytes / 2), unsyncedBytes]) {
-              const crashed = disk.crash({ namesKept, bytesKept, tail: "garbage" });
-              const batches = [[...durable], [...durable, ...next]];
-              crashes.push({ disk: crashed, batches, snapshot });
+test.random(
+  "after a crash at any moment, snapshot and log together hold all durable entries, the term and the vote",
+  async (runs) => {
+    await fc.assert(
+      fc.property(
+        fc.array(step, { minLength: 1, maxLength: 9 }),
+        fc.constantFrom(1, 150, 400),
+        async (steps, maxSegmentBytes) => {
+          const disk = new MemoryDisk([FOLDER]);
+          const { store, wal } = await start(disk, maxSegmentBytes);
+          const durable: WalBatch[] = [];
+          const crashes: CrashState[] = [];
+          let next: WalBatch[] = [];
+          let snapshot = 0;
+          let term = 1;
+          disk.onOperation = () => {
+            const { unsyncedBytes, unsyncedNames } = disk;
+            for (let namesKept = 0; namesKept <= unsyncedNames; namesKept++) {
+              for (const bytesKept of [0, Math.floor(unsyncedBytes / 2), unsyncedBytes]) {
+                const crashed = disk.crash({ namesKept, bytesKept, tail: "garbage" });
+                const batches = [[...durable], [...durable, ...next]];
+                crashes.push({ disk: crashed, batches, snapshot });
+              }
+            }
+          };
+          const append = async (one: WalBatch): Promise<void> => {
+            next = [one];
+            await wal.append(one);
+            durable.push(one);
+            next = [];
+          };
+          for (const one of steps) {
+            const log = logOf(durable);
+            if (one.type === "append") {
+              const first = Math.max(snapshot + 1, log.lastIndex + 1 - one.back);
+              if (first <= log.lastIndex) term++;
+              const entries = Array.from({ length: one.count }, (_, i) => entry(first + i, term));
+              const state = { term, votedFor: `n${term}`, commitIndex: snapshot };
+              await append(batch(entries, one.state ? state : null));
+            } else if (one.type === "snapshot") {
+              const index = Math.max(snapshot, Math.floor(log.lastIndex * one.part));
+              if (index === snapshot) continue;
+              await store.write(headerOf(index, term), piecesUpTo(index));
+              snapshot = index;
+              await wal.compact(index);
+              await store.keepOnly(new Set([index]));
+            } else {
+              const index = log.lastIndex + one.ahead;
+              term++;
+              const leader = new MemoryDisk([FOLDER]);
+              const sender = (await start(leader, 1)).store;
+              const info = await sender.write(headerOf(index, term), piecesUpTo(index));
+              const receiver = await store.receive({ ...info, id: "leader" });
+              for (let done = false; !done;) {
+                const chunks = await sender.readChunks(index, receiver.offset, 60);
+                await receiver.write(chunks.bytes);
+                done = chunks.done;
+              }
+              await receiver.finish();
+              snapshot = index;
+              await append(batch([], { term, votedFor: null, commitIndex: index }, { index, term }));
+              await wal.compact(index);
+              await store.keepOnly(new Set([index]));
             }
           }
-        };
-        const append = async (one: WalBatch): Promise<void> => {
-          next = [one];
-          await wal.append(one);
-          durable.push(one);
-          next = [];
-        };
-        for (const one of steps) {
-          const log = logOf(durable);
-          if (one.type === "append") {
-            const first = Math.max(snapshot + 1, log.lastIndex + 1 - one.back);
-            if (first <= log.lastIndex) term++;
-            const entries = Array.from({ length: one.count }, (_, i) => entry(first + i, term));
-            const state = { term, votedFor: `n${term}`, commitIndex: snapshot };
-            await append(batch(entries, one.state ? state : null));
-          } else if (one.type === "snapshot") {
-            const index = Math.max(snapshot, Math.floor(log.lastIndex * one.part));
-            if (index === snapshot) continue;
-            await store.write(headerOf(index, term), piecesUpTo(index));
-            snapshot = index;
-            await wal.compact(index);
-            await store.keepOnly(new Set([index]));
-          } else {
-            const index = log.lastIndex + one.ahead;
-            term++;
-            const leader = new MemoryDisk([FOLDER]);
-            const sender = (await start(leader, 1)).store;
-            const info = await sender.write(headerOf(index, term), piecesUpTo(index));
-            const receiver = await store.receive({ ...info, id: "leader" });
-            for (let done = false; !done;) {
-              const chunks = await sender.readChunks(index, receiver.offset, 60);
-              await receiver.write(chunks.bytes);
-              done = chunks.done;
-            }
-            await receiver.finish();
-            snapshot = index;
-            await append(batch([], { term, votedFor: null, commitIndex: index }, { index, term }));
-            await wal.compact(index);
-            await store.keepOnly(new Set([index]));
-          }
-        }
-        for (const crash of crashes) await check(crash, maxSegmentBytes);
-      },
-    ),
-    { numRuns: runs(50) },
-  );
-});
+          for (const crash of crashes) await check(crash, maxSegmentBytes);
+        },
+      ),
+      { numRuns: runs(50) },
+    );
+  },
+);
 
 async function check({ disk, batches, snapshot }: CrashState, maxSegmentBytes: number): Promise<void> {
   const { damage } = await inspect(disk, FOLDER);

@@ -1,6 +1,6 @@
 /** Each operation of several steps can be killed at any step, and started again, on each kind of disk. */
 
-// @node-only @long
+// @heavy @node-only @long
 
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";

@@ -18,7 +18,7 @@ import {
 } from "../../src/storage/snapshot-format.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../os/code-of.ts";
-import { runs, suite } from "../support/suite.ts";
+import { suite } from "../support/suite.ts";
 import { FOLDER, turn } from "./plain-log.ts";
 import { CLUSTER_SALT, collect, damageOf, headerOf, openStore, piecesOf, snapshotPath } from "./plain-snapshot.ts";
 
@@ -34,7 +34,7 @@ async function diskWith(pieces: readonly Uint8Array[], index = 7): Promise<Memor
 const verify = (disk: MemoryDisk, file = snapshotPath(7), salt = CLUSTER_SALT) => verifySnapshot(disk, file, salt);
 const read = (disk: MemoryDisk, file = snapshotPath(7)) => collect(readSnapshot(disk, file, CLUSTER_SALT));
 
-test("a snapshot returns its pieces and its header unchanged", async () => {
+test.random("a snapshot returns its pieces and its header unchanged", async (runs) => {
   const piece = fc.oneof(
     { weight: 5, arbitrary: fc.uint8Array({ maxLength: 300 }) },
     fc.nat(700 * KiB).map((length) => new Uint8Array(length).fill(length)),

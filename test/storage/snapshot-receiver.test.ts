@@ -1,11 +1,13 @@
 /** Sending a snapshot to another node: it arrives complete and intact, however often the transfer is interrupted. */
 
+// @heavy
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import type { IncomingSnapshot, SnapshotInfo, SnapshotReceiver, SnapshotStore } from "../../src/storage/index.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../os/code-of.ts";
-import { runs, suite } from "../support/suite.ts";
+import { suite } from "../support/suite.ts";
 import { everyCrash } from "./crashes.ts";
 import { FOLDER, turn } from "./plain-log.ts";
 import { collect, damageOf, headerOf, newestOn, openStore, piecesOf, snapshotPath } from "./plain-snapshot.ts";
@@ -419,42 +421,45 @@ test("a start deletes a partial file if there is a snapshot of the same or a lat
   assert.equal(partials(disk), []);
 });
 
-test("the snapshot arrives intact despite any repetitions, damage, crashes, restarts and full disks", async () => {
-  const step = fc.record({
-    type: fc.constantFrom("send", "send", "send", "repeat", "damage", "crash", "restart", "full"),
-    maxBytes: fc.nat(120),
-    kept: fc.double({ min: 0, max: 1, noNaN: true }),
-  });
-  await fc.assert(
-    fc.property(fc.array(fc.nat(60), { maxLength: 8 }), fc.array(step, { maxLength: 25 }), async (sizes, steps) => {
-      const pieces = sizes.map((size, i) => new Uint8Array(size).fill(i));
-      const sender = await senderOf(pieces);
-      let disk = new MemoryDisk([FOLDER]);
-      let receiver = await (await openStore(disk)).receive(offeredBy(sender));
-      for (const { type, maxBytes, kept } of steps) {
-        if (type === "crash" || type === "restart") {
-          const left = Math.floor(kept * disk.unsyncedBytes);
-          disk = type === "restart" ? disk.kill() : disk.crash({ bytesKept: left, namesKept: 1, tail: "garbage" });
-          receiver = await (await openStore(disk)).receive(offeredBy(sender));
-          continue;
+test.random(
+  "the snapshot arrives intact despite any repetitions, damage, crashes, restarts and full disks",
+  async (runs) => {
+    const step = fc.record({
+      type: fc.constantFrom("send", "send", "send", "repeat", "damage", "crash", "restart", "full"),
+      maxBytes: fc.nat(120),
+      kept: fc.double({ min: 0, max: 1, noNaN: true }),
+    });
+    await fc.assert(
+      fc.property(fc.array(fc.nat(60), { maxLength: 8 }), fc.array(step, { maxLength: 25 }), async (sizes, steps) => {
+        const pieces = sizes.map((size, i) => new Uint8Array(size).fill(i));
+        const sender = await senderOf(pieces);
+        let disk = new MemoryDisk([FOLDER]);
+        let receiver = await (await openStore(disk)).receive(offeredBy(sender));
+        for (const { type, maxBytes, kept } of steps) {
+          if (type === "crash" || type === "restart") {
+            const left = Math.floor(kept * disk.unsyncedBytes);
+            disk = type === "restart" ? disk.kill() : disk.crash({ bytesKept: left, namesKept: 1, tail: "garbage" });
+            receiver = await (await openStore(disk)).receive(offeredBy(sender));
+            continue;
+          }
+          if (receiver.offset === sender.info.bytes) continue;
+          const { bytes } = await sender.store.readChunks(INDEX, receiver.offset, maxBytes);
+          if (type === "full") disk.failNext("write", "ENOSPC", Math.floor(kept * bytes.byteLength));
+          const at = Math.floor(kept * (bytes.byteLength - 1));
+          if (type === "damage") bytes[at] = (bytes[at] ?? 0) ^ 1;
+          const expected = new Map([
+            ["full", "DISK_FULL"],
+            ["damage", "DATA_CORRUPT"],
+          ]).get(type);
+          assert.is(await codeOf(receiver.write(bytes)), expected ?? "resolved");
+          if (type === "repeat") assert.is(await codeOf(receiver.write(bytes)), "DATA_CORRUPT");
         }
-        if (receiver.offset === sender.info.bytes) continue;
-        const { bytes } = await sender.store.readChunks(INDEX, receiver.offset, maxBytes);
-        if (type === "full") disk.failNext("write", "ENOSPC", Math.floor(kept * bytes.byteLength));
-        const at = Math.floor(kept * (bytes.byteLength - 1));
-        if (type === "damage") bytes[at] = (bytes[at] ?? 0) ^ 1;
-        const expected = new Map([
-          ["full", "DISK_FULL"],
-          ["damage", "DATA_CORRUPT"],
-        ]).get(type);
-        assert.is(await codeOf(receiver.write(bytes)), expected ?? "resolved");
-        if (type === "repeat") assert.is(await codeOf(receiver.write(bytes)), "DATA_CORRUPT");
-      }
-      assert.equal(await finishFrom(sender, receiver), sender.info);
-      assert.equal(await newestOn(disk.crash()), { index: INDEX, pieces });
-    }),
-    { numRuns: runs(100) },
-  );
-});
+        assert.equal(await finishFrom(sender, receiver), sender.info);
+        assert.equal(await newestOn(disk.crash()), { index: INDEX, pieces });
+      }),
+      { numRuns: runs(100) },
+    );
+  },
+);
 
 test.run();

@@ -9,7 +9,7 @@ import { Wal, type WalBatch } from "../../src/storage/index.ts";
 import { decodeSegmentHeader, encodeSegmentHeader, type SegmentHeader } from "../../src/storage/wal-format.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../os/code-of.ts";
-import { runs, suite } from "../support/suite.ts";
+import { suite } from "../support/suite.ts";
 import { everyCrash } from "./crashes.ts";
 import { batch, batchOf, entry, FOLDER, logOf, openLog, SALT, turn, walOptions } from "./plain-log.ts";
 
@@ -325,76 +325,79 @@ interface CrashState {
   readonly logs: readonly (readonly string[])[];
 }
 
-test("a crash at any moment loses no entry after the snapshot, no term and no vote, while segments are created and deleted", async () => {
-  await fc.assert(
-    fc.property(steps, fc.integer({ min: 1, max: 400 }), async (all, maxSegmentBytes) => {
-      let disk = new MemoryDisk([FOLDER]);
-      let { wal } = await openLog(disk, maxSegmentBytes);
-      const durable: WalBatch[] = [];
-      let snapshot = 0;
-      let term = 1;
-      let next: WalBatch | null = null;
-      const crashes: CrashState[] = [];
-      const watch = (): void => {
-        const batches = [durable, ...(next === null ? [] : [[...durable, next]])];
-        const logs = batches.map((some) => logOf(some).lines(snapshot));
-        // With all, half and none of the unsynced changes.
-        const { unsyncedBytes, unsyncedNames } = disk;
-        for (const namesKept of [0, 1, unsyncedNames]) {
-          for (const bytesKept of [0, Math.floor(unsyncedBytes / 2), unsyncedBytes]) {
-            crashes.push({ disk: disk.crash({ namesKept, bytesKept }), snapshot, logs });
+test.random(
+  "a crash at any moment loses no entry after the snapshot, no term and no vote, while segments are created and deleted",
+  async (runs) => {
+    await fc.assert(
+      fc.property(steps, fc.integer({ min: 1, max: 400 }), async (all, maxSegmentBytes) => {
+        let disk = new MemoryDisk([FOLDER]);
+        let { wal } = await openLog(disk, maxSegmentBytes);
+        const durable: WalBatch[] = [];
+        let snapshot = 0;
+        let term = 1;
+        let next: WalBatch | null = null;
+        const crashes: CrashState[] = [];
+        const watch = (): void => {
+          const batches = [durable, ...(next === null ? [] : [[...durable, next]])];
+          const logs = batches.map((some) => logOf(some).lines(snapshot));
+          // With all, half and none of the unsynced changes.
+          const { unsyncedBytes, unsyncedNames } = disk;
+          for (const namesKept of [0, 1, unsyncedNames]) {
+            for (const bytesKept of [0, Math.floor(unsyncedBytes / 2), unsyncedBytes]) {
+              crashes.push({ disk: disk.crash({ namesKept, bytesKept }), snapshot, logs });
+            }
+          }
+        };
+        const append = async (one: WalBatch): Promise<void> => {
+          next = one;
+          await wal.append(one);
+          durable.push(one);
+          next = null;
+        };
+        disk.onOperation = watch;
+        for (const step of all) {
+          const log = logOf(durable);
+          if (step.type === "append") {
+            // Entries in a snapshot are committed, and not overwritten.
+            const first = Math.max(snapshot + 1, log.lastIndex + 1 - step.back);
+            if (first <= log.lastIndex) term++;
+            const entries = Array.from({ length: step.count }, (_, i) => entry(first + i, term));
+            await append(batch(entries, step.state ? { term, votedFor: `node-${term}`, commitIndex: snapshot } : null));
+          } else if (step.type === "reset") {
+            // The snapshot from the leader is durable before the reset.
+            snapshot = Math.max(snapshot, log.lastIndex) + step.ahead;
+            const entries = Array.from({ length: step.count }, (_, i) => entry(snapshot + 1 + i, term));
+            await append(batch(entries, { term, votedFor: null, commitIndex: snapshot }, { index: snapshot, term }));
+          } else if (step.type === "snapshot") {
+            snapshot = Math.max(snapshot, Math.floor(log.lastIndex * step.part));
+            await wal.compact(snapshot);
+          } else {
+            await wal.close();
+            disk = disk.crash();
+            disk.onOperation = watch;
+            const opened = await openLog(disk, maxSegmentBytes);
+            wal = opened.wal;
+            assert.equal(opened.found.lines(snapshot), log.lines(snapshot));
+          }
+          const now = logOf(durable).entriesAfter(snapshot);
+          if (now.length > 0) {
+            const read = await wal.read(snapshot + 1, snapshot + now.length, 1e6, logOf(durable).termAt);
+            assert.equal(read, now);
           }
         }
-      };
-      const append = async (one: WalBatch): Promise<void> => {
-        next = one;
-        await wal.append(one);
-        durable.push(one);
-        next = null;
-      };
-      disk.onOperation = watch;
-      for (const step of all) {
-        const log = logOf(durable);
-        if (step.type === "append") {
-          // Entries in a snapshot are committed, and not overwritten.
-          const first = Math.max(snapshot + 1, log.lastIndex + 1 - step.back);
-          if (first <= log.lastIndex) term++;
-          const entries = Array.from({ length: step.count }, (_, i) => entry(first + i, term));
-          await append(batch(entries, step.state ? { term, votedFor: `node-${term}`, commitIndex: snapshot } : null));
-        } else if (step.type === "reset") {
-          // The snapshot from the leader is durable before the reset.
-          snapshot = Math.max(snapshot, log.lastIndex) + step.ahead;
-          const entries = Array.from({ length: step.count }, (_, i) => entry(snapshot + 1 + i, term));
-          await append(batch(entries, { term, votedFor: null, commitIndex: snapshot }, { index: snapshot, term }));
-        } else if (step.type === "snapshot") {
-          snapshot = Math.max(snapshot, Math.floor(log.lastIndex * step.part));
-          await wal.compact(snapshot);
-        } else {
-          await wal.close();
-          disk = disk.crash();
-          disk.onOperation = watch;
-          const opened = await openLog(disk, maxSegmentBytes);
-          wal = opened.wal;
-          assert.equal(opened.found.lines(snapshot), log.lines(snapshot));
+        for (const crash of crashes) {
+          const { found } = await openLog(crash.disk, maxSegmentBytes);
+          assert.ok(found.start <= crash.snapshot, "there is no gap after the snapshot");
+          const lines = String(found.lines(crash.snapshot));
+          assert.ok(
+            crash.logs.some((log) => String(log) === lines),
+            `found ${lines}, not ${crash.logs.join(" or ")}`,
+          );
         }
-        const now = logOf(durable).entriesAfter(snapshot);
-        if (now.length > 0) {
-          const read = await wal.read(snapshot + 1, snapshot + now.length, 1e6, logOf(durable).termAt);
-          assert.equal(read, now);
-        }
-      }
-      for (const crash of crashes) {
-        const { found } = await openLog(crash.disk, maxSegmentBytes);
-        assert.ok(found.start <= crash.snapshot, "there is no gap after the snapshot");
-        const lines = String(found.lines(crash.snapshot));
-        assert.ok(
-          crash.logs.some((log) => String(log) === lines),
-          `found ${lines}, not ${crash.logs.join(" or ")}`,
-        );
-      }
-    }),
-    { numRuns: runs(60) },
-  );
-});
+      }),
+      { numRuns: runs(60) },
+    );
+  },
+);
 
 test.run();

@@ -1,6 +1,6 @@
 /** After a crash, the log holds all batches that were reported as durable, and the others completely or not at all. */
 
-// @deno-in-full
+// @heavy @deno-in-full
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
@@ -8,7 +8,7 @@ import type { WalBatch, WalOptions } from "../../src/storage/index.ts";
 import { encodeFrame, encodeSegmentHeader } from "../../src/storage/wal-format.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../os/code-of.ts";
-import { runs, suite } from "../support/suite.ts";
+import { suite } from "../support/suite.ts";
 import { everyCrash } from "./crashes.ts";
 import { batch, batchOf, entry, FOLDER, linesOn, logOf, openLog, SALT } from "./plain-log.ts";
 
@@ -213,7 +213,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   fc.record({ type: fc.constant("restart" as const) }),
 );
 
-test("the log equals a simple one after any appends, overwrites, crashes and restarts", async () => {
+test.random("the log equals a simple one after any appends, overwrites, crashes and restarts", async (runs) => {
   await fc.assert(
     fc.property(fc.array(step, { maxLength: 25 }), fc.integer({ min: 1, max: 400 }), async (steps, maxSegmentBytes) => {
       let disk = new MemoryDisk([FOLDER]);

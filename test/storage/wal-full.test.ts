@@ -7,7 +7,7 @@ import * as assert from "uvu/assert";
 import type { Wal } from "../../src/storage/index.ts";
 import { MemoryDisk } from "../../src/tools/testing/memory-disk.ts";
 import { codeOf } from "../os/code-of.ts";
-import { runs, suite } from "../support/suite.ts";
+import { suite } from "../support/suite.ts";
 import { everyCrash } from "./crashes.ts";
 import { batch, batchOf, entry, FOLDER, linesOn, logOf, ManualTimers, openLog, turn } from "./plain-log.ts";
 
@@ -251,7 +251,7 @@ test("a restart needs no space, even if a segment is unfinished", async () => {
   assert.equal(await linesOn(left.crash()), logOf([batchOf(1), batchOf(2)]).lines());
 });
 
-test("all appends are durable in their order, however often the disk is full", async () => {
+test.random("all appends are durable in their order, however often the disk is full", async (runs) => {
   await fc.assert(
     fc.property(
       fc.array(fc.record({ size: fc.nat(300), freeBytes: fc.nat(500) }), { minLength: 1, maxLength: 20 }),

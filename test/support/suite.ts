@@ -23,14 +23,14 @@ const VIRTUAL_TIMEOUT_MS = 300_000;
 const KINDS = process.env["CONCLAVE_TESTS"]?.split(",");
 const isSelected = (kind: TestKind): boolean => KINDS?.includes(kind) ?? true;
 
-/** True with `npm test`, which leaves out slow tests. */
+/** True if slow tests are left out. A file that then does less needs the tag `@heavy`, so that it also runs in full. */
 export const IS_QUICK_RUN = !isSelected("slow");
 
 /** True if the tests of the full tier run. */
 export const IS_FULL_RUN = isSelected("full");
 
 /** Returns how often a property is tested with random values: with `npm test`, a tenth of `all`. */
-export const runs = (all: number): number => (IS_QUICK_RUN ? Math.ceil(all / 10) : all);
+const runs = (all: number): number => (IS_QUICK_RUN ? Math.ceil(all / 10) : all);
 
 /** `timeoutMs` raises the time limit. For a test in virtual time, it is virtual time too. */
 type AddTest<Args extends unknown[] = []> = (
@@ -40,14 +40,17 @@ type AddTest<Args extends unknown[] = []> = (
 ) => void;
 
 type AddVirtualTest = AddTest<[host: VirtualHost]>;
+type AddRandomTest = AddTest<[runs: typeof runs]>;
 
 export type Suite = AddTest & SuiteMethods;
 
 interface SuiteMethods {
   /** Adds a test in virtual time: see virtual-time.ts. With `slow`, `npm test` leaves it out. */
-  virtual: AddVirtualTest & { slow: AddVirtualTest };
+  virtual: AddVirtualTest & { slow: AddVirtualTest; random: AddRandomTest };
   /** Adds a test in real time, with real sockets and files. Its clock skips stalls: see steady-clock.ts. */
   real: AddTest;
+  /** Adds a test with random values, which is both quick and slow. Its body gets `runs` for the number of values. */
+  random: AddRandomTest;
   /** Adds a test in real time that `npm test` leaves out, because faster tests cover the same. */
   slow: AddTest;
   /** Adds a slow test that `.ci/run` leaves out without `--full`, because a shorter test covers the same. */
@@ -115,14 +118,22 @@ export function suite(title: string): Suite {
   };
   const real: AddTest = isSelected("real") ? addSteady : leaveOut;
   const slow: AddTest = isSelected("slow") ? addSlow : leaveOut;
+  const toRandom =
+    (kind: TestKind, addTest: AddTest): AddRandomTest =>
+    (name, body, options) =>
+      isSelected(kind) || isSelected("slow") ? addTest(name, () => body(runs), options) : leaveOut(name);
   const skip = (name: string, reason: string): void => {
     console.log(`skipped: ${title}: ${name} (${reason})`);
     tests.skip(name);
   };
   const skipSlow = isSelected("slow") ? skip : leaveOut;
   return Object.assign<AddTest, SuiteMethods>((...test) => real(...test), {
-    virtual: Object.assign(toVirtual(isSelected("virtual") ? add : leaveOut), { slow: toVirtual(slow) }),
+    virtual: Object.assign(toVirtual(isSelected("virtual") ? add : leaveOut), {
+      slow: toVirtual(slow),
+      random: toRandom("virtual", toVirtual(add)),
+    }),
     real,
+    random: toRandom("real", addSteady),
     slow,
     full: IS_FULL_RUN ? addSlow : leaveOut,
     skip,

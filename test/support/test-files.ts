@@ -12,6 +12,8 @@ import * as path from "node:path";
 const TAGS = [
   /** All tests of the file count as slow, so that `npm test` does not even load it. */
   "slow",
+  /** The file's quick tests take much CPU time, so a plain `npm test` leaves it out. The slow tier runs them instead. */
+  "heavy",
   /** The file's slow tests take so long that only `.ci/run --full` runs them. */
   "full-tier",
   /** The file needs packages of test/packages, so a plain `npm test` leaves it out. Slow tests need no such tag. */
@@ -43,10 +45,8 @@ export interface TestFile {
   readonly tags: ReadonlySet<Tag>;
   /** True if the file might have tests in virtual time. */
   readonly hasVirtualTests: boolean;
-  /** True if the file has tests that a quick run leaves out. */
+  /** True if the file has tests that a quick run leaves out or shortens. */
   readonly hasSlowTests: boolean;
-  /** True if the file has tests that do less in a quick run, for example with fewer random values. */
-  readonly hasShortenedTests: boolean;
   /** True if the file might have slow tests in real time. They can leave traces, so they get a process of their own. */
   readonly hasSlowRealTests: boolean;
 }
@@ -81,13 +81,13 @@ function readWithHelpers(file: string, sources = new Map<string, string>()): Map
 
 export function readTestFile(name: string): TestFile {
   const sources = [...readWithHelpers(path.join(FOLDER, name)).values()];
+  const tags = parseTags(sources[0] ?? "", name);
   return {
     name,
-    tags: parseTags(sources[0] ?? "", name),
+    tags,
     hasVirtualTests: sources.some((source) => /\bvirtualSuite\b|\.virtual\b/.test(source)),
-    hasSlowTests: sources.some((source) => /\.slow\b|\btest\.full\b/.test(source)),
-    hasShortenedTests: sources.some((source) => /\bruns\(|IS_QUICK_RUN/.test(source)),
-    hasSlowRealTests: sources.some((source) => /(?<!virtual)\.slow\b|\btest\.full\b|IS_QUICK_RUN/.test(source)),
+    hasSlowTests: sources.some((source) => /\.slow\b|\btest\.(full|(virtual\.)?random)\b/.test(source)),
+    hasSlowRealTests: tags.has("slow") || sources.some((source) => /(?<!virtual)\.slow\b|\btest\.full\b/.test(source)),
   };
 }
 

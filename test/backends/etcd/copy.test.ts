@@ -1,6 +1,6 @@
 /** Copies of a store, between clusters of Conclave and to etcd and back. */
 
-// @full-tier
+// @heavy @full-tier
 
 import { readFileSync } from "node:fs";
 import * as path from "node:path";

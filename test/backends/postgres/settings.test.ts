@@ -1,5 +1,6 @@
 /** Settings of the database and of a pool, and what other users of both do. */
 
+// @heavy
 // @own-process: it changes the defaults of pg and of TLS.
 
 import { once } from "node:events";

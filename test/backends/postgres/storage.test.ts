@@ -1,5 +1,6 @@
 /** The lock, the fence and the errors of the storage in PostgreSQL. The features are in the suite of all backends. */
 
+// @heavy
 // @own-process: it listens for process warnings.
 
 import { execFileSync } from "node:child_process";

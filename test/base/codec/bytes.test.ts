@@ -3,7 +3,7 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { ByteReader, ByteWriter } from "../../../src/base/codec/bytes.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 
 const test = suite("codec: bytes");
 
@@ -83,7 +83,7 @@ test("a writer grows for every type of field", () => {
   assert.equal([...new ByteWriter(1).text("a").finish()], [1, 0, 0, 0, 97]);
 });
 
-test("reading truncated bytes throws a RangeError", () =>
+test.random("reading truncated bytes throws a RangeError", (runs) =>
   fc.assert(
     fc.property(fc.array(field, { minLength: 1, maxLength: 6 }), (fields) => {
       const bytes = writtenTo(new ByteWriter(), fields);
@@ -98,7 +98,8 @@ test("reading truncated bytes throws a RangeError", () =>
       }
     }),
     { numRuns: runs(50) },
-  ));
+  ),
+);
 
 test("reading a number beyond the safe integers throws a RangeError", () => {
   const bytesOf = (low: number, high: number): ByteReader =>

@@ -3,6 +3,8 @@
  * bytes at little cost.
  */
 
+// @heavy
+
 import { isDeepStrictEqual } from "node:util";
 import { runInNewContext } from "node:vm";
 import * as fc from "fast-check";
@@ -19,7 +21,7 @@ import {
   writeValue,
 } from "../../../src/base/codec/value-codec.ts";
 import { cpuMs } from "../../support/cpu-time.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 import { assertHandlesRandomBytes, assertInvalid, assertTruncationsInvalid } from "./invalid-bytes.ts";
 import { anyString, formatValue, plainValue } from "./plain-values.ts";
 import { HARMLESS_VALUES, POLLUTING_VALUES } from "./prototype-keys.ts";
@@ -47,7 +49,7 @@ test("values of another realm, as under Jest, are encoded like those of this rea
   );
 });
 
-test("plain values are decoded as they were encoded", () =>
+test.random("plain values are decoded as they were encoded", (runs) =>
   fc.assert(
     fc.property(plainValue, (value) => {
       const decoded = decodeValue(encodeValue(value));
@@ -55,9 +57,10 @@ test("plain values are decoded as they were encoded", () =>
       assert.equal(encodeValue(decoded), encodeValue(value), "the bytes of an equal value are equal");
     }),
     { numRuns: runs(2_000) },
-  ));
+  ),
+);
 
-test("any string is decoded as it was encoded: as a value, a property name, a key and a member", () => {
+test.random("any string is decoded as it was encoded: as a value, a property name, a key and a member", (runs) => {
   const long = ["\ud83d".repeat(3_000), `${"😀".repeat(3_000)}\ud83d`, `\ude00${"a".repeat(100_000)}`];
   const property = fc.property(anyString, (text) => {
     const value = [text, { [text]: 1 }, { [text]: 2 }, new Map([[text, 1]]), new Set([text])];
@@ -265,15 +268,16 @@ test("a value that occurs twice is not a cycle", () => {
   assert.equal(decodeValue(encodeValue([twice, [twice]])), [{ a: 1 }, [{ a: 1 }]]);
 });
 
-test("truncated bytes and additional bytes are rejected", () =>
+test.random("truncated bytes and additional bytes are rejected", (runs) =>
   fc.assert(
     fc.property(plainValue, (value) => assertTruncationsInvalid(decodeValue, encodeValue(value))),
     { numRuns: runs(200) },
-  ));
+  ),
+);
 
 test("random bytes are decoded or rejected", () => assertHandlesRandomBytes(decodeValue));
 
-test("damaged bytes are decoded or rejected, and a decoded value can be encoded again", () =>
+test.random("damaged bytes are decoded or rejected, and a decoded value can be encoded again", (runs) =>
   fc.assert(
     fc.property(plainValue, fc.nat(), fc.nat(255), fc.nat(255), (value, at, byte, other) => {
       const bytes = Uint8Array.from(encodeValue(value));
@@ -290,7 +294,8 @@ test("damaged bytes are decoded or rejected, and a decoded value can be encoded 
       assert.equal(encodeValue(decodeValue(written)), written);
     }),
     { numRuns: runs(3_000) },
-  ));
+  ),
+);
 
 test("forged counts take no time or memory, and deep nesting does not overflow the stack", () => {
   const count = [0xff, 0xff, 0xff, 0xff, 0x7f];

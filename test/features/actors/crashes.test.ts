@@ -1,5 +1,7 @@
 /** Methods that end their processes, or use them up. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";

@@ -1,5 +1,7 @@
 /** A destroyed actor stays destroyed until it is used again. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { Client } from "../../../src/features/client.ts";

@@ -1,5 +1,7 @@
 /** Processes that run actors, and their leases. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { DEFAULT_TTL_MS } from "../../../src/client/leases.ts";
 import { Actors } from "../../../src/features/actors/client.ts";

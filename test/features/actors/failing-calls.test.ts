@@ -1,5 +1,7 @@
 /** Scheduled and one-way calls whose methods keep failing. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";

@@ -1,5 +1,7 @@
 /** Actors that move to another process while their methods run. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { slotOf } from "../../../src/features/actors/machine/state.ts";
 import { type Client, defineActor } from "../../../src/index.ts";

@@ -1,5 +1,7 @@
 /** A call takes effect once, also if one of its attempts arrives after the caller has its response. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { standardClock } from "../../../src/base/async/clock.ts";
 import { ConclaveError } from "../../../src/base/errors.ts";

@@ -1,5 +1,7 @@
 /** The order of the calls of one caller, and calls that take minutes. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { MAX_DEPTH } from "../../../src/base/codec/plain-value.ts";
 import { Actors } from "../../../src/features/actors/client.ts";

@@ -10,7 +10,7 @@ import { applyPatch, createPatch } from "../../../src/features/actors/machine/pa
 import { type ActorContext, defineActor } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/os/client-environment.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
-import { runs, virtualSuite } from "../../support/suite.ts";
+import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
 const test = virtualSuite("actors: patches");
@@ -43,7 +43,7 @@ async function startExecutor(cluster: TestCluster, definition: AnyActor, sizes: 
   return new Actors({ ...own, environment, messenger, leases });
 }
 
-test("a patch turns its base into its target", async () => {
+test.virtual.random("a patch turns its base into its target", async (runs) => {
   // Pieces of few kinds, so that the two have much in common, in any order and repeatedly.
   const piece = fc.tuple(fc.nat(3), fc.constantFrom(0, 1, 15, 16, 40, 300, 9_000));
   const bytes = fc

@@ -18,7 +18,7 @@ import {
 } from "../../../src/features/actors/machine/row-pages.ts";
 import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";
 import { MAX_DELETED_PAGES } from "../../../src/features/actors/machine/stored-rows.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
 
 const test = suite("actors: pages of rows");
@@ -38,7 +38,7 @@ const listing = fc.record({
 });
 const sorted = <T>(rows: ReadonlyMap<string, T>): [string, T][] => [...rows].sort(([a], [b]) => (a < b ? -1 : 1));
 
-test("the rows of a call behave like a sorted Map, and earlier versions of them do not change", async () => {
+test.random("the rows of a call behave like a sorted Map, and earlier versions of them do not change", async (runs) => {
   const step = fc.tuple(changes, fc.oneof(fc.constant(""), key), listing);
   const property = fc.property(fc.array(step, { maxLength: 8 }), (steps) => {
     const model = new Map<string, string>();
@@ -104,38 +104,41 @@ const ONE = encodeValue(1);
 const accounts = (first: number, count: number): Uint8Array =>
   packRows(Array.from({ length: count }, (_, i) => [`account/${`${first + i}`.padStart(6, "0")}`, ONE]));
 
-test("the machine keeps the rows of each actor apart, through rejected saves, deletions and snapshots", async () => {
-  const step = fc.tuple(fc.constantFrom("a", "aa"), changes, fc.constantFrom("save", "save", "reject", "destroy"));
-  const property = fc.property(fc.array(step, { maxLength: 10 }), async (steps) => {
-    const { machine, save, load } = newBank();
-    const models = { a: new Map<string, Uint8Array>(), aa: new Map<string, Uint8Array>() };
-    for (const [id, written, outcome] of steps) {
-      const encoded = new Map(written.map(([key, value]) => [key, value === null ? DELETED : encodeValue(value)]));
-      const packed = packRows(sortChanges(encoded));
-      if (outcome === "reject") {
-        // The quota rejects a save only after the rows have changed.
-        const before = machine.content;
-        machine.quota = { ...machine.quota, findShortage: rejectGrowth };
-        assert.throws(() => save(id, packed), /quota full/);
-        machine.quota = { ...machine.quota, findShortage: () => null };
-        assert.is(machine.content, before);
-      } else if (outcome === "destroy") {
-        save(id, packed, { actor: null });
-        models[id].clear();
-      } else {
-        save(id, packed);
-        for (const [key, value] of encoded) value === DELETED ? models[id].delete(key) : models[id].set(key, value);
+test.random(
+  "the machine keeps the rows of each actor apart, through rejected saves, deletions and snapshots",
+  async (runs) => {
+    const step = fc.tuple(fc.constantFrom("a", "aa"), changes, fc.constantFrom("save", "save", "reject", "destroy"));
+    const property = fc.property(fc.array(step, { maxLength: 10 }), async (steps) => {
+      const { machine, save, load } = newBank();
+      const models = { a: new Map<string, Uint8Array>(), aa: new Map<string, Uint8Array>() };
+      for (const [id, written, outcome] of steps) {
+        const encoded = new Map(written.map(([key, value]) => [key, value === null ? DELETED : encodeValue(value)]));
+        const packed = packRows(sortChanges(encoded));
+        if (outcome === "reject") {
+          // The quota rejects a save only after the rows have changed.
+          const before = machine.content;
+          machine.quota = { ...machine.quota, findShortage: rejectGrowth };
+          assert.throws(() => save(id, packed), /quota full/);
+          machine.quota = { ...machine.quota, findShortage: () => null };
+          assert.is(machine.content, before);
+        } else if (outcome === "destroy") {
+          save(id, packed, { actor: null });
+          models[id].clear();
+        } else {
+          save(id, packed);
+          for (const [key, value] of encoded) value === DELETED ? models[id].delete(key) : models[id].set(key, value);
+        }
       }
-    }
-    const [content, bytes] = [machine.content, machine.quotaBytes];
-    for (const maxBytes of [1, MAX_LOADED_BYTES]) {
-      for (const id of ["a", "aa"] as const) assert.is(`${load(id, maxBytes)}`, `${sorted(models[id])}`);
-      await machine.restart();
-    }
-    assert.equal([machine.content, machine.quotaBytes], [content, bytes]);
-  });
-  await fc.assert(property, { numRuns: runs(100) });
-});
+      const [content, bytes] = [machine.content, machine.quotaBytes];
+      for (const maxBytes of [1, MAX_LOADED_BYTES]) {
+        for (const id of ["a", "aa"] as const) assert.is(`${load(id, maxBytes)}`, `${sorted(models[id])}`);
+        await machine.restart();
+      }
+      assert.equal([machine.content, machine.quotaBytes], [content, bytes]);
+    });
+    await fc.assert(property, { numRuns: runs(100) });
+  },
+);
 
 test("a small row takes less than 40 bytes of the quota, which a save without a base frees again", () => {
   const { machine, save, load } = newBank();

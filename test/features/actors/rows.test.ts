@@ -1,5 +1,7 @@
 /** The rows of actors, as programs use them. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";

@@ -1,5 +1,7 @@
 /** The calls of different users to one actor, which its executor saves together. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import { defineOpenActor } from "../../support/open-actors.ts";

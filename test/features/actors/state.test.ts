@@ -7,7 +7,7 @@ import { decodeValue, encodeValue } from "../../../src/base/codec/value-codec.ts
 import { defineActor, Rejection } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { formatValue, plainValue } from "../../base/codec/plain-values.ts";
-import { runs, virtualSuite } from "../../support/suite.ts";
+import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
 const test = virtualSuite("actors: state");
@@ -83,49 +83,52 @@ function apply(state: Bag, kept: Kept, steps: readonly Step[]): void {
   for (const [change, key, other] of steps) CHANGES[change]?.(state, kept, key, other);
 }
 
-test("calls have the same outcomes whether their actor stays awake, sleeps, or has a failed call in between", async () => {
-  const variables = new Map<string, Kept>();
-  const bag = defineActor({
-    name: "bag",
-    state: (): Bag => ({}),
-    methods: {
-      run({ state, id }, steps: readonly Step[]) {
-        const before = describe(state);
-        const kept = variables.get(id) ?? { value: {} };
-        variables.set(id, kept);
-        try {
-          apply(state, kept, steps);
-        } catch {
-          throw new Rejection("THROWN", undefined, before);
-        }
-        setTimeout(() => Object.assign(state, { late: true }));
-        return before;
+test.virtual.random(
+  "calls have the same outcomes whether their actor stays awake, sleeps, or has a failed call in between",
+  async (runs) => {
+    const variables = new Map<string, Kept>();
+    const bag = defineActor({
+      name: "bag",
+      state: (): Bag => ({}),
+      methods: {
+        run({ state, id }, steps: readonly Step[]) {
+          const before = describe(state);
+          const kept = variables.get(id) ?? { value: {} };
+          variables.set(id, kept);
+          try {
+            apply(state, kept, steps);
+          } catch {
+            throw new Rejection("THROWN", undefined, before);
+          }
+          setTimeout(() => Object.assign(state, { late: true }));
+          return before;
+        },
+        fail({ state }) {
+          touch(state);
+          throw new Rejection("NO");
+        },
       },
-      fail({ state }) {
-        touch(state);
-        throw new Rejection("NO");
-      },
-    },
-    idleAfterMs: 100,
-  });
-  await using cluster = await testCluster({ nodes: 1, actors: [bag] });
-  let ids = 0;
-  const run = async (calls: readonly Step[][], between: "nothing" | "sleep" | "failure"): Promise<string[]> => {
-    const one = cluster.client.actor(bag, `${++ids}`);
-    const outcomes: string[] = [];
-    for (const steps of [...calls, []]) {
-      outcomes.push(await one.run(steps).catch(({ message }) => message.replace(/^bag\/\d+/, "")));
-      await sleep(between === "sleep" ? 250 : 5);
-      if (between === "failure") await one.fail().catch(() => {});
-    }
-    return outcomes;
-  };
-  const property = fc.property(program, async (calls) => {
-    const [awake, ...others] = await Promise.all([run(calls, "nothing"), run(calls, "sleep"), run(calls, "failure")]);
-    assert.equal(others, [awake, awake]);
-  });
-  await fc.assert(property, { numRuns: runs(150), endOnFailure: true });
-});
+      idleAfterMs: 100,
+    });
+    await using cluster = await testCluster({ nodes: 1, actors: [bag] });
+    let ids = 0;
+    const run = async (calls: readonly Step[][], between: "nothing" | "sleep" | "failure"): Promise<string[]> => {
+      const one = cluster.client.actor(bag, `${++ids}`);
+      const outcomes: string[] = [];
+      for (const steps of [...calls, []]) {
+        outcomes.push(await one.run(steps).catch(({ message }) => message.replace(/^bag\/\d+/, "")));
+        await sleep(between === "sleep" ? 250 : 5);
+        if (between === "failure") await one.fail().catch(() => {});
+      }
+      return outcomes;
+    };
+    const property = fc.property(program, async (calls) => {
+      const [awake, ...others] = await Promise.all([run(calls, "nothing"), run(calls, "sleep"), run(calls, "failure")]);
+      assert.equal(others, [awake, awake]);
+    });
+    await fc.assert(property, { numRuns: runs(150), endOnFailure: true });
+  },
+);
 
 test("an actor that has saved nothing gets a new state for each call, as it would after a sleep", async () => {
   let created = 0;
@@ -149,13 +152,14 @@ test("an actor that has saved nothing gets a new state for each call, as it woul
   assert.ok((await one.peek()) > 3);
 });
 
-test("the copy of a plain value equals its decoded encoding", () =>
+test.virtual.random("the copy of a plain value equals its decoded encoding", (runs) =>
   fc.assert(
     fc.property(plainValue, (value) =>
       assert.is(describe(copyOfPlain(value)), describe(decodeValue(encodeValue(value)))),
     ),
     { numRuns: runs(300) },
-  ));
+  ),
+);
 
 test("a save that is rejected undoes its calls, keeps the later ones in order, and ends no stream that interleaves", async () => {
   let isFull = true;

@@ -1,5 +1,7 @@
 /** Actors that pages call. `forged-calls.test.ts` has more attacks, and `token-limits.test.ts` the limits. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { decodeValue, encodeValue } from "../../../src/base/codec/value-codec.ts";

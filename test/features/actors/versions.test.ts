@@ -1,5 +1,7 @@
 /** Deployments of a new version of actors, and their rollbacks. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";

@@ -19,7 +19,7 @@ import { HISTORY_PIECE } from "../../../src/machine/pieces.ts";
 import type { ChangesPage } from "../../../src/transport/protocol/changes-page.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { fromDisk } from "../../support/pieces.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 
 const test = suite("key-value: change log");
 
@@ -305,7 +305,7 @@ const step = fc.oneof(
   }),
 );
 
-test("a restored machine has the same change log, and discards the same changes later", () =>
+test.random("a restored machine has the same change log, and discards the same changes later", (runs) =>
   fc.assert(
     fc.property(fc.array(step, { maxLength: 40 }), fc.array(step, { maxLength: 20 }), async (before, after) => {
       const limits = { maxCount: 8, maxBytes: 300 };
@@ -322,7 +322,8 @@ test("a restored machine has the same change log, and discards the same changes 
       assert.equal([...restored.machine.snapshot()], [...store.machine.snapshot()]);
     }),
     { numRuns: runs(50) },
-  ));
+  ),
+);
 
 test("a snapshot has the change log at the time of the call, even if it changes while the pieces are read", () => {
   const store = new Store({ maxCount: 4, maxBytes: 1_000 });

@@ -41,7 +41,7 @@ import {
   assertTruncationsInvalid,
   record,
 } from "../../base/codec/invalid-bytes.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 
 const test = suite("key-value: commands");
 
@@ -204,7 +204,7 @@ test("a decoded rejection equals the encoded one, for every command", () => {
   }
 });
 
-test("commands, queries and pages with missing or extra bytes are rejected", () =>
+test.random("commands, queries and pages with missing or extra bytes are rejected", (runs) =>
   fc.assert(
     fc.property(command, transaction, query, page, changesPage, (command, transaction, query, page, changesPage) => {
       assertTruncationsInvalid(decodeCommand, encodeCommand(command));
@@ -214,7 +214,8 @@ test("commands, queries and pages with missing or extra bytes are rejected", () 
       assertTruncationsInvalid(decodeChanges, encodeChanges(changesPage));
     }),
     { numRuns: runs(50) },
-  ));
+  ),
+);
 
 test("results with missing or extra bytes are rejected", () => {
   const results = [

@@ -22,7 +22,7 @@ import {
 } from "../../../src/features/key-value/responses.ts";
 import type { Value } from "../../../src/features/key-value/values.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 import { TransactionModel } from "./transaction-model.ts";
 
 const test = suite("key-value: machine transactions");
@@ -286,7 +286,7 @@ const command = fc
   })
   .map(transaction);
 
-test("random transactions have the same outcomes as in a simple model", async () => {
+test.random("random transactions have the same outcomes as in a simple model", async (runs) => {
   const seen = new Set<string>();
   await fc.assert(
     fc.property(fc.array(command, { maxLength: 12 }), (commands) => {

@@ -24,7 +24,7 @@ import type { Value } from "../../../src/features/key-value/values.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { cpuMs } from "../../support/cpu-time.ts";
 import { fromDisk } from "../../support/pieces.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 
 const test = suite("key-value: machine");
 const bytes = (...values: number[]): Uint8Array => new Uint8Array(values);
@@ -395,7 +395,7 @@ test("a snapshot has pieces of limited size, and the state at the time of the ca
 
 const change = fc.record({ key: fc.nat(2_000), isDeleted: fc.boolean() });
 
-test("changes while a snapshot is read affect the machine, but not the snapshot", () =>
+test.random("changes while a snapshot is read affect the machine, but not the snapshot", (runs) =>
   fc.assert(
     fc.property(fc.array(fc.array(change, { maxLength: 400 }), { maxLength: 12 }), (between) => {
       const store = new Store();
@@ -424,7 +424,8 @@ test("changes while a snapshot is read affect the machine, but not the snapshot"
       assert.equal(new Map(entries.map(({ key, value }) => [key, value])), new Map([...expected].sort(byKey)));
     }),
     { numRuns: runs(30) },
-  ));
+  ),
+);
 
 const byKey = ([a]: readonly [string, string], [b]: readonly [string, string]): number => (a < b ? -1 : 1);
 

@@ -1,6 +1,6 @@
 /** The key spaces of features: eviction, topics, and the bounds on the work of an entry. */
 
-// @deno-in-full
+// @heavy @deno-in-full
 
 import * as assert from "uvu/assert";
 import { encodeCommand, encodeQuery } from "../../../src/features/key-value/commands.ts";

@@ -1,5 +1,7 @@
 /** The warnings about locks that block their own client, and about losses that a program can't notice. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { Client, LeaderContext, Lease, Lock } from "../../../src/index.ts";
 import { codeOf } from "../../support/network.ts";

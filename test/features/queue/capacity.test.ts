@@ -1,6 +1,6 @@
 /** Jobs in a cluster that has no capacity: they wait in place or fail, and their functions never start again for free. */
 
-// @full-tier
+// @heavy @full-tier
 
 import * as assert from "uvu/assert";
 import type { Job, JobOptions, PushOptions, Queue } from "../../../src/index.ts";

@@ -6,7 +6,7 @@ import * as assert from "uvu/assert";
 import { encodeValue } from "../../../src/base/codec/value-codec.ts";
 import { decodeData, encodeData, encodeJobData } from "../../../src/features/queue/data.ts";
 import { formatValue, plainValue } from "../../base/codec/plain-values.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 
 const test = suite("queue: data");
 
@@ -28,7 +28,7 @@ test("a value is stored as JSON only if JSON restores it exactly", () => {
   }
 });
 
-test("every plain value is decoded as it was encoded", async () => {
+test.random("every plain value is decoded as it was encoded", async (runs) => {
   await fc.assert(
     fc.property(plainValue, (value) => void assert.is(formatValue(stored(value)), formatValue(value))),
     { numRuns: runs(100) },

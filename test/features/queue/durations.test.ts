@@ -1,5 +1,7 @@
 /** The histogram of the durations of jobs. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { withNodes } from "../../support/nodes.ts";
 import { virtualSuite } from "../../support/suite.ts";

@@ -1,5 +1,6 @@
 /** Runs random workflows with random interruptions. `SEEDS` sets the number of workflows. */
 
+// @heavy
 // @deno-in-full @bun-in-full: each workflow runs in virtual time.
 
 import * as fc from "fast-check";
@@ -7,7 +8,7 @@ import * as assert from "uvu/assert";
 import { hasCode } from "../../../src/base/errors.ts";
 import type { Job, Queue } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { IS_QUICK_RUN, suite } from "../../support/suite.ts";
 import { inVirtualTime, sleep } from "../../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../../support/warnings.ts";
 import {
@@ -24,7 +25,7 @@ import {
 
 const test = suite("queue: generated workflows");
 
-const COUNT = Number(process.env["SEEDS"] ?? runs(200));
+const COUNT = Number(process.env["SEEDS"] ?? (IS_QUICK_RUN ? 20 : 200));
 const LIMIT_MS = 2 * DEADLINE_MS;
 const WORK_OPTIONS = { backoff: 1, visibilityTimeoutMs: 1_000 };
 

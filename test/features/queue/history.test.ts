@@ -6,7 +6,7 @@ import { MAX_PRIORITY } from "../../../src/features/queue/bounds.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
 import type { KeepJobs } from "../../../src/features/queue/records.ts";
 import { UNLIMITED } from "../../../src/machine/quota.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 import { quotaForHistory } from "../test-machine.ts";
 import { TestQueues } from "./test-queues.ts";
 
@@ -194,24 +194,27 @@ test("a late command of an earlier job does not touch a later one with its id, a
   }
 });
 
-test("after any additions and removals, waiting jobs are listed and taken by priority, and then in order", async () => {
-  const priority = fc.oneof(fc.constantFrom(0, 1, 31, 32, 1_024, MAX_PRIORITY), fc.nat(MAX_PRIORITY));
-  const steps = fc.array(fc.record({ priority, removed: fc.nat(30) }), { minLength: 25, maxLength: 25 });
-  await fc.assert(
-    fc.property(steps, fc.boolean(), (script, isFifo) => {
-      const machine = new TestQueues();
-      const jobs = script.map(({ priority }, i) => ({ id: `${i}`, priority: isFifo ? 0 : priority }));
-      for (const { id, priority } of jobs) machine.pushWithPriority(id, priority);
-      const removed = script.map(({ removed }) => `${removed}`);
-      for (const id of removed) machine.remove(id);
-      const sorted = jobs.toSorted((a, b) => a.priority - b.priority).map(({ id }) => id);
-      const expected = sorted.filter((id) => !removed.includes(id));
-      assert.equal(machine.ids("waiting", 3), expected);
-      for (const id of expected) assert.is(machine.takeReady(id).id, id);
-      assert.equal([machine.take("last"), machine.ids("active", 2).sort()], [null, expected.sort()]);
-    }),
-    { numRuns: runs(20) },
-  );
-});
+test.random(
+  "after any additions and removals, waiting jobs are listed and taken by priority, and then in order",
+  async (runs) => {
+    const priority = fc.oneof(fc.constantFrom(0, 1, 31, 32, 1_024, MAX_PRIORITY), fc.nat(MAX_PRIORITY));
+    const steps = fc.array(fc.record({ priority, removed: fc.nat(30) }), { minLength: 25, maxLength: 25 });
+    await fc.assert(
+      fc.property(steps, fc.boolean(), (script, isFifo) => {
+        const machine = new TestQueues();
+        const jobs = script.map(({ priority }, i) => ({ id: `${i}`, priority: isFifo ? 0 : priority }));
+        for (const { id, priority } of jobs) machine.pushWithPriority(id, priority);
+        const removed = script.map(({ removed }) => `${removed}`);
+        for (const id of removed) machine.remove(id);
+        const sorted = jobs.toSorted((a, b) => a.priority - b.priority).map(({ id }) => id);
+        const expected = sorted.filter((id) => !removed.includes(id));
+        assert.equal(machine.ids("waiting", 3), expected);
+        for (const id of expected) assert.is(machine.takeReady(id).id, id);
+        assert.equal([machine.take("last"), machine.ids("active", 2).sort()], [null, expected.sort()]);
+      }),
+      { numRuns: runs(20) },
+    );
+  },
+);
 
 test.run();

@@ -1,5 +1,7 @@
 /** A quota that falls stops the growth of failed jobs, but deletes none. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import { ReplicatedState } from "../../../src/machine/index.ts";

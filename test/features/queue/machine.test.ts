@@ -6,7 +6,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { MAX_VALUE_BYTES } from "../../../src/base/limits.ts";
 import type { AssignedJob } from "../../../src/features/queue/protocol.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 import { EMPTY, LIMITS, TAKE_OPTIONS, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
 
 const test = suite("queue: machine");
@@ -276,7 +276,7 @@ test("a queue rejects jobs above its limits, which do not include failed jobs, a
   assert.throws(() => machine.ids("failed", 0), /INVALID_ARGUMENT/);
 });
 
-test("after random commands, each job is in one state, and ends acknowledged once or failed", async () => {
+test.random("after random commands, each job is in one state, and ends acknowledged once or failed", async (runs) => {
   const steps = fc.array(fc.record({ step: fc.nat(5), which: fc.nat(3), ms: fc.nat(700) }), { maxLength: 60 });
   await fc.assert(
     fc.property(steps, (script) => {

@@ -23,7 +23,7 @@ import {
 } from "../../simulator/workloads/features/queue-commands/random-commands.ts";
 import { brokenRules } from "../../simulator/workloads/features/queue-commands/state-rules.ts";
 import { TransitionLog } from "../../simulator/workloads/features/queue-model/transition-log.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 import { quotaForHistory, TestMachine } from "../test-machine.ts";
 
 const test = suite("queue: mixed commands");
@@ -149,23 +149,26 @@ const EXAMPLES: [typeof SIZES, number, number[]][] = [
   [SIZES, 80619233, [763605368, 873964656, 96614312, 1928903522, 1463099270, 81878031, 840034752, 1408611920]],
 ];
 
-test("random commands on a few ids keep the rules, also after a snapshot, and leave no job that can't finish", async () => {
-  const sizes = fc.record<typeof SIZES>({
-    batchSize: fc.constantFrom(2_000, 4),
-    flowBatchSize: fc.constantFrom(2_000, 1),
-    historyBytes: fc.constantFrom(1e9, 8_000),
-  });
-  const seed = fc.noBias(fc.noShrink(fc.nat()));
-  const seeds = fc.array(seed, { maxLength: 150, size: "max" });
-  await fc.assert(
-    fc.property(sizes, seed, seeds, async (sizes, mix, seeds) => {
-      const states = new States(sizes);
-      await runSteps(states, mix, seeds).catch((error: unknown) => {
-        throw new Error(`${error}\nafter these commands:\n${states.log.join("\n")}`, { cause: error });
-      });
-    }),
-    { numRuns: runs(200), examples: EXAMPLES },
-  );
-});
+test.random(
+  "random commands on a few ids keep the rules, also after a snapshot, and leave no job that can't finish",
+  async (runs) => {
+    const sizes = fc.record<typeof SIZES>({
+      batchSize: fc.constantFrom(2_000, 4),
+      flowBatchSize: fc.constantFrom(2_000, 1),
+      historyBytes: fc.constantFrom(1e9, 8_000),
+    });
+    const seed = fc.noBias(fc.noShrink(fc.nat()));
+    const seeds = fc.array(seed, { maxLength: 150, size: "max" });
+    await fc.assert(
+      fc.property(sizes, seed, seeds, async (sizes, mix, seeds) => {
+        const states = new States(sizes);
+        await runSteps(states, mix, seeds).catch((error: unknown) => {
+          throw new Error(`${error}\nafter these commands:\n${states.log.join("\n")}`, { cause: error });
+        });
+      }),
+      { numRuns: runs(200), examples: EXAMPLES },
+    );
+  },
+);
 
 test.run();

@@ -1,5 +1,7 @@
 /** A replay repeats the stored calls exactly: beside logging, after a deployment, and with `job.patched`. */
 
+// @heavy
+
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import * as assert from "uvu/assert";
 import { type Job, UnrecoverableError } from "../../../src/index.ts";

@@ -4,7 +4,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import type { AssignedJob } from "../../../src/features/queue/protocol.ts";
 import { MISSED_RUNS } from "../../../src/features/schedule/last-runs.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 import { EMPTY, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
 
 const test = suite("queue: schedules");
@@ -201,55 +201,58 @@ test("a schedule rejects a further change of its times while it owes the jobs of
   assert.is(declare(102), null);
 });
 
-test('with missed: "all", each time gets one job, whenever the times change and whenever workers run', () => {
-  const intervals = [20_000, 30_000, 70_000];
-  const nextOf = (everyMs: number, afterMs: number): number => (Math.floor(afterMs / everyMs) + 1) * everyMs;
-  const step = fc.record({ action: fc.nat(6), everyMs: fc.constantFrom(...intervals), seconds: fc.nat(90) });
-  return fc.assert(
-    fc.property(fc.array(step, { minLength: 30, maxLength: 30 }), (script) => {
-      const machine = new TestQueues();
-      const expected: string[] = [];
-      let currentMs = 20_000;
-      let job: AssignedJob | null = null;
-      const declare = (everyMs: number, mayOverlap: boolean): void => {
-        const times = { cron: undefined, timeZone: undefined, everyMs, gapMs: everyMs };
-        machine.schedule(nextOf(everyMs, machine.timeMs), { ...times, missed: "all", mayOverlap });
-        currentMs = everyMs;
-      };
-      /** Takes a job, or finishes the job that it has taken. Returns false if it has nothing to do. */
-      const work = (): boolean => {
-        machine.advance(0);
-        if (job === null) {
-          job = machine.take("t");
-          return job !== null;
+test.random(
+  'with missed: "all", each time gets one job, whenever the times change and whenever workers run',
+  (runs) => {
+    const intervals = [20_000, 30_000, 70_000];
+    const nextOf = (everyMs: number, afterMs: number): number => (Math.floor(afterMs / everyMs) + 1) * everyMs;
+    const step = fc.record({ action: fc.nat(6), everyMs: fc.constantFrom(...intervals), seconds: fc.nat(90) });
+    return fc.assert(
+      fc.property(fc.array(step, { minLength: 30, maxLength: 30 }), (script) => {
+        const machine = new TestQueues();
+        const expected: string[] = [];
+        let currentMs = 20_000;
+        let job: AssignedJob | null = null;
+        const declare = (everyMs: number, mayOverlap: boolean): void => {
+          const times = { cron: undefined, timeZone: undefined, everyMs, gapMs: everyMs };
+          machine.schedule(nextOf(everyMs, machine.timeMs), { ...times, missed: "all", mayOverlap });
+          currentMs = everyMs;
+        };
+        /** Takes a job, or finishes the job that it has taken. Returns false if it has nothing to do. */
+        const work = (): boolean => {
+          machine.advance(0);
+          if (job === null) {
+            job = machine.take("t");
+            return job !== null;
+          }
+          const { lastMs = 0, afterMs = 0, everyMs = 1 } = job.schedule ?? {};
+          machine.continueSchedule(lastMs, nextOf(everyMs, afterMs));
+          machine.ack(job);
+          job = null;
+          return true;
+        };
+        declare(currentMs, false);
+        for (const { action, everyMs, seconds } of script) {
+          if (action <= 1) declare(everyMs, seconds % 2 === 0);
+          else if (action <= 3) work();
+          else if (action === 4) machine.command("sweep", { queue: "q", action: "drain", states: ["waiting"] });
+          else {
+            const endMs = machine.timeMs + 1_000 * seconds;
+            for (let ms = nextOf(currentMs, machine.timeMs); ms <= endMs; ms += currentMs)
+              expected.push(`added schedule:s:${ms}`);
+            machine.pass(1_000 * seconds, 1_000 * seconds);
+          }
         }
-        const { lastMs = 0, afterMs = 0, everyMs = 1 } = job.schedule ?? {};
-        machine.continueSchedule(lastMs, nextOf(everyMs, afterMs));
-        machine.ack(job);
-        job = null;
-        return true;
-      };
-      declare(currentMs, false);
-      for (const { action, everyMs, seconds } of script) {
-        if (action <= 1) declare(everyMs, seconds % 2 === 0);
-        else if (action <= 3) work();
-        else if (action === 4) machine.command("sweep", { queue: "q", action: "drain", states: ["waiting"] });
-        else {
-          const endMs = machine.timeMs + 1_000 * seconds;
-          for (let ms = nextOf(currentMs, machine.timeMs); ms <= endMs; ms += currentMs)
-            expected.push(`added schedule:s:${ms}`);
-          machine.pass(1_000 * seconds, 1_000 * seconds);
-        }
-      }
-      while (work());
-      assert.equal(
-        machine.events().filter((event) => event.startsWith("added")),
-        expected,
-      );
-    }),
-    { numRuns: runs(100) },
-  );
-});
+        while (work());
+        assert.equal(
+          machine.events().filter((event) => event.startsWith("added")),
+          expected,
+        );
+      }),
+      { numRuns: runs(100) },
+    );
+  },
+);
 
 test("a schedule that skips missed runs deletes a job that is taken more than a minute late, and continues", () => {
   const machine = new TestQueues();
@@ -301,60 +304,63 @@ test("a client whose clock is late does not repeat a time, also if the schedule 
   assert.is(machine.schedule(firstMs + MINUTE_MS), null);
 });
 
-test("whichever clients fail, and whatever their clocks show, a schedule adds one job for each time, and continues", async () => {
-  const steps = fc.array(fc.record({ step: fc.nat(6), which: fc.nat(2), ms: fc.nat(90_000) }), {
-    minLength: 40,
-    maxLength: 40,
-  });
-  const nextMinute = (afterMs: number): number => (Math.floor(afterMs / MINUTE_MS) + 1) * MINUTE_MS;
-  await fc.assert(
-    fc.property(steps, (script) => {
-      const machine = new TestQueues();
-      const seen = new Map<string, number>();
-      const taken = new Map<number, AssignedJob>();
-      const schedule = (which: number): void => {
-        const clockMs = machine.timeMs + (which - 1) * MINUTE_MS;
-        for (let afterMs: number | null = clockMs; afterMs !== null;) {
-          const nextMs: number = nextMinute(afterMs);
-          afterMs = machine.schedule(nextMs, { missed: MISSED_RUNS[which] ?? "last" });
+test.random(
+  "whichever clients fail, and whatever their clocks show, a schedule adds one job for each time, and continues",
+  async (runs) => {
+    const steps = fc.array(fc.record({ step: fc.nat(6), which: fc.nat(2), ms: fc.nat(90_000) }), {
+      minLength: 40,
+      maxLength: 40,
+    });
+    const nextMinute = (afterMs: number): number => (Math.floor(afterMs / MINUTE_MS) + 1) * MINUTE_MS;
+    await fc.assert(
+      fc.property(steps, (script) => {
+        const machine = new TestQueues();
+        const seen = new Map<string, number>();
+        const taken = new Map<number, AssignedJob>();
+        const schedule = (which: number): void => {
+          const clockMs = machine.timeMs + (which - 1) * MINUTE_MS;
+          for (let afterMs: number | null = clockMs; afterMs !== null;) {
+            const nextMs: number = nextMinute(afterMs);
+            afterMs = machine.schedule(nextMs, { missed: MISSED_RUNS[which] ?? "last" });
+          }
+        };
+        const take = (which: number, survives: boolean): void => {
+          const job = machine.take(`consumer ${which}`);
+          if (job === null) return;
+          assert.is(seen.get(job.id) ?? job.serial, job.serial, `${job.id} is added again`);
+          seen.set(job.id, job.serial);
+          taken.set(which, job);
+          if (job.schedule === undefined || !survives) return;
+          machine.continueSchedule(job.schedule.lastMs, nextMinute(job.schedule.afterMs));
+        };
+        const ack = (which: number): void => {
+          const job = taken.get(which);
+          if (job !== undefined) machine.ack(job);
+        };
+        for (const { step, which, ms } of script) {
+          if (step === 0) schedule(which);
+          if (step === 1) take(which, ms % 4 > 0);
+          if (step === 2) ack(which);
+          if (step === 3 || step === 4) machine.pass(ms, 5_000);
+          if (step === 4) {
+            take(which, true);
+            ack(which);
+          }
+          if (step === 5) machine.timeMs += (ms % 10_000) - 5_000;
+          if (step === 6 && which === 0) machine.command("unschedule", { queue: "q", id: "s" });
         }
-      };
-      const take = (which: number, survives: boolean): void => {
-        const job = machine.take(`consumer ${which}`);
-        if (job === null) return;
-        assert.is(seen.get(job.id) ?? job.serial, job.serial, `${job.id} is added again`);
-        seen.set(job.id, job.serial);
-        taken.set(which, job);
-        if (job.schedule === undefined || !survives) return;
-        machine.continueSchedule(job.schedule.lastMs, nextMinute(job.schedule.afterMs));
-      };
-      const ack = (which: number): void => {
-        const job = taken.get(which);
-        if (job !== undefined) machine.ack(job);
-      };
-      for (const { step, which, ms } of script) {
-        if (step === 0) schedule(which);
-        if (step === 1) take(which, ms % 4 > 0);
-        if (step === 2) ack(which);
-        if (step === 3 || step === 4) machine.pass(ms, 5_000);
-        if (step === 4) {
-          take(which, true);
-          ack(which);
+        schedule(1);
+        const before = seen.size;
+        for (let i = 0; i < 12; i++) {
+          machine.pass(MINUTE_MS, 5_000);
+          take(0, true);
+          ack(0);
         }
-        if (step === 5) machine.timeMs += (ms % 10_000) - 5_000;
-        if (step === 6 && which === 0) machine.command("unschedule", { queue: "q", id: "s" });
-      }
-      schedule(1);
-      const before = seen.size;
-      for (let i = 0; i < 12; i++) {
-        machine.pass(MINUTE_MS, 5_000);
-        take(0, true);
-        ack(0);
-      }
-      assert.ok(seen.size >= before + 3, "the schedule continues");
-    }),
-    { numRuns: runs(80) },
-  );
-});
+        assert.ok(seen.size >= before + 3, "the schedule continues");
+      }),
+      { numRuns: runs(80) },
+    );
+  },
+);
 
 test.run();

@@ -6,7 +6,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import type { StoredEntry } from "../../../src/features/key-value/plan.ts";
 import { type RateLimitResult, updateRateLimit } from "../../../src/features/rate-limit/machine.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 
 const test = suite("rate limiter: machine");
 
@@ -79,7 +79,7 @@ test("invalid arguments are rejected", () => {
   }
 });
 
-test("no period has more allowed calls than the bucket permits, and retryAfterMs is exact", async () => {
+test.random("no period has more allowed calls than the bucket permits, and retryAfterMs is exact", async (runs) => {
   const numbers = fc.record({ limit: fc.integer({ min: 1, max: 20 }), windowMs: fc.integer({ min: 1, max: 1_000 }) });
   const steps = fc.array(fc.record({ key: fc.nat(2), share: fc.nat(100), ms: fc.nat(300) }), { maxLength: 60 });
   await fc.assert(

@@ -1,5 +1,6 @@
 /** Topics while processes are deployed or die, in each kind of deployment. */
 
+// @heavy
 // @own-process: it collects all warnings.
 
 import * as assert from "uvu/assert";

@@ -5,7 +5,7 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { Tables } from "../../../src/machine/typed/tables.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 
 const test = suite("tables");
 
@@ -42,27 +42,30 @@ const writes = fc.array(
   fc.record({ name: fc.constantFrom("a", "b"), id: fc.constantFrom("1", "2", "3"), text: fc.option(fc.string()) }),
 );
 
-test("a command that is rejected leaves no trace, and a state that was loaded continues like its original", async () => {
-  await fc.assert(
-    fc.property(fc.array(fc.record({ writes, isRejected: fc.boolean() })), (commands) => {
-      const original = new Notes();
-      let copy = new Notes();
-      for (const { writes, isRejected } of commands) {
-        const run = ({ notes }: Notes): void => {
-          for (const { name, id, text } of writes) {
-            if (text === null) notes.delete(name, id);
-            else notes.put(name, { id, text });
-          }
-        };
-        if (isRejected) assert.throws(() => original.change(run, reject), /quota full/);
-        else for (const state of [original, copy]) state.change(run);
-        assert.equal(contentOf(original), contentOf(copy));
-        copy = load(copy.snapshot());
-      }
-    }),
-    { numRuns: runs(100) },
-  );
-});
+test.random(
+  "a command that is rejected leaves no trace, and a state that was loaded continues like its original",
+  async (runs) => {
+    await fc.assert(
+      fc.property(fc.array(fc.record({ writes, isRejected: fc.boolean() })), (commands) => {
+        const original = new Notes();
+        let copy = new Notes();
+        for (const { writes, isRejected } of commands) {
+          const run = ({ notes }: Notes): void => {
+            for (const { name, id, text } of writes) {
+              if (text === null) notes.delete(name, id);
+              else notes.put(name, { id, text });
+            }
+          };
+          if (isRejected) assert.throws(() => original.change(run, reject), /quota full/);
+          else for (const state of [original, copy]) state.change(run);
+          assert.equal(contentOf(original), contentOf(copy));
+          copy = load(copy.snapshot());
+        }
+      }),
+      { numRuns: runs(100) },
+    );
+  },
+);
 
 test("a snapshot has the rows from the moment of its call, and is rejected if any piece is missing", () => {
   const state = new Notes();

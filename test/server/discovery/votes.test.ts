@@ -1,5 +1,7 @@
 /** Votes follow proven health, with whole replicas. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { ClusterNode, ReplicaOptions } from "../../../src/index.ts";
 import { withNodes } from "../../support/nodes.ts";

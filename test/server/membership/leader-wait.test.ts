@@ -1,5 +1,7 @@
 /** The reports of a node without a leader, and clusters that grow by their `peers`. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { bootstrap, type FixedHostsOptions, type NodeEvent } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/os/real-environment.ts";

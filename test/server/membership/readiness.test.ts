@@ -1,6 +1,6 @@
 /** A node is ready only if the next one can be stopped. */
 
-// @deno-in-full
+// @heavy @deno-in-full
 
 import * as assert from "uvu/assert";
 import type { NodeEvent } from "../../../src/index.ts";

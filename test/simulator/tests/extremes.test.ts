@@ -1,6 +1,6 @@
 /** The adversary has extreme values for every argument. */
 
-// @node-only
+// @heavy @node-only
 
 import * as assert from "uvu/assert";
 import * as v from "valibot";

@@ -5,7 +5,7 @@
  *     SEEDS=1000 node test/simulator/tests/seeds.test.ts
  */
 
-// @full-tier @node-only @long
+// @heavy @full-tier @node-only @long
 
 import * as assert from "uvu/assert";
 import { IS_QUICK_RUN, suite } from "../../support/suite.ts";

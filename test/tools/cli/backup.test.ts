@@ -1,6 +1,6 @@
 /** `conclave backup` with a node in this process. */
 
-// @long
+// @heavy @long
 
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import * as os from "node:os";

@@ -1,5 +1,7 @@
 /** `conclave certificate`, with a TLS client that verifies nodes as Prometheus does. */
 
+// @heavy
+
 import { execFile } from "node:child_process";
 import { connect } from "node:tls";
 import { fileURLToPath } from "node:url";

@@ -1,6 +1,6 @@
 /** The command line as users type it in the repository: `node scripts/conclave.ts`. */
 
-// @long
+// @heavy @long
 
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";

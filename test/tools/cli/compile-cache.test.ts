@@ -1,6 +1,6 @@
 /** The folder in which the command line keeps compiled code. */
 
-// @node-only
+// @heavy @node-only
 
 import { execFileSync } from "node:child_process";
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";

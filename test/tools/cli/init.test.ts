@@ -3,6 +3,8 @@
  * `systemd-analyze`), and their commands, variables and probes are used with real processes.
  */
 
+// @heavy
+
 import { spawnSync } from "node:child_process";
 import { chmodSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { get } from "node:https";

@@ -1,5 +1,6 @@
 /** `status` and the live page name the storage, the holder and the connected processes. */
 
+// @heavy
 // @own-process: it changes the name of the process.
 
 import { mkdtempSync, realpathSync, rmSync } from "node:fs";

@@ -13,7 +13,7 @@ import {
   readEnvelope,
   writeEnvelope,
 } from "../../../src/transport/actor-system/protocol.ts";
-import { runs, virtualSuite } from "../../support/suite.ts";
+import { virtualSuite } from "../../support/suite.ts";
 import { encode } from "../../support/systems.ts";
 
 const test = virtualSuite("actor system: protocol");
@@ -50,7 +50,7 @@ test("an envelope that is cut off anywhere can't be read", () => {
   }
 });
 
-test("reading random bytes as an envelope throws nothing but RangeError and TypeError", async () => {
+test.virtual.random("reading random bytes as an envelope throws nothing but RangeError and TypeError", async (runs) => {
   await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 600 }), (bytes) => {
       try {
@@ -70,7 +70,7 @@ test("an envelope holds names in any language, of up to 255 characters", () => {
   assert.throws(() => readEnvelope(new ByteReader(encodeEnvelope({ to: "n1", from: "x".repeat(256) }))), /too long/);
 });
 
-test("a packed codec accepts what its schema accepts, and throws on everything else", async () => {
+test.virtual.random("a packed codec accepts what its schema accepts, and throws on everything else", async (runs) => {
   const codec = packed(v.object({ index: v.number() }));
   assert.equal(codec.decode(encode(codec, { index: 7 })), { index: 7 });
   const other = packed(v.object({ index: v.string() }));
@@ -110,7 +110,7 @@ test("the name of an inherited property is not an error code", () => {
   assert.is(decodeError(bytes).code, "ACTOR_FAILED");
 });
 
-test("random bytes as an error become a ConclaveError", async () => {
+test.virtual.random("random bytes as an error become a ConclaveError", async (runs) => {
   await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => assert.instance(decodeError(bytes), ConclaveError)),
     { numRuns: runs(1_000) },

@@ -1,5 +1,7 @@
 /** The window of a link, on a model of a network with a rate and a round trip. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { FlowControl, isTransferring } from "../../../src/transport/link/flow-control.ts";
 import { LinkKind, parseFrames, TrafficClass } from "../../../src/transport/link/frame.ts";

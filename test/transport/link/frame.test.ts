@@ -11,7 +11,7 @@ import {
   TrafficClass,
 } from "../../../src/transport/link/frame.ts";
 import { frame, frameOf } from "../../support/peers.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 
 const test = suite("link: frame");
 
@@ -113,7 +113,7 @@ for (const [name, { message, error }] of Object.entries(malformed)) {
   });
 }
 
-test("random bytes throw nothing but MalformedFrame", async () => {
+test.random("random bytes throw nothing but MalformedFrame", async (runs) => {
   const parse = (message: Uint8Array): void => {
     try {
       parseFrames(message);

@@ -21,7 +21,7 @@ import {
   record,
 } from "../../base/codec/invalid-bytes.ts";
 import { cpuMs } from "../../support/cpu-time.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 
 const test = suite("protocol: entries");
 
@@ -112,7 +112,7 @@ test("decoded outcomes equal the encoded ones", () =>
 test("decoded lists equal the encoded ones", () =>
   fc.assert(fc.property(fc.array(bytes), (list) => assert.equal(decodeList(encodeList(list), 100), list))));
 
-test("entries, outcomes and lists with missing or extra bytes are rejected", () =>
+test.random("entries, outcomes and lists with missing or extra bytes are rejected", (runs) =>
   fc.assert(
     fc.property(data, fc.array(outcome), fc.array(bytes), (one, outcomes, list) => {
       assertTruncationsInvalid(decodeEntryData, encodeEntryData(one));
@@ -120,7 +120,8 @@ test("entries, outcomes and lists with missing or extra bytes are rejected", () 
       assertTruncationsInvalid(anyList, encodeList(list));
     }),
     { numRuns: runs(30) },
-  ));
+  ),
+);
 
 test("arbitrary bytes are decoded or rejected, and never crash a decoder", async () => {
   for (const decode of [decodeEntryData, decodeOutcomes, anyList]) await assertHandlesRandomBytes(decode);

@@ -21,7 +21,7 @@ import {
   type NodeResponse,
   nodeProtocol,
 } from "../../../src/transport/protocol/node.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 import { encode } from "../../support/systems.ts";
 
 const count = fc.maxSafeNat();
@@ -225,7 +225,7 @@ function testCodec<T>(what: string, codec: Codec<T>, value: fc.Arbitrary<T>): vo
   test(`decoded ${what} equal the encoded ones`, () =>
     fc.assert(fc.property(value, (sent) => assert.equal(plain(codec.decode(encode(codec, sent))), plain(sent)))));
 
-  test(`arbitrary bytes are rejected with an error, or are valid ${what}`, () =>
+  test.random(`arbitrary bytes are rejected with an error, or are valid ${what}`, (runs) =>
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
         try {
@@ -236,7 +236,8 @@ function testCodec<T>(what: string, codec: Codec<T>, value: fc.Arbitrary<T>): vo
         }
       }),
       { numRuns: runs(500) },
-    ));
+    ),
+  );
 }
 
 testCodec("messages to a node", nodeProtocol.message, anyOf(NODE_MESSAGES));

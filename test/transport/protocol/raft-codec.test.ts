@@ -4,7 +4,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { type Entry, EntryKind, logIndex, type Message, term } from "../../../src/raft/index.ts";
 import { decodeMessage, encodeMessage } from "../../../src/transport/protocol/raft-codec.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 
 const number = fc.oneof(fc.nat(10), fc.maxSafeNat());
 const index = number.map(logIndex);
@@ -140,7 +140,7 @@ test("truncated messages are rejected", () =>
 test("messages with an extra byte are rejected", () =>
   fc.assert(fc.property(anyMessage, (message) => assertRejected(Uint8Array.of(...encodeMessage(message), 0)))));
 
-test("arbitrary bytes are rejected with a RangeError, or are a valid message", () =>
+test.random("arbitrary bytes are rejected with a RangeError, or are a valid message", (runs) =>
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 80 }), (bytes) => {
       try {
@@ -151,9 +151,10 @@ test("arbitrary bytes are rejected with a RangeError, or are a valid message", (
       }
     }),
     { numRuns: runs(2_000) },
-  ));
+  ),
+);
 
-test("a message with a flipped bit is rejected with a RangeError, or is another valid message", () =>
+test.random("a message with a flipped bit is rejected with a RangeError, or is another valid message", (runs) =>
   fc.assert(
     fc.property(anyMessage, fc.nat(), (message, where) => {
       const bytes = Uint8Array.from(encodeMessage(message));
@@ -166,7 +167,8 @@ test("a message with a flipped bit is rejected with a RangeError, or is another 
       }
     }),
     { numRuns: runs(500) },
-  ));
+  ),
+);
 
 test("entries with decreasing terms are rejected", () => assertRejected(append(9, 1, [3, 2]), /out of order/));
 

@@ -19,7 +19,7 @@ import { NO_NAME, Tables } from "../../../src/machine/typed/tables.ts";
 import { decodeCallResult, encodeCall, type MachineCall } from "../../../src/transport/protocol/machine-calls.ts";
 import { readTarget, type Target, targetOf, writeTarget } from "../../../src/transport/protocol/target.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
-import { runs, suite } from "../../support/suite.ts";
+import { suite } from "../../support/suite.ts";
 
 const test = suite("protocol: target");
 
@@ -109,7 +109,7 @@ function filledStore(): KeyValueMachine {
 const entriesOf = (store: KeyValueMachine) =>
   decodePage(store.query(encodeQuery({ op: "list", prefix: "", after: "", limit: 100 }))).entries;
 
-test("a manipulated command changes only keys of its target in the key-value store", () =>
+test.random("a manipulated command changes only keys of its target in the key-value store", (runs) =>
   fc.assert(
     fc.property(forged(command.map(encodeCommand)), (call) => {
       const store = filledStore();
@@ -126,7 +126,8 @@ test("a manipulated command changes only keys of its target in the key-value sto
       }
     }),
     { numRuns: runs(2_000) },
-  ));
+  ),
+);
 
 test("the target of a transaction has the keys of all conditions and operations", () =>
   fc.assert(
@@ -143,7 +144,7 @@ const query: fc.Arbitrary<KeyValueQuery> = fc.oneof(
   fc.record({ op: fc.constant("list"), prefix: key, after: fc.constantFrom("", ...KEYS), limit: fc.nat(9) }),
 );
 
-test("a manipulated query returns only keys of its target from the key-value store", () =>
+test.random("a manipulated query returns only keys of its target from the key-value store", (runs) =>
   fc.assert(
     fc.property(forged(query.map(encodeQuery)), (call) => {
       const target = tryTargetOf(call);
@@ -153,7 +154,8 @@ test("a manipulated query returns only keys of its target from the key-value sto
       }
     }),
     { numRuns: runs(2_000) },
-  ));
+  ),
+);
 
 class Rooms extends Tables {
   readonly notes = this.addTable<{ readonly id: string; readonly note: string }>("notes");
@@ -195,7 +197,7 @@ const call: fc.Arbitrary<MachineCall> = fc.oneof(
   fc.record({ type: fc.constant("command"), name: fc.constant("clear"), args: fc.constant(undefined) }),
 );
 
-test("a manipulated command changes only the key of its target in a typed machine", () =>
+test.random("a manipulated command changes only the key of its target in a typed machine", (runs) =>
   fc.assert(
     fc.property(forged(call.map((sent) => encodeCall(rooms, sent))), (bytes) => {
       const machines = filledRooms();
@@ -207,7 +209,8 @@ test("a manipulated command changes only the key of its target in a typed machin
       }
     }),
     { numRuns: runs(2_000) },
-  ));
+  ),
+);
 
 test("the key of a call is encoded only in the target, and a second one in the arguments is rejected", () => {
   const sent = encodeCall(rooms, { type: "command", name: "write", args: { note: "x", room: "a" } });

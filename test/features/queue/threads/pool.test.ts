@@ -1,5 +1,7 @@
 /** Workers whose jobs run in threads. They run in real time, because a thread has no other. */
 
+// @heavy
+
 import { readFileSync } from "node:fs";
 import * as assert from "uvu/assert";
 import { type Client, hasCode, type Job, type Queue } from "../../../../src/client.ts";

@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { runs, suite } from "../../../support/suite.ts";
+import { suite } from "../../../support/suite.ts";
 import { type Call, History } from "../history.ts";
 import { getStoreSpan, type KeyValueOperation, type KeyValueResult, keyValueModel } from "../key-value-model.ts";
 import { checkLinearizability } from "../linearizability.ts";
@@ -276,7 +276,7 @@ const histories = (maxCalls: number): fc.Arbitrary<Call<KeyValueOperation, KeyVa
     return createHistory(schedule, (next) => store.perform(next));
   });
 
-test("every history of the real store is linearizable", () =>
+test.random("every history of the real store is linearizable", (runs) =>
   fc.assert(
     fc.property(histories(30), (calls) => {
       assert.is(checkLinearizability(keyValueModel, calls)?.explanation, undefined);
@@ -286,9 +286,10 @@ test("every history of the real store is linearizable", () =>
       );
     }),
     { numRuns: runs(500) },
-  ));
+  ),
+);
 
-test("after a result was changed, the check agrees with one that tries every order", async () => {
+test.random("after a result was changed, the check agrees with one that tries every order", async (runs) => {
   const counts = { accepted: 0, rejected: 0 };
   const results = fc.oneof(
     fc.constant(null),

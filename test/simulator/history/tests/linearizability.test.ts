@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { runs, suite } from "../../../support/suite.ts";
+import { suite } from "../../../support/suite.ts";
 import { History } from "../history.ts";
 import { checkLinearizability, type Model } from "../linearizability.ts";
 import { changeResult, createHistory, getEndOrders, isLinearizable, schedules } from "./random-histories.ts";
@@ -200,13 +200,14 @@ const histories = (maxCalls: number): fc.Arbitrary<RegisterCall[]> =>
     });
   });
 
-test("every history of a real register is linearizable", () =>
+test.random("every history of a real register is linearizable", (runs) =>
   fc.assert(
     fc.property(histories(40), (calls) => accepts(calls)),
     { numRuns: runs(500) },
-  ));
+  ),
+);
 
-test("after a result was changed, the check agrees with one that tries every order", async () => {
+test.random("after a result was changed, the check agrees with one that tries every order", async (runs) => {
   const counts = { accepted: 0, rejected: 0 };
   const results = fc.oneof(
     fc.array(text, { maxLength: 3 }).map((parts) => parts.join("")),

@@ -3,7 +3,7 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import type { Comparison, TransactionOperation } from "../../../../src/client.ts";
-import { runs, suite } from "../../../support/suite.ts";
+import { suite } from "../../../support/suite.ts";
 import type { Call } from "../history.ts";
 import {
   getObservedRevisions,
@@ -243,7 +243,7 @@ const histories = (maxCalls: number): fc.Arbitrary<Call<KeyValueOperation, KeyVa
     return createHistory(schedule, (next) => store.perform(next));
   });
 
-test("every history of the real store is linearizable", () =>
+test.random("every history of the real store is linearizable", (runs) =>
   fc.assert(
     fc.property(histories(25), (calls) => {
       assert.is(checkLinearizability(keyValueModel, calls)?.explanation, undefined);
@@ -253,9 +253,10 @@ test("every history of the real store is linearizable", () =>
       );
     }),
     { numRuns: runs(500) },
-  ));
+  ),
+);
 
-test("after a result was changed, the check agrees with one that tries every order", async () => {
+test.random("after a result was changed, the check agrees with one that tries every order", async (runs) => {
   const counts = { accepted: 0, rejected: 0 };
   // Checked separately, unrelated keys could have revisions that contradict each other.
   const wholeStore = { ...keyValueModel, keyOf: () => "store" };

@@ -1,5 +1,7 @@
 /** Text and tables in the width of a terminal. */
 
+// @heavy
+
 import { stripVTControlCharacters } from "node:util";
 import { Chalk } from "chalk";
 import * as fc from "fast-check";

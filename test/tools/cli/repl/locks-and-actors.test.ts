@@ -1,5 +1,7 @@
 /** The commands of the REPL that show locks and actors. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { encodeValue } from "../../../../src/base/codec/value-codec.ts";
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
