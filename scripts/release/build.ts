@@ -1,45 +1,29 @@
 /**
  * `npm run build`: writes the published package to dist/: modules with their types, the same for CommonJS (`require/`),
- * and the client for browsers (`browser.js`).
+ * the client for browsers (`browser.js`), and the files that lead to the dependencies (see dependencies.ts).
  *
  * Code that several entries use is in `chunks/`, so that all entries share their classes: see loading.ts. Only the client for browsers
  * is minified. Elsewhere stack traces have the names of the sources, and comments mark where each source file begins.
  */
 
 import { execFile } from "node:child_process";
-import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { builtinModules } from "node:module";
 import * as path from "node:path";
 import { promisify } from "node:util";
-import { type BuildOptions, build, type Plugin, type RenderedChunk } from "rolldown";
+import { type BuildOptions, build, type OutputOptions, type Plugin, type RenderedChunk } from "rolldown";
 import { esmExternalRequirePlugin } from "rolldown/plugins";
-import manifest from "../../package.json" with { type: "json" };
 import { buildPage } from "../../src/live-page/build-page.ts";
+import { COMMON_JS, IMPORTED, listLicences, requireInstalled } from "./dependencies.ts";
 import { EXPORTS } from "./entries.ts";
 import { chunkNames, LIGHT_ENTRIES, lightEntries, machineNames, onlyAscii, plainHttp } from "./loading.ts";
-import { listTracedFiles, THREAD_ENTRIES } from "./tracing.ts";
+import { listInstalledFile, listTracedFiles, THREAD_ENTRIES } from "./tracing.ts";
 
 process.chdir(path.join(import.meta.dirname, "..", ".."));
 
 /** The sources of the modules that programs import, by their names in dist/, such as `tools/testing/index`. */
 const ENTRIES = Object.fromEntries(
   Object.values(EXPORTS).map((source) => [source.slice("./src/".length, -".ts".length), source]),
-);
-/**
- * The dependencies that are bundled into the package, as far as it uses them. A bundle loads faster, and Jest can't
- * `require` some of them.
- */
-const CONTAINED = [
-  "chalk",
-  "jsonc-parser",
-  "nanoid",
-  "sorted-btree",
-  "valibot",
-  "fast-string-width",
-  "fast-string-truncated-width",
-];
-const external = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }).filter(
-  (name) => !CONTAINED.includes(name),
 );
 
 /** The oldest browsers in which `conclave/browser` runs. */
@@ -51,6 +35,9 @@ const COPIED = {
   "src/tools/cli/init": "cli/init",
   "src/tools/cli/monitoring": "cli/monitoring",
 };
+
+/** The package.json of a folder whose files are CommonJS modules. */
+const COMMON_JS_MANIFEST = '{ "type": "commonjs" }\n';
 
 /** Replaces the module that builds the live page by a module with the finished page, which loads at the first request. */
 const livePage = (page: string): Plugin => ({
@@ -71,18 +58,11 @@ const COMMON = {
   checks: { pluginTimings: false },
 } as const satisfies BuildOptions;
 
-/** Returns a comment with the licence of a dependency. */
-function licenceOf(name: string): string {
-  const file = readdirSync(`node_modules/${name}`).find((one) => /^license/i.test(one));
-  return `/*! ${name}\n\n${readFileSync(`node_modules/${name}/${file}`, "utf8")}*/`;
-}
-
 async function writeModules(): Promise<void> {
   const plugins = [livePage(await buildPage()), lightEntries, machineNames, onlyAscii];
   const options = {
     ...COMMON,
     platform: "node",
-    external: [...external, "#ws"],
     // The `main` of jsonc-parser is a UMD module, whose imports a bundler can't follow.
     resolve: { alias: { "jsonc-parser": "jsonc-parser/lib/esm/main.js" } },
     preserveEntrySignatures: "allow-extension",
@@ -92,18 +72,16 @@ async function writeModules(): Promise<void> {
   const output = (format: "esm" | "cjs", { hasCommands = false } = {}) => ({
     format,
     chunkFileNames: "chunks/[name].js",
-    paths: { "#ws": "./ws.js" },
+    paths: IMPORTED[format].paths,
     minifyInternalExports: false,
     comments: { jsdoc: false },
-    postBanner: ({ moduleIds }: RenderedChunk) =>
-      CONTAINED.filter((name) => moduleIds.some((id) => id.includes(path.join("node_modules", name))))
-        .map(licenceOf)
-        .join("\n"),
+    postBanner: listLicences,
     postFooter: (chunk: RenderedChunk) => listTracedFiles(chunk, format),
     codeSplitting: { groups: [{ name: chunkNames(hasCommands), includeDependenciesRecursively: false }] },
   });
   await build({
     ...options,
+    external: IMPORTED.esm.external,
     input: {
       ...ENTRIES,
       ...LIGHT_ENTRIES,
@@ -115,10 +93,11 @@ async function writeModules(): Promise<void> {
   // Jest can neither `require` ES modules nor use `import()`.
   await build({
     ...options,
+    external: IMPORTED.cjs.external,
     input: { ...ENTRIES, ...LIGHT_ENTRIES },
     output: { ...output("cjs"), dir: "dist/require", dynamicImportInCjs: false },
   });
-  write("dist/require/package.json", '{ "type": "commonjs" }\n');
+  write("dist/require/package.json", COMMON_JS_MANIFEST);
   // Replaces the entry for pages by one file without imports, which a server can send as it is.
   await build({
     ...COMMON,
@@ -129,29 +108,37 @@ async function writeModules(): Promise<void> {
   });
 }
 
-/**
- * Writes the copy of `ws` that the package imports. The original calls `require`, which does not exist in an ESM bundle
- * of esbuild. Bun would also replace the original by its own version, which lacks the limits that a node relies on.
- */
-async function writeWebSockets(file: string, format: "esm" | "cjs"): Promise<void> {
+/** Writes one file with the given exports of a dependency. */
+async function writeCopy(name: string, exported: readonly string[], output: OutputOptions): Promise<void> {
   // Leaves out the optional native add-ons of `ws`, which bundlers can't find. Deno then also needs no permission to
   // read these environment variables.
   const define = { "process.env.WS_NO_BUFFER_UTIL": "true", "process.env.WS_NO_UTF_8_VALIDATE": "true" };
+  const entry: Plugin = {
+    name: "entry",
+    resolveId: (id) => (id === "entry" ? id : null),
+    load: (id) => (id === "entry" ? `export { ${exported.join(", ")} } from "${name}";` : null),
+  };
+  const external = builtinModules.filter((one) => one !== "http");
   await build({
     ...COMMON,
     transform: { ...COMMON.transform, define },
+    // The platform "node" would call `createRequire`, which fails in a CommonJS bundle.
     platform: "neutral",
-    input: "./node_modules/ws/wrapper.mjs",
-    plugins: [esmExternalRequirePlugin({ external: builtinModules.filter((name) => name !== "http") }), plainHttp],
-    output: {
-      file,
-      format,
-      exports: "named",
-      paths: (name) => `node:${name}`,
-      comments: { jsdoc: false },
-      postBanner: licenceOf("ws"),
-    },
+    resolve: { mainFields: ["main"] },
+    input: "entry",
+    plugins: [entry, esmExternalRequirePlugin({ external }), plainHttp],
+    output: { ...output, paths: (one) => `node:${one}`, comments: { jsdoc: false }, postBanner: listLicences },
   });
+}
+
+/** Writes both targets of each `#dependencies/NAME`, and the copy of `ws` for the build for `require`. */
+async function writeDependencies(): Promise<void> {
+  for (const [name, exported] of Object.entries(COMMON_JS)) {
+    write(`dist/installed/${name}.js`, requireInstalled(name, exported));
+    await writeCopy(name, exported, { file: `dist/copies/${name}.js`, postFooter: listInstalledFile(name) });
+  }
+  write("dist/installed/package.json", COMMON_JS_MANIFEST);
+  await writeCopy("ws", COMMON_JS.ws, { file: "dist/require/chunks/ws.js", format: "cjs" });
 }
 
 /**
@@ -189,10 +176,5 @@ function write(file: string, text: string): void {
 }
 
 rmSync("dist", { recursive: true, force: true });
-await Promise.all([
-  writeModules(),
-  writeWebSockets("dist/chunks/ws.js", "esm"),
-  writeWebSockets("dist/require/chunks/ws.js", "cjs"),
-  writeTypes(),
-]);
+await Promise.all([writeModules(), writeDependencies(), writeTypes()]);
 for (const [source, target] of Object.entries(COPIED)) cpSync(source, `dist/${target}`, { recursive: true });

@@ -32,6 +32,15 @@ export function listTracedFiles({ fileName, modules }: RenderedChunk, format: "e
   const needed = Object.entries(THREADS).flatMap(([source, name]) => (isStarted(source) ? `${name}.js` : []));
   if (needed.length === 0) return "";
   const [ownFile, variable] = format === "cjs" ? [`require/${fileName}`, "__filename"] : [fileName, "import.meta.url"];
-  const paths = needed.map((file) => `${variable} + "/${path.posix.relative(ownFile, file)}"`);
-  return `function* tracedFiles() {\n${paths.map((one) => `\tyield ${one};\n`).join("")}}`;
+  return yieldPaths(needed.map((file) => `${variable} + "/${path.posix.relative(ownFile, file)}"`));
 }
+
+/**
+ * Returns the footer of a dependency's copy. A tracer that does not know the condition `module-sync` finds only the
+ * copy, although Node then loads the installed package.
+ */
+export const listInstalledFile = (name: string): string =>
+  yieldPaths([`import.meta.url + "/../../installed/${name}.js"`]);
+
+const yieldPaths = (paths: readonly string[]): string =>
+  `function* tracedFiles() {\n${paths.map((one) => `\tyield ${one};\n`).join("")}}`;

@@ -51,6 +51,8 @@ const NODE = [process.execPath];
 const BUNDLES = [
   { file: "esm.mjs", flags: ["--format=esm"], runtime: NODE },
   { file: "minified.mjs", flags: ["--format=esm", "--minify"], runtime: NODE },
+  // With conditions of its own, esbuild no longer sets the condition "module".
+  { file: "conditions.mjs", flags: ["--format=esm", "--conditions=production"], runtime: NODE },
   { file: "common.cjs", flags: ["--format=cjs"], runtime: NODE },
   { file: "deno.mjs", flags: ["--format=esm"], runtime: [binOf(PROJECT, "deno"), "run", "--allow-all"] },
   { file: "bun.mjs", flags: ["--format=esm"], runtime: [binOf(PROJECT, "bun"), "--no-install"] },
@@ -74,5 +76,15 @@ for (const { file, flags, runtime } of BUNDLES) {
     assert.equal(JSON.parse(await run(command, [...args, bundle, ...urls], target)), EXPECTED);
   });
 }
+
+// This bundler has the same conditions as Node, so it takes the installed dependencies instead of the copies.
+test.slow("a bundle of `bun build --target=node` runs on node", async () => {
+  const project = await installProject("bundled-by-bun", { files: { "main.js": PROGRAM } });
+  const target = createProject("bun-build");
+  const bundle = path.join(target, "main.mjs");
+  await run(binOf(PROJECT, "bun"), ["build", "main.js", "--target=node", `--outfile=${bundle}`], project);
+  const urls = (await freePorts(2)).map((port) => `ws://127.0.0.1:${port}`);
+  assert.equal(JSON.parse(await run(process.execPath, [bundle, ...urls], target)), EXPECTED);
+});
 
 test.run();

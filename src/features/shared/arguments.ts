@@ -1,7 +1,7 @@
 /**
  * The building blocks for the argument schemas of the built-in machines. Error messages are part of a command's result,
  * so they must be equal on all nodes. For this reason they never quote the invalid value, whose text could differ
- * between runtimes.
+ * between runtimes. Each schema has a message of its own, because a program can change valibot's default messages.
  */
 
 import * as v from "valibot";
