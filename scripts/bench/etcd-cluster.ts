@@ -128,7 +128,7 @@ export class EtcdCluster {
 
   /** Freezes the process of a member with SIGSTOP. Its connections stay open. */
   pause(url: string): void {
-    process.kill(this.#find(url).process.pid ?? 0, "SIGSTOP"); // After `child.kill`, Deno would consider the child dead.
+    this.#find(url).process.kill("SIGSTOP");
   }
 
   async restart(url: string): Promise<void> {

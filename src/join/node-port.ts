@@ -30,9 +30,8 @@ export function checkNodePort(
 export function watchNodePort(server: NodeJS.EventEmitter, port: number): () => void {
   const report = (): void => warn("node-on-server", `${LEADS_TO_SERVER} Both have the port ${port}.`);
   const onListening = (): void => void (addressOf(server as Server).port === port && report());
-  const onError = (error: NodeJS.ErrnoException): void => {
-    // On Bun, only the message has the port.
-    if (error.code !== "EADDRINUSE" || !error.message.split(/\D/).includes(`${port}`)) return;
+  const onError = (error: NodeJS.ErrnoException & { readonly port?: number }): void => {
+    if (error.code !== "EADDRINUSE" || error.port !== port) return;
     // An error that the program does not handle ends the process before a warning is printed.
     error.cause ??= invalidArgument(LEADS_TO_SERVER);
     report();

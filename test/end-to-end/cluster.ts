@@ -102,8 +102,7 @@ export class Running {
   }
 
   async kill(signal: NodeJS.Signals): Promise<void> {
-    // Not `child.kill`: after it, Deno reports the signal in place of the exit code.
-    if (this.child.exitCode === null && this.child.signalCode === null) process.kill(this.pid, signal);
+    this.child.kill(signal);
     await this.exited;
   }
 

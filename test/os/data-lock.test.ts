@@ -108,7 +108,7 @@ test("the lock of a killed process with another host name can be taken over, as 
 test.skipIf(NO_SIGNALS)("the lock of a paused process can't be taken over, however often it is checked", async () => {
   const folder = await fresh();
   const { child } = await startHolder(folder);
-  process.kill(child.pid ?? 0, "SIGSTOP"); // After `child.kill`, Deno would consider the child dead.
+  child.kill("SIGSTOP");
   const { socket } = JSON.parse(await fs.readFile(path.join(folder, "lock"), "utf8"));
   // Fills the queue of connections that the process has not accepted.
   for (let i = 0; i < 600; i++) {

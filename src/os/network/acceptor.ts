@@ -218,7 +218,7 @@ const BROWSERS_NEED_GATEWAY =
 /** `close` follows each error. Without a listener, an error would end the process. */
 const ignore = (): void => {};
 
-/** Returns the fingerprint of this side's certificate. The HTTPS server of Bun does not tell it. */
+/** Returns the fingerprint of this side's certificate. */
 function fingerprintOf(connection: Socket): string | undefined {
   const certificate = connection instanceof TLSSocket ? connection.getCertificate() : null;
   return Object.getOwnPropertyDescriptor(certificate ?? {}, "fingerprint256")?.value;

@@ -60,10 +60,7 @@ function addressOf({ remoteAddress }: Socket): string | null {
 export const isReset = ({ destroyed, localAddress, remoteAddress }: Socket): boolean =>
   destroyed || (localAddress !== undefined && !remoteAddress);
 
-/**
- * Tests `encrypted` instead of the class, because Bun has another class for HTTPS sockets. Also checks for a
- * certificate, because on Deno a socket without one can be `authorized`.
- */
+/** Checks for a certificate, because on Deno a socket without one can be `authorized`. */
 export function tlsOf(socket: Socket): Channel["tls"] {
   if (ownField(socket as Partial<TLSSocket>, "encrypted") !== true) return "none";
   const isAuthorized = socket instanceof TLSSocket && Object.hasOwn(socket, "authorized") && socket.authorized;

@@ -94,7 +94,7 @@ export class HttpClient {
         const code = "code" in error ? String(error.code) : "";
         reject(new HttpFailure(error, isConnected && !NOT_CONNECTED.test(code)));
       };
-      /** Destroys the request, and calls `fail` itself, because Deno emits no error after `destroy`. */
+      /** Destroys the request, and calls `fail` itself, because a request that waits for a socket emits no error yet. */
       const destroy = (message: string): void => {
         const error = new Error(message);
         request.destroy(error);

@@ -33,8 +33,7 @@ class WorkerProcess {
     for await (const line of lines) {
       const [, type, id = ""] = /^(start|end) (.*)$/.exec(line) ?? [];
       (type === "start" ? this.started : this.ended).add(id);
-      // Not `child.kill`: after it, Deno reports the signal in place of the exit code.
-      if (type === "start" && this.started.size === startedCount) process.kill(Number(this.#child.pid), signal);
+      if (type === "start" && this.started.size === startedCount) this.#child.kill(signal);
     }
     const [code] = await exited;
     return code;

@@ -157,7 +157,7 @@ test.skipIf(NO_SIGNALS)("a subscriber that does not read loses messages, and lea
     const { received } = await record(client, "rooms/7");
     const { child, lines } = await startMember(cluster.peers["n1"] ?? "", secretFor({ right: "write" }));
     try {
-      process.kill(child.pid ?? 0, "SIGSTOP"); // After `child.kill`, Deno would consider the child dead.
+      child.kill("SIGSTOP");
       const data = new Uint8Array(2 ** 18);
       let sent = 0;
       while ((await client.publish("rooms/7", data)) === 2) sent++;

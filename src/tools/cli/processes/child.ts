@@ -56,23 +56,10 @@ export function spawnProgram(file: string, args: readonly string[], { isServer =
   });
 }
 
-/**
- * Sends a signal, if the process still runs. Avoids `child.kill`, because on Deno no second signal would reach the
- * child.
- */
-export function sendSignal({ pid, exitCode, signalCode }: PipedProcess, signal: NodeJS.Signals): void {
-  if (pid === undefined || exitCode !== null || signalCode !== null) return;
-  try {
-    process.kill(pid, signal);
-  } catch {
-    // The process has just ended, and its `close` event will follow.
-  }
-}
-
 /** Sends a signal that ends the process. Resolves when it has ended and its output was read. */
 export function stopChild(child: PipedProcess, ...signals: readonly NodeJS.Signals[]): Promise<void> {
   return new Promise((resolve) => {
     child.once("close", () => resolve());
-    for (const signal of signals) sendSignal(child, signal);
+    for (const signal of signals) child.kill(signal);
   });
 }

@@ -6,7 +6,7 @@ import { ConclaveError, type ErrorCode, invalidArgument, isErrorCode } from "../
 import type { ProcessState } from "../../../live-page/protocol.ts";
 import type { ProcessEvent } from "../output/events.ts";
 import { type LogEntry, logEntry, parseLog } from "../output/log.ts";
-import { COMMAND_LINE, HAS_SIGNALS, type PipedProcess, sendSignal, spawnProgram, stopChild } from "./child.ts";
+import { COMMAND_LINE, HAS_SIGNALS, type PipedProcess, spawnProgram, stopChild } from "./child.ts";
 
 /** A process that has not ended this long after the request to stop is killed. */
 const STOP_TIMEOUT_MS = 5_000;
@@ -102,14 +102,14 @@ export class Supervisor {
   /** Sends SIGSTOP: the process keeps its connections, but does nothing. @throws ConclaveError */
   pause(name: string): void {
     const process = this.#find(name);
-    sendSignal(pausableChild(process), "SIGSTOP");
+    pausableChild(process).kill("SIGSTOP");
     process.isPaused = true;
   }
 
   /** Sends SIGCONT. @throws ConclaveError */
   resume(name: string): void {
     const process = this.#find(name);
-    sendSignal(pausableChild(process), "SIGCONT");
+    pausableChild(process).kill("SIGCONT");
     process.isPaused = false;
   }
 
@@ -219,7 +219,7 @@ function pausableChild(process: SupervisedProcess): PipedProcess {
 
 async function stopProcess({ child, isPaused }: SupervisedProcess): Promise<void> {
   if (child === null) return;
-  const timeout = setTimeout(() => sendSignal(child, "SIGKILL"), STOP_TIMEOUT_MS);
+  const timeout = setTimeout(() => child.kill("SIGKILL"), STOP_TIMEOUT_MS);
   if (HAS_SIGNALS) await stopChild(child, ...(isPaused ? (["SIGCONT"] as const) : []), "SIGTERM");
   else {
     child.stdin.end(); // See `SUPERVISED`.
