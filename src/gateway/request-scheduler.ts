@@ -50,7 +50,7 @@ export interface RequestOwner extends Pick<Requester, "subject" | "tab" | "send"
   readonly output: BrowserOutput;
   /** Null until the gateway has accepted a token. */
   readonly user: User | null;
-  /** Tells the browser that its token does not allow a request, and emits an event. */
+  /** Rejects a request that the token does not allow, and emits an event. */
   forbid(id: number, reason: string): void;
   /** Replaces the token of a user, if the new token is valid. Never rejects. */
   renewToken(user: User, token: string): Promise<void>;
