@@ -32,7 +32,7 @@ export type { ConnectionState } from "./browser/connection.ts";
 export type { BrowserSubscribeOptions, Sender, VolatileOptions } from "./browser/subscription.ts";
 export type { CallOptions, SignalOptions } from "./client/options.ts";
 export type { Change, KeyValueEntry, KeyValuePage } from "./features/key-value/responses.ts";
-export type { Subscription } from "./features/topics/client.ts";
+export type { Subscription } from "./features/topics/client/listeners.ts";
 export { Rejection } from "./machine/typed/definition.ts";
 
 /** The options of `connect` in a browser. */

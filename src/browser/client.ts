@@ -13,7 +13,7 @@ import { checkWatchedKey } from "../features/key-value/prefixes.ts";
 import type { Change, KeyValueEntry, KeyValuePage } from "../features/key-value/responses.ts";
 import { decodeItem, type Value } from "../features/key-value/values.ts";
 import { checkWholePage, MAX_WHOLE_LIST } from "../features/shared/whole-list.ts";
-import type { Subscription } from "../features/topics/client.ts";
+import type { Subscription } from "../features/topics/client/listeners.ts";
 import { type FromBrowser, MAX_VOLATILE_BYTES, TAB_ID_LENGTH } from "../gateway/protocol.ts";
 import { BrowserCalls, encodeArguments } from "./call.ts";
 import type { BrowserEnvironment, ConnectionOptions, ConnectionState } from "./connection.ts";

@@ -9,7 +9,7 @@ import type { Timer } from "../base/environment.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../base/errors.ts";
 import { callListener } from "../client/call-listener.ts";
 import type { Positioned } from "../features/actors/messages.ts";
-import type { SubscribeOptions, Subscription } from "../features/topics/client.ts";
+import type { SubscribeOptions, Subscription } from "../features/topics/client/listeners.ts";
 import type { Volatile } from "../gateway/protocol.ts";
 import type { BrowserEnvironment } from "./connection.ts";
 import { Items } from "./items.ts";

@@ -10,8 +10,8 @@ import { RetryBackoff } from "../base/async/retry.ts";
 import type { Timer } from "../base/environment.ts";
 import { OWN_REQUEST } from "../client/call.ts";
 import type { GatewayContext } from "../features/client.ts";
-import type { Subscription } from "../features/topics/client.ts";
-import { REVOCATIONS } from "../features/topics/protocol.ts";
+import type { Subscription } from "../features/topics/client/listeners.ts";
+import { subscribeToRevocations } from "../features/topics/client/revocations.ts";
 import { RevokedIds } from "../security/revoked-ids.ts";
 import type { Revocation } from "../security/rights.ts";
 
@@ -133,9 +133,9 @@ export class ClusterView {
     if (!this.isCurrent) {
       // Subscribing again proves that the current leader has the subscription before the list is read.
       const before = this.#subscription;
-      const channel = { kind: "broadcast", topic: REVOCATIONS } as const;
       const add = (revocation: Revocation): void => this.#add([revocation]);
-      this.#subscription = await client.messenger.listen(channel, add, { ...options, onGap: () => this.#handleGap() });
+      const onGap = (): void => this.#handleGap();
+      this.#subscription = await subscribeToRevocations(client.messenger, add, { ...options, onGap });
       void before?.close();
     }
     const readRevocations = async (): Promise<void> => {

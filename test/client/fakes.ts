@@ -4,7 +4,8 @@ import { decodeCommand, decodeQuery, encodeQuery, type KeyValueQuery } from "../
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { WAITS_ACTOR } from "../../src/features/queue/waits/idle-workers.ts";
 import { waitsProtocol } from "../../src/features/queue/waits/protocol.ts";
-import { TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../../src/features/topics/protocol.ts";
+import { topicsProtocol } from "../../src/features/topics/encoding.ts";
+import { TOPICS_ACTOR, type TopicRequest } from "../../src/features/topics/protocol.ts";
 import { type Client, ConclaveError, type ConnectOptions, connect } from "../../src/index.ts";
 import type { FeedBounds } from "../../src/machine/change-feed.ts";
 import { ReplicatedState } from "../../src/machine/index.ts";

@@ -15,9 +15,9 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { BYTES, COUNT } from "../shared/arguments.ts";
-import type { Subscription, TopicChannel, TopicListenOptions, TopicRoute } from "../topics/client.ts";
-import type { Presence, PresenceOptions } from "../topics/presence.ts";
-import type { Forwarded } from "../topics/protocol.ts";
+import type { Subscription, TopicListenOptions } from "../topics/client/listeners.ts";
+import type { Presence, PresenceOptions } from "../topics/client/presence.ts";
+import type { ActorRoute, ActorSubscription, Forwarded } from "../topics/protocol.ts";
 import type { actors } from "./machine/machine.ts";
 import type { CallAttempt } from "./machine/saved-calls.ts";
 import { splitName } from "./machine/state.ts";
@@ -29,21 +29,21 @@ export interface ActorAccess {
 }
 
 export interface Messenger {
-  /** See `Topics.transferMs`. */
+  /** See `Peer.transferMs`, for the link to the leader. */
   readonly transferMs?: number;
-  /** See `Topics.send`. */
+  /** See `ActorRouting.send`. */
   send(
-    route: TopicRoute,
+    route: ActorRoute,
     message: unknown,
     options?: CallOptions & { onOpen?(sending: Sending): void },
   ): Promise<number>;
-  /** See `Topics.listen`. */
+  /** See `ActorRouting.listen`. */
   listen(
-    channel: TopicChannel,
+    request: ActorSubscription,
     onMessage: (message: never) => void,
     options?: TopicListenOptions,
   ): Promise<Subscription>;
-  /** See `Topics.presence`. */
+  /** See `Client.presence`. */
   presence(topic: string, options: PresenceOptions): Promise<Presence>;
 }
 

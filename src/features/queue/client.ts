@@ -18,7 +18,7 @@ import {
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
 import { translateRejections } from "../shared/rejections.ts";
-import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../topics/client.ts";
+import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../topics/client/listeners.ts";
 import { MAX_BYTES, MAX_JOBS } from "./bounds.ts";
 import { finishOperation } from "./caller/batches.ts";
 import { JOBS, type Release, STARTS_AND_JOBS, type Subject } from "./caller/call-order.ts";

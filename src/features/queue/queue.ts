@@ -2,7 +2,7 @@
 
 import type { TimeObject } from "../../base/api/when.ts";
 import type { CallOptions, ReadOptions, SignalOptions } from "../../client/options.ts";
-import type { SubscribeOptions, Subscription } from "../topics/client.ts";
+import type { SubscribeOptions, Subscription } from "../topics/client/listeners.ts";
 import type { FlowNode, JobInfo, ListedJob } from "./caller/reader.ts";
 import type { QueueEvent } from "./caller/subscription.ts";
 import type { StepInfo } from "./caller/timeline.ts";

@@ -11,7 +11,7 @@ import { Attempts, MAX_REPEATED } from "../../../src/features/actors/executor/at
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
 import type { ActorCall, Messenger } from "../../../src/features/actors/messages.ts";
-import type { TopicRoute } from "../../../src/features/topics/client.ts";
+import type { ActorRoute } from "../../../src/features/topics/protocol.ts";
 import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/os/client-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
@@ -62,7 +62,7 @@ const createCaller = async (client: Client, send: Messenger["send"]): Promise<Ac
 
 /** Returns a caller whose first message waits, as at a paused leader, until `deliver` is called. */
 async function createDelayedCaller(client: Client) {
-  let delayed: [TopicRoute, unknown] | null = null;
+  let delayed: [ActorRoute, unknown] | null = null;
   const caller = await createCaller(client, async (route, message) => {
     if (delayed !== null) return client.messenger.send(route, message);
     delayed = [route, message];

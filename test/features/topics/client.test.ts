@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { Client } from "../../../src/client.ts";
-import type { SubscribeOptions } from "../../../src/features/topics/client.ts";
+import type { SubscribeOptions } from "../../../src/features/topics/client/listeners.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { type Fakes, withFakes } from "../../client/fakes.ts";
 import { startMember } from "../../client/member-process.ts";

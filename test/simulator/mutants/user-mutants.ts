@@ -16,7 +16,7 @@ export const USER_MUTANTS: readonly Mutant[] = [
     caughtBy: ["users-exact", "hooks-paired"],
     edits: [
       {
-        file: "features/topics/presence.ts",
+        file: "features/topics/client/presence.ts",
         find: "for (const own of this.#own) {",
         replace: "for (const own of []) {",
       },

@@ -12,7 +12,7 @@ import type { ClientEnvironment, Timer } from "../../../base/environment.ts";
 import { MAX_TOPIC_LENGTH } from "../../../base/limits.ts";
 import { OWN_REQUEST } from "../../../client/call.ts";
 import { text } from "../../shared/arguments.ts";
-import type { PresenceChange } from "../../topics/presence.ts";
+import type { PresenceChange } from "../../topics/client/presence.ts";
 import { USERS_PREFIX } from "../../topics/protocol.ts";
 import type { AnyActor } from "../definition.ts";
 import { USER } from "../machine/arguments.ts";

@@ -6,7 +6,7 @@ import { linkAbort } from "../../../base/async/abort.ts";
 import { bindCallbacks } from "../../../base/async/async-context.ts";
 import { hasCode, messageOf } from "../../../base/errors.ts";
 import { callListener } from "../../../client/call-listener.ts";
-import type { SubscribeOptions, Subscription } from "../../topics/client.ts";
+import type { SubscribeOptions, Subscription } from "../../topics/client/listeners.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { readData } from "../data.ts";
 import { type FeedRequest, followEvents } from "../feed.ts";

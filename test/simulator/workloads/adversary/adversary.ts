@@ -9,12 +9,8 @@ import type { Network } from "../../../../src/base/environment.ts";
 import { ConclaveError, type ErrorCode } from "../../../../src/base/errors.ts";
 import { WAITS_ACTOR } from "../../../../src/features/queue/waits/idle-workers.ts";
 import { type JobShare, type WaitMessage, waitsProtocol } from "../../../../src/features/queue/waits/protocol.ts";
-import {
-  subscriberProtocol,
-  TOPICS_ACTOR,
-  type TopicRequest,
-  topicsProtocol,
-} from "../../../../src/features/topics/protocol.ts";
+import { subscriberProtocol } from "../../../../src/features/topics/encoding.ts";
+import { TOPICS_ACTOR } from "../../../../src/features/topics/protocol.ts";
 import type { Principal } from "../../../../src/security/rights.ts";
 import { ActorSystem, type Protocol } from "../../../../src/transport/actor-system/index.ts";
 import { encodeBatch, withPrincipal } from "../../../../src/transport/protocol/entry.ts";
@@ -24,6 +20,7 @@ import {
   type NodeResponse,
   nodeProtocol,
 } from "../../../../src/transport/protocol/node.ts";
+import { type RawRequest, rawTopicsProtocol } from "../../../features/topics/raw-request.ts";
 import { CLUSTER, getUrl } from "../../cluster/settings.ts";
 import type { ReportViolation } from "../../invariants.ts";
 import type { Worker } from "../../workload.ts";
@@ -115,8 +112,8 @@ export class Adversary {
     return this.#send(NODE_ACTOR, nodeProtocol, this.role.allowsMessage, message, options);
   }
 
-  request(request: TopicRequest, options: SendOptions = {}): Promise<number | ErrorCode> {
-    return this.#send(TOPICS_ACTOR, topicsProtocol, this.role.allowsRequest, request, options);
+  request(request: RawRequest, options: SendOptions = {}): Promise<number | ErrorCode> {
+    return this.#send(TOPICS_ACTOR, rawTopicsProtocol, this.role.allowsRequest, request, options);
   }
 
   wait(message: WaitMessage, options: SendOptions = {}): Promise<JobShare | ErrorCode> {

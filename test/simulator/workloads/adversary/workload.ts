@@ -199,9 +199,9 @@ class AdversaryWorkload implements FeatureWorkload {
       ]),
     ];
     const requests = TOPIC_TYPES.flatMap((type) =>
-      [ADVERSARY, ...VICTIMS, ...Object.values(PUBLIC)].map((topic) => ({
+      [ADVERSARY, ...VICTIMS, ...Object.values(PUBLIC)].map((target) => ({
         ...createTopicRequest(prng, type, knowledge),
-        topic,
+        name: target,
       })),
     );
     const waits = WAIT_TYPES.map((type) => createWaitMessage(prng, type));

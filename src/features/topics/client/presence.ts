@@ -1,23 +1,24 @@
 /**
- * Presence: the lists of the members of topics. Only the leader knows the members, and does not replicate them. After a
- * change of leader, each client therefore joins its topics again.
+ * The client's part of presence: the lists of the members of topics. Only the leader knows the members, and does not
+ * replicate them. After a change of leader, each client therefore joins its topics again.
  */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import type { OptionTypes } from "../../base/api/options.ts";
-import { onAbort } from "../../base/async/abort.ts";
-import { Alarm } from "../../base/async/alarm.ts";
-import { bindContext } from "../../base/async/async-context.ts";
-import { yieldToIo } from "../../base/async/wait.ts";
-import { decodeUntrusted } from "../../base/codec/value-codec.ts";
-import type { ClientEnvironment } from "../../base/environment.ts";
-import { abortedError } from "../../base/errors.ts";
-import { callListener } from "../../client/call-listener.ts";
-import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
-import type { Request } from "../../client/request-queue.ts";
-import type { TopicNotification } from "./protocol.ts";
-import type { RequestFields, TopicRequests } from "./requests.ts";
+import type { OptionTypes } from "../../../base/api/options.ts";
+import { onAbort } from "../../../base/async/abort.ts";
+import { Alarm } from "../../../base/async/alarm.ts";
+import { bindContext } from "../../../base/async/async-context.ts";
+import { yieldToIo } from "../../../base/async/wait.ts";
+import { decodeUntrusted } from "../../../base/codec/value-codec.ts";
+import type { ClientEnvironment } from "../../../base/environment.ts";
+import { abortedError } from "../../../base/errors.ts";
+import { callListener } from "../../../client/call-listener.ts";
+import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
+import type { Request } from "../../../client/request-queue.ts";
+import { MAX_MEMBER_BYTES, MAX_REPORT_BYTES, type PresenceNotification } from "../protocol.ts";
+import { checkTopic, encodeTopicValue } from "./checks.ts";
+import type { TopicRequests, UnsentRequest } from "./requests.ts";
 
 /** A member of a topic. */
 export interface PresentMember {
@@ -93,7 +94,7 @@ interface MemberList {
 const REJOIN_MS = 5_000;
 
 type Requests = Pick<TopicRequests, "ask" | "restore" | "tell" | "connectingMs">;
-type Ask = (request: RequestFields) => Promise<number>;
+type Ask = (request: UnsentRequest) => Promise<number>;
 
 export class MemberLists {
   readonly #environment: ClientEnvironment;
@@ -111,10 +112,11 @@ export class MemberLists {
     return this.#lists.size + this.#own.size;
   }
 
-  /** @param value null if the client only wants to see the members */
-  async open(topic: string, value: Uint8Array | null, options: PresenceOptions): Promise<Presence> {
-    const { onChange = () => {}, signal } = options;
-    const own = value === null ? null : this.#add(topic, value);
+  /** See `Client.presence`. */
+  async open(topic: string, options: PresenceOptions): Promise<Presence> {
+    checkTopic(topic);
+    const { value, onChange = () => {}, signal } = options;
+    const own = value === undefined ? null : this.#add(topic, encodeTopicValue(value, MAX_MEMBER_BYTES));
     const participant: Participant = { onChange: bindContext(onChange), isActive: false };
     const list = this.#lists.get(topic) ?? this.#createList(topic);
     list.participants.add(participant);
@@ -147,8 +149,8 @@ export class MemberLists {
   }
 
   /** Adds a member without watching the other members. Returns a function that removes the member. */
-  async announce(topic: string, value: Uint8Array, options: CallOptions): Promise<() => void> {
-    const own = this.#add(topic, value);
+  async announce(topic: string, value: unknown, options: CallOptions): Promise<() => void> {
+    const own = this.#add(topic, encodeTopicValue(value, MAX_REPORT_BYTES));
     try {
       await this.#askOneLeader(options, (ask) => this.#join(own, ask));
     } catch (error) {
@@ -182,11 +184,12 @@ export class MemberLists {
     for (const list of this.#lists.values()) this.#reload(list, signal);
   }
 
-  handle({ type, topic, id, value }: TopicNotification): void {
+  receive(change: PresenceNotification): void {
+    const { topic, memberId: id } = change;
     const list = this.#lists.get(topic);
-    if (list === undefined) this.#requests.tell("unwatch-members", topic);
-    else if (type === "left") removeMember(list, id);
-    else if (!list.unconfirmed.delete(id) && !list.members.has(id)) addMember(list, id, value);
+    if (list === undefined) this.#requests.tell({ type: "unwatch-members", topic });
+    else if (change.type === "left") removeMember(list, id);
+    else if (!list.unconfirmed.delete(id) && !list.members.has(id)) addMember(list, id, change.value);
   }
 
   close(): void {
@@ -237,16 +240,16 @@ export class MemberLists {
 
   async #join(own: OwnMember, ask: Ask): Promise<void> {
     try {
-      await ask({ type: "join", ...own });
+      await ask({ type: "join", topic: own.topic, memberId: own.id, value: own.value });
     } finally {
       // If the member has left in the meantime, its "leave" might have overtaken this "join". Leaves again, even after an
       // abort, because the request might have been sent.
-      if (!this.#own.has(own)) this.#requests.tell("leave", own.topic, own.id);
+      if (!this.#own.has(own)) this.#requests.tell({ type: "leave", topic: own.topic, memberId: own.id });
     }
   }
 
   #leave(own: OwnMember): void {
-    if (this.#own.delete(own)) this.#requests.tell("leave", own.topic, own.id);
+    if (this.#own.delete(own)) this.#requests.tell({ type: "leave", topic: own.topic, memberId: own.id });
   }
 
   /** Watches the members of a topic, and resolves when all of them are known. */
@@ -254,7 +257,7 @@ export class MemberLists {
     await ask({ type: "watch-members", topic });
     for (let [serial, next] = [-1, 0]; next > serial;) {
       serial = next;
-      next = await ask({ type: "list-members", topic, id: `${serial}` });
+      next = await ask({ type: "list-members", topic, afterSerial: serial });
     }
     // Waits for the end of the tick. The members arrive before the response, but are handled only then.
     await yieldToIo(this.#environment.clock);
@@ -278,7 +281,7 @@ export class MemberLists {
     if (participants.size > 0 || this.#lists.get(topic) !== list) return;
     alarm.cancel();
     this.#lists.delete(topic);
-    this.#requests.tell("unwatch-members", topic);
+    this.#requests.tell({ type: "unwatch-members", topic });
   }
 }
 

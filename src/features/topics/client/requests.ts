@@ -1,17 +1,18 @@
 /** Sends requests about topics to the leader, in their order. */
 
-import { retryUntilAvailable } from "../../base/async/retry.ts";
-import { NO_BYTES } from "../../base/codec/bytes.ts";
-import { hasCode, retryAfterMs } from "../../base/errors.ts";
-import { MAX_CLIENT_WINDOW } from "../../base/limits.ts";
-import { type CallStart, Calls, type OpenOptions } from "../../client/call.ts";
-import type { LeaderAccess } from "../../client/client-core.ts";
-import { unknownOutcome } from "../../client/errors.ts";
-import type { ConnectedLeader } from "../../client/leader-tracker.ts";
-import { type Attempt, Request, type RequestKind, type RequestQueue } from "../../client/request-queue.ts";
-import type { ActorRef } from "../../transport/actor-system/index.ts";
+import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import { NO_BYTES } from "../../../base/codec/bytes.ts";
+import { hasCode, retryAfterMs } from "../../../base/errors.ts";
+import { MAX_CLIENT_WINDOW } from "../../../base/limits.ts";
+import { type CallStart, Calls, type OpenOptions } from "../../../client/call.ts";
+import type { LeaderAccess } from "../../../client/client-core.ts";
+import { unknownOutcome } from "../../../client/errors.ts";
+import type { ConnectedLeader } from "../../../client/leader-tracker.ts";
+import { type Attempt, Request, type RequestKind, type RequestQueue } from "../../../client/request-queue.ts";
+import type { ActorRef } from "../../../transport/actor-system/index.ts";
+import { topicsProtocol } from "../encoding.ts";
+import { isSending, type RequestOf, TOPICS_ACTOR, type TopicRequest } from "../protocol.ts";
 import type { Cursor } from "./cursor.ts";
-import { formatStamp, isSending, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "./protocol.ts";
 
 /** Roughly the time that a leader needs to accept one connection. */
 const CONNECT_MS = 1;
@@ -28,26 +29,26 @@ const SUBSCRIBE: RequestKind = { isRepeatable: true, isWrite: false };
 const MAX_IDLE_BYTES = 64 * 1024;
 const ASK_ONCE = { timeoutMs: 30_000 };
 
-/** A request, without the fields that its type does not have. */
-export interface RequestFields extends Partial<TopicRequest> {
-  readonly type: TopicRequest["type"];
-  readonly topic: string;
-  /** Gives each attempt of a `subscribe` the current position as its `id`. */
-  readonly cursor?: Cursor | undefined;
-}
+/** A request before it is sent. Each attempt gets the current stamp of a `publish`, or position of a `subscribe`. */
+export type UnsentRequest =
+  | Omit<RequestOf<"publish">, "stamp">
+  | { readonly type: "subscribe"; readonly topic: string; readonly cursor: Cursor }
+  | Exclude<TopicRequest, RequestOf<"publish" | "subscribe">>;
 
 /** A receiver of release 0.1.0 would silently drop these requests if they have a value of Temporal. */
 const MESSAGES: ReadonlySet<TopicRequest["type"]> = new Set(["publish", "join", "broadcast"]);
 
+const valueOfRequest = (request: UnsentRequest): Uint8Array => ("value" in request ? request.value : NO_BYTES);
+
 class OpenRequest extends Request<number> {
-  readonly message: TopicRequest & RequestFields;
+  readonly message: UnsentRequest;
   /** See `Stamp.serial`. It is 0 unless the request is a `publish`. */
   readonly serial: number;
   /** The first leader that might have got the request. */
   firstLeader: ConnectedLeader | null = null;
 
-  constructor(start: CallStart<number>, message: TopicRequest, serial: number) {
-    super(start, serial > 0 ? PUBLISH : isSending(message.type) ? SEND : SUBSCRIBE, message.value.byteLength);
+  constructor(start: CallStart<number>, message: UnsentRequest, serial: number) {
+    super(start, serial > 0 ? PUBLISH : isSending(message.type) ? SEND : SUBSCRIBE, valueOfRequest(message).byteLength);
     this.message = message;
     this.serial = serial;
   }
@@ -63,12 +64,14 @@ class OpenRequest extends Request<number> {
   /** Returns the message of an attempt. */
   messageFor({ leader }: Attempt): TopicRequest {
     const { message, serial, isUncertain } = this;
-    if (message.cursor !== undefined) return { ...message, id: message.cursor.format(leader?.clusterId) };
-    if (serial === 0) return message;
+    if (message.type === "subscribe") {
+      return { type: "subscribe", topic: message.topic, after: message.cursor.positionIn(leader?.clusterId) };
+    }
+    if (message.type !== "publish") return message;
     if (!isUncertain) this.firstLeader = leader;
     const sentInTerm = isUncertain ? (this.firstLeader?.term ?? 0) : 0;
     const stamp = { serial, previous: this.#previousSerial, term: leader?.term ?? 0, sentInTerm };
-    return { type: message.type, topic: message.topic, id: formatStamp(stamp), value: message.value };
+    return { type: "publish", topic: message.topic, stamp, value: message.value };
   }
 }
 
@@ -105,13 +108,13 @@ export class TopicRequests {
   }
 
   /** Returns the response of the leader, see `topicsProtocol`. */
-  ask(request: RequestFields, options: OpenOptions<Request>): Promise<number> {
-    const message = { id: "", value: NO_BYTES, ...request };
-    const queue = request.type === "signal" || request.cursor?.hasStarted ? this.#urgent : this.#queue;
+  ask(request: UnsentRequest, options: OpenOptions<Request>): Promise<number> {
+    const isUrgent = request.type === "signal" || (request.type === "subscribe" && request.cursor.hasStarted);
+    const queue = isUrgent ? this.#urgent : this.#queue;
     const serial = request.type === "publish" ? ++this.#lastSerial : 0;
     return this.#calls.open(options, (start: CallStart<number>) => {
-      const open = new OpenRequest(start, message, serial);
-      if (MESSAGES.has(request.type)) this.#options.version.guard(open, message.value);
+      const open = new OpenRequest(start, request, serial);
+      if (MESSAGES.has(request.type)) this.#options.version.guard(open, valueOfRequest(request));
       return queue.add(open);
     });
   }
@@ -126,7 +129,7 @@ export class TopicRequests {
   }
 
   /** Repeats a subscription or join at a new leader. Retries until a leader has accepted it. */
-  restore(request: RequestFields, signal: AbortSignal): Promise<number> {
+  restore(request: UnsentRequest, signal: AbortSignal): Promise<number> {
     const ask = (): Promise<number> => this.ask(request, { signal, timeoutMs: Number.POSITIVE_INFINITY });
     return retryUntilAvailable(this.#options.environment, ask, signal);
   }
@@ -136,8 +139,7 @@ export class TopicRequests {
    * when an earlier request reaches it, and would then keep the subscription. Nodes without a connection keep nothing
    * for this client.
    */
-  tell(type: "unsubscribe" | "unwatch-members" | "leave", topic: string, id = ""): void {
-    const message = { type, topic, id, value: NO_BYTES };
+  tell(message: RequestOf<"unsubscribe" | "unwatch-members" | "leave">): void {
     for (const peer of this.#options.leaderTracker.linkedNodes) peer.ref(TOPICS_ACTOR, topicsProtocol).tell(message);
   }
 

@@ -1,7 +1,7 @@
-/** A client's position in the messages of one topic. See `replay.ts` for the leader's part. */
+/** A client's position in the messages of one topic. See `leader/replay.ts` for the leader's part. */
 
-import type { Peer } from "../../transport/actor-system/index.ts";
-import { formatPosition, type TopicPosition } from "./protocol.ts";
+import type { Peer } from "../../../transport/actor-system/index.ts";
+import type { TopicPosition } from "../protocol.ts";
 
 const isAfter = (a: TopicPosition, b: TopicPosition): boolean => (a.term - b.term || a.index - b.index) > 0;
 
@@ -20,9 +20,9 @@ export class Cursor {
     return this.#clusterId !== null;
   }
 
-  /** Returns the `id` of a request `subscribe` to a leader of this cluster. */
-  format(clusterId: string | undefined): string {
-    return clusterId === this.#clusterId ? formatPosition(this.#position) : "";
+  /** Returns the position from which a leader of this cluster continues; null if the client has none there. */
+  positionIn(clusterId: string | undefined): TopicPosition | null {
+    return clusterId === this.#clusterId ? this.#position : null;
   }
 
   /** Follows a link that sends all messages after a position. Returns true if earlier messages might be missing. */

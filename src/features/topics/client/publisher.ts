@@ -1,13 +1,14 @@
 /** Publishes the messages of a client. Programs rarely await `publish`, so the failure of another process fails none. */
 
-import { isAborted } from "../../base/async/abort.ts";
-import { isRetryable } from "../../base/async/retry.ts";
-import type { ClientEnvironment } from "../../base/environment.ts";
-import { hasCode, messageOf } from "../../base/errors.ts";
-import { warn } from "../../base/warning.ts";
-import type { OpenOptions } from "../../client/call.ts";
-import { closedError } from "../../client/errors.ts";
-import type { Request } from "../../client/request-queue.ts";
+import { isAborted } from "../../../base/async/abort.ts";
+import { isRetryable } from "../../../base/async/retry.ts";
+import { NO_BYTES } from "../../../base/codec/bytes.ts";
+import type { ClientEnvironment } from "../../../base/environment.ts";
+import { hasCode, messageOf } from "../../../base/errors.ts";
+import { warn } from "../../../base/warning.ts";
+import type { OpenOptions } from "../../../client/call.ts";
+import { closedError } from "../../../client/errors.ts";
+import type { Request } from "../../../client/request-queue.ts";
 import type { TopicRequests } from "./requests.ts";
 
 const NO_DEADLINE = { timeoutMs: Number.POSITIVE_INFINITY };
@@ -61,10 +62,11 @@ export class Publisher {
     this.#gaps.set(topic, true);
     if (isPublishing) return;
     this.#openCount++;
+    const gap = { type: "publish", topic, value: NO_BYTES } as const;
     while (this.#gaps.get(topic)) {
       this.#gaps.set(topic, false);
       // Fails only if the client is closed or has too many calls, or if its secret is rejected.
-      await this.#requests.ask({ type: "publish", topic }, NO_DEADLINE).catch((error) => this.#warn(topic, error));
+      await this.#requests.ask(gap, NO_DEADLINE).catch((error) => this.#warn(topic, error));
     }
     this.#gaps.delete(topic);
     this.#handleEnd();
