@@ -13,6 +13,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "base/tracing",
     "base/async/retry-read",
     "join/data-dir",
+    "join/left-behind",
     "join/gateway",
     "browser.ts",
     "browser/network",

@@ -5,6 +5,7 @@
 
 import { hasCode } from "../../../../src/base/errors.ts";
 import type { NodeReport } from "../../../../src/client.ts";
+import { lockKey } from "../../../../src/features/lock/client.ts";
 import { locks } from "../../../../src/features/lock/machine.ts";
 import { queues } from "../../../../src/features/queue/machine/machine.ts";
 import { schedules } from "../../../../src/features/schedule/machine.ts";
@@ -48,6 +49,14 @@ export const createAdministrationWorkload: CreateFeatureWorkload = ({ report, pr
     await client.machine(schedules).list({ name: "", ...page });
   };
 
+  const checkListedLock = ({ client, name }: Worker): Promise<void> =>
+    client.withLock(`listed/${name}`, async ({ fencingToken }) => {
+      const request = { name: lockKey(`listed/${name}`), after: "", limit: 1, count: 1 };
+      const { items } = await client.machine(locks).owners(request);
+      if (items[0]?.owners[0]?.token === fencingToken) return;
+      report("status-exact", `${name} holds a lock with token ${fencingToken}, and gets ${JSON.stringify(items)}`);
+    });
+
   const transfer = async ({ client }: Worker): Promise<void> => {
     try {
       await client.cluster.transferLeadership();
@@ -72,6 +81,7 @@ export const createAdministrationWorkload: CreateFeatureWorkload = ({ report, pr
     },
     finish: async (worker) => {
       await listMachines(worker);
+      await checkListedLock(worker);
       const reports = await worker.client.cluster.status();
       const roles = reports.map((status) => ("error" in status ? status.error.code : status.role));
       if (!roles.includes("leader")) report("status-exact", `after recovery, the nodes are ${roles.join(", ")}`);

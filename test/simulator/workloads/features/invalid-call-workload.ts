@@ -27,6 +27,8 @@ const CALLS: readonly (readonly [ErrorCode, (client: Client, worker: Worker) => 
   ["INVALID_ARGUMENT", (client) => client.publish(KEY, { list: [new Map([[KEY, new Error(KEY)]])] })],
   ["INVALID_ARGUMENT", (client) => client.queue(KEY).push(null, { priority: -1 })],
   ["INVALID_ARGUMENT", (client) => client.queue(KEY).schedule(KEY, null, { cron: "61 * * * *" })],
+  ["INVALID_ARGUMENT", (client) => client.queue(KEY).schedule(KEY, null, { cron: "0 0 12 ? * 2" })],
+  ["INVALID_ARGUMENT", (client) => client.queue(KEY).schedule(KEY, null, { cron: "0 12 * * *", timeZone: "IST" })],
   ["INVALID_ARGUMENT", () => defineActor({ name: "", state: () => ({}), methods: {} })],
   ["INVALID_ARGUMENT", () => join(untyped({ machine: () => new Sum() }))],
   ["BUSY", (client) => client.queue(KEY, { maxBytes: 1 }).push({ list: [KEY] })],
