@@ -42,7 +42,7 @@ function bytesOf(data: RawData): Uint8Array {
 
 /** The parser of `ws`, which has no documented API. Tests of `acceptor.test.ts` fail if these fields change. */
 const parserOf = (socket: WebSocket): { _loop: boolean; readonly _bufferedBytes: number } | null =>
-  Reflect.get(socket, "_receiver");
+  Reflect.get(socket, "_receiver") ?? null;
 
 /** Returns the size of the input that follows the frame whose event is being emitted. */
 export const unparsedBytesOf = (socket: WebSocket): number => parserOf(socket)?._bufferedBytes ?? 0;
