@@ -1,5 +1,7 @@
 /** Deleted data ends: in backups at once, in the histories of changes by age, and in the files by a restore. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { standardClock } from "../src/base/async/clock.ts";
 import { type Change, type Client, defineActor, saveBackup } from "../src/index.ts";

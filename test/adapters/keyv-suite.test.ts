@@ -3,6 +3,8 @@
  * Keyv 5. That package is installed without the packages that only its authors need: one of them compiles native code.
  */
 
+// @slow
+
 import { writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import * as path from "node:path";

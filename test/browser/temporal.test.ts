@@ -1,5 +1,7 @@
 /** A page in a browser without Temporal gets a clear error for such a value, and goes on. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { startSite } from "../gateway/site.ts";
 import { defineOpenActor } from "../support/open-actors.ts";

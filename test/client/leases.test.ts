@@ -1,5 +1,7 @@
 /** The leases of a client, with a machine that attaches names to them. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { type Client, Rejection } from "../../src/index.ts";
 import { defineMachine } from "../../src/machine/index.ts";

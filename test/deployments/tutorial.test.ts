@@ -1,6 +1,6 @@
 /** Follows the tutorial "Build an application" with the packed package: saves its files, and types its commands. */
 
-// @full-tier @node-only @long
+// @slow @full-tier @node-only @long
 
 import { readFileSync } from "node:fs";
 import * as path from "node:path";

@@ -1,6 +1,6 @@
 /** `node scripts/bench.ts` as users run it. */
 
-// @full-tier @node-only @long
+// @slow @full-tier @node-only @long
 
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";

@@ -3,6 +3,8 @@
  * equal. `arguments.test.ts` checks the same for each argument of each machine.
  */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { keyvStore } from "../../src/adapters/keyv.ts";

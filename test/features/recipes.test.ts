@@ -1,6 +1,6 @@
 /** The recipes in the guides, in the failures that they exist for. `test/package` runs the whole programs. */
 
-// @node-only
+// @heavy @node-only
 
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";

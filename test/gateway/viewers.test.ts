@@ -1,5 +1,7 @@
 /** Viewers call only the methods in `forViewers`, and change nothing. A broadcast with `to` reaches only its users. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { ActorContext, AnyActor } from "../../src/index.ts";
 import { defineOpenActor } from "../support/open-actors.ts";

@@ -1,5 +1,7 @@
 /** The quota of a node that processes with different amounts of memory share. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { Environment } from "../../src/base/environment.ts";
 import { type Client, type ClusterNode, type ConclaveError, connect } from "../../src/index.ts";

@@ -1,5 +1,5 @@
 /** The estimated size of a state is near the memory that it takes. */
-// @deno-in-full
+// @heavy @deno-in-full
 // @own-process: it measures the heap.
 
 import { setImmediate } from "node:timers/promises";

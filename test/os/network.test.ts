@@ -1,5 +1,7 @@
 /** The conformance suite of `Network`, which every implementation passes, and the tests of listening. */
 
+// @long
+
 import cluster from "node:cluster";
 import { once } from "node:events";
 import { createServer } from "node:http";

@@ -1,6 +1,6 @@
 /** The output and exit codes of `scripts/inspect.ts`. */
 
-// @node-only
+// @heavy @node-only
 
 import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";

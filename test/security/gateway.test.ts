@@ -1,5 +1,6 @@
 /** Programs that attack the relay of a gateway, or the node and the database behind it. */
 
+// @heavy
 // @own-process: it changes Object.prototype.
 
 import { once } from "node:events";

@@ -1,5 +1,7 @@
 /** The secret of a cluster, and the secrets that are derived from it, appear in nothing that a node reports or stores. */
 
+// @heavy
+
 import { readdirSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import { inspect } from "node:util";

@@ -1,5 +1,7 @@
 /** Attacks on connections, by a process between a client and a node, with real sockets. */
 
+// @heavy
+
 import { readFileSync } from "node:fs";
 import * as https from "node:https";
 import * as net from "node:net";

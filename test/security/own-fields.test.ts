@@ -1,5 +1,6 @@
 /** Listeners and dialers in a process whose `Object.prototype` is polluted. */
 
+// @heavy
 // @own-process: it changes `Object.prototype`.
 
 import { once } from "node:events";

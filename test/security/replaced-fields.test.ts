@@ -3,7 +3,7 @@
  * imitate arrays, and by extreme values. Changed bytes (`fuzz.test.ts`) hardly ever result in such well-formed input.
  */
 
-// @every-runtime
+// @heavy @every-runtime
 
 import * as net from "node:net";
 import * as assert from "uvu/assert";

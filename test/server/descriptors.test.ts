@@ -1,5 +1,7 @@
 /** A node waits while its process has no free file descriptors. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { Client } from "../../src/index.ts";
 import { codeOf } from "../os/code-of.ts";

@@ -1,5 +1,7 @@
 /** A node whose replicated state differs from that of the majority is detected, stops, and is replaced. */
 
+// @heavy
+
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { encodeQuery } from "../../src/features/key-value/commands.ts";

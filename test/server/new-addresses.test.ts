@@ -1,5 +1,7 @@
 /** Members whose URLs are not those in the log any more. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { MemberAddress } from "../../src/server/index.ts";
 import { type Nodes, withNodes } from "../support/nodes.ts";

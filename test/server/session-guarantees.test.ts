@@ -1,5 +1,7 @@
 /** Stale reads on a node that lags behind show everything that their client has seen before. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { hasCode } from "../../src/base/errors.ts";
 import { realEnvironment } from "../../src/os/real-environment.ts";

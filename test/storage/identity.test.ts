@@ -1,5 +1,7 @@
 /** The identity of a node: who owns the data directory, and which incarnations of other members are registered. */
 
+// @heavy
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { IdentityFile, readIdentity } from "../../src/storage/index.ts";

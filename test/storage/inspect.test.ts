@@ -1,5 +1,7 @@
 /** An inspection reports what a start of the node would find, and changes nothing. */
 
+// @heavy
+
 import { mkdtemp, rm } from "node:fs/promises";
 import * as os from "node:os";
 import * as path from "node:path";

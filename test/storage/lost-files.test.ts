@@ -1,5 +1,7 @@
 /** A node does not start if files with acknowledged writes were lost while it was down. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { type ConclaveError, hasCode, saveBackup } from "../../src/index.ts";
 import { readFile, replaceFile } from "../../src/storage/files.ts";

@@ -1,5 +1,7 @@
 /** The snapshots of a node: each is complete or does not exist, whatever crash or error interrupts a change. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { SnapshotStore } from "../../src/storage/index.ts";
 import { type DiskOperation, MemoryDisk } from "../../src/tools/testing/memory-disk.ts";

@@ -12,17 +12,11 @@ const PIPES_TIMEOUT_MS = 10_000;
 const END_MARKER = "<end of the test file>";
 /**
  * Flags for the V8 of Node 26. Disks in memory allocate many buffers, for which V8 would collect the whole heap several
- * times a second. That takes a third of the CPU time of tests with large values. Further threads only make a collection
- * more expensive, because other test processes use the other processors.
+ * times a second. That takes a third of the CPU time of tests with large values.
  */
 const FEWER_COLLECTIONS =
   !("Deno" in globalThis || "Bun" in globalThis) && process.versions.node.startsWith("26.")
-    ? [
-        "--external-memory-accounted-in-global-limit",
-        "--initial-old-space-size=512",
-        "--min-semi-space-size=64",
-        "--single-threaded-gc",
-      ]
+    ? ["--external-memory-accounted-in-global-limit", "--initial-old-space-size=512"]
     : [];
 
 export interface FileRun {

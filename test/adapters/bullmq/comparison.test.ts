@@ -3,7 +3,7 @@
  * `comparison/differences.ts` lists the exceptions. `SEED` sets the first seed, and `SEEDS` the number for each test.
  */
 
-// @node-only
+// @slow @node-only
 // @own-process: it replaces `Date`.
 
 import { IS_FULL_RUN, suite } from "../../support/suite.ts";

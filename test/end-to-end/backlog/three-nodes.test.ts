@@ -1,6 +1,6 @@
 /** A backlog of jobs on three nodes, with real processes. `BACKLOG_JOBS=300000` makes it 900 MB. */
 
-// @long
+// @slow @long
 
 import { suite } from "../../support/suite.ts";
 import { Nodes } from "./deployments.ts";

@@ -1,5 +1,7 @@
 /** Methods that are aborted: by their callers, at their deadlines, and by operators. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { ActorContext } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";

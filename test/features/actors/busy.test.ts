@@ -1,5 +1,7 @@
 /** Methods that compute are not a failure: nothing runs again because of them. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { defineActor } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";

@@ -1,5 +1,7 @@
 /** Actors that wait for each other. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { type ActorContext, type Client, defineActor, Rejection } from "../../../src/index.ts";

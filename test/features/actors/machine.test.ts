@@ -1,6 +1,6 @@
 /** The state machine that places and stores virtual actors. */
 
-// @deno-in-full @bun-in-full
+// @heavy @deno-in-full @bun-in-full
 
 import * as assert from "uvu/assert";
 import { dueTopic, MAX_TAKEN_ACTORS } from "../../../src/features/actors/machine/due-actors.ts";

@@ -1,5 +1,7 @@
 /** Releases that add fields to the state of an actor. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { MAX_STATE_BYTES } from "../../../src/features/actors/machine/state.ts";

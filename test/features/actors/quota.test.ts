@@ -1,5 +1,7 @@
 /** The calls of actors in a node whose quota is used up. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";

@@ -1,5 +1,7 @@
 /** The calls of actors that wait or run when their secret is revoked. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { BrowserClient } from "../../../src/browser.ts";
 import type { ActorContext, Client } from "../../../src/index.ts";

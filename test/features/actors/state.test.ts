@@ -1,5 +1,7 @@
 /** The state of an actor behaves the same whether or not the actor has slept. */
 
+// @heavy
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { copyOfPlain, isObject } from "../../../src/base/codec/plain-value.ts";

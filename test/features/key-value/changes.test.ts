@@ -1,6 +1,6 @@
 /** The change log of the key-value store, as watches read it. */
 
-// @deno-in-full
+// @heavy @deno-in-full
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";

@@ -1,5 +1,7 @@
 /** A job fails only for its own faults, and its failure leaves a trace. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { formatStack, MAX_STACK_LENGTH } from "../../../src/base/stack.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";

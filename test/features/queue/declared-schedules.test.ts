@@ -1,5 +1,7 @@
 /** Schedules that each process declares at each start, and the warnings about them. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { NodeEvent } from "../../../src/index.ts";
 import { describeWarning } from "../../../src/machine/warnings.ts";

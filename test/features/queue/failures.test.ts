@@ -1,5 +1,7 @@
 /** Failures in workers: the stored reason, the reports and the back-off. */
 
+// @heavy
+
 import { runInNewContext } from "node:vm";
 import * as assert from "uvu/assert";
 import type { Job, JobOptions, Queue, QueueOptions } from "../../../src/index.ts";

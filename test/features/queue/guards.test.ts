@@ -1,5 +1,7 @@
 /** A guard with `job.patched` never swaps the results of parallel branches whose steps share a name. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { Job } from "../../../src/index.ts";
 import { virtualSuite } from "../../support/suite.ts";

@@ -1,5 +1,7 @@
 /** The lists of a queue, and the jobs that it keeps after they have finished. */
 
+// @heavy
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { MAX_PRIORITY } from "../../../src/features/queue/bounds.ts";

@@ -1,5 +1,7 @@
 /** Workers that wait for a job, beside others that have died or do not respond. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { MAX_RESPONSE_MS } from "../../../src/features/queue/waits/leader.ts";
 import type { Client } from "../../../src/index.ts";

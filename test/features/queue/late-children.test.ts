@@ -1,5 +1,7 @@
 /** Children that a running job adds with `waitForChildren`. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { ChildJob, Client, Job, Queue } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";

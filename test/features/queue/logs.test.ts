@@ -1,5 +1,7 @@
 /** The logs of jobs, as programs use them. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { Job, Queue } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";

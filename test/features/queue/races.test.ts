@@ -1,5 +1,7 @@
 /** Races between the calls of a job, and the calls that are still open when its function ends. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { Job } from "../../../src/index.ts";
 import { virtualSuite } from "../../support/suite.ts";

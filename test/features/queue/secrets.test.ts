@@ -1,5 +1,7 @@
 /** Queues in programs that have derived secrets. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { eventually } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";

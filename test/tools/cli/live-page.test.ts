@@ -1,5 +1,7 @@
 /** The live page of `conclave ui`, over HTTP: its responses, and the requests that it accepts. */
 
+// @heavy
+
 import { request } from "node:http";
 import * as assert from "uvu/assert";
 import type { Listing, LiveData } from "../../../src/live-page/protocol.ts";

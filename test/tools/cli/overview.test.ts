@@ -1,5 +1,7 @@
 /** The overview that `conclave ui` gives to the live page, and the problem that it names for the headline. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { standardClock } from "../../../src/base/async/clock.ts";
 import type { Client } from "../../../src/client.ts";

@@ -1,3 +1,5 @@
+// @heavy
+
 import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import * as assert from "uvu/assert";

@@ -1,6 +1,6 @@
 /** Colours (no-color.org, force-color.org), and JSON for terminals. */
 
-// @deno-in-full
+// @heavy @deno-in-full
 
 import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
