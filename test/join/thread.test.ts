@@ -1,6 +1,6 @@
 /** A node in a worker thread. Each thread loads the sources, so a test checks several things with one. */
 
-// @heavy @long
+// @long
 
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";

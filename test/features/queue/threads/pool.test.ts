@@ -1,6 +1,6 @@
 /** Workers whose jobs run in threads. They run in real time, because a thread has no other. */
 
-// @heavy
+// @long
 
 import { readFileSync } from "node:fs";
 import * as assert from "uvu/assert";
