@@ -88,8 +88,8 @@ export async function checkInspection({ database, withFiles }: TestStorage): Pro
   assert.not(found?.damage, `inspect reports ${JSON.stringify(found?.damage)}`);
 }
 
-/** Checks that n1 can lead, has all jobs, takes more jobs, and keeps no unfinished file. */
-export async function checkNode(trial: Trial): Promise<void> {
+/** Checks that n1 can lead, has all jobs, takes more jobs, and keeps no unfinished file but `allowed`. */
+export async function checkNode(trial: Trial, allowed?: string): Promise<void> {
   await lead(trial);
   await trial.checkJobs();
   await trial.addJobs(1);
@@ -97,7 +97,7 @@ export async function checkNode(trial: Trial): Promise<void> {
   await trial.node().close();
   await trial.storage.withFiles(async (disk, folder) => {
     const { damage, snapshots } = await inspect(disk, folder);
-    const unfinished = (await disk.list(folder)).filter((name) => !FINAL_FILE.test(name));
+    const unfinished = (await disk.list(folder)).filter((name) => !FINAL_FILE.test(name) && name !== allowed);
     assert.not(damage ?? snapshots.at(-1)?.missingPayloads, `the files are damaged: ${JSON.stringify(damage)}`);
     assert.equal(unfinished, [], `${unfinished} remains`);
   });

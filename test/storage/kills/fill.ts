@@ -54,7 +54,8 @@ async function attempt(operation: KillableOperation, plan: FillPlan, maxSteps: n
       await restart(trial);
     }
     if (error === undefined) await check?.(trial);
-    await checkNode(trial);
+    // A node runs without this file. If the disk has also refused to remove its draft, the next start does that.
+    await checkNode(trial, "written-by.new");
     // A loss of power must not undo anything that the node has done since.
     await trial.kill();
     await trial.start();
