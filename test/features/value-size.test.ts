@@ -1,5 +1,7 @@
 /** `maxValueBytes` is the one limit on the size of keys' values, messages, jobs, steps and loads. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { messageOf } from "../../src/base/errors.ts";
 import { MAX_VALUE_BYTES } from "../../src/base/limits.ts";

@@ -1,5 +1,7 @@
 /** Pages over real sockets, at servers that belong to the program. */
 
+// @heavy
+
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { createServer, type Server } from "node:http";

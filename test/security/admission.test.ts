@@ -1,5 +1,7 @@
 /** Each accepted connection needs a secret, the loopback interface, a certificate or `insecure`. */
 
+// @heavy
+
 import { once } from "node:events";
 import { mkdtempSync } from "node:fs";
 import { createServer } from "node:http";

@@ -1,5 +1,7 @@
 /** Processes with a secret of their own that try to do more than it allows, with messages that no client of Conclave sends. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { standardClock } from "../../src/base/async/clock.ts";

@@ -1,5 +1,7 @@
 /** Linearizable reads on followers, and reads under the lease of a leader. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";

@@ -1,6 +1,6 @@
 /** Reading entries returns the valid ones, without gaps, and as many as were asked for. */
 
-// @bun-in-full @deno-in-full
+// @heavy @bun-in-full @deno-in-full
 
 import * as assert from "uvu/assert";
 import type { Wal, WalBatch, WalEntry } from "../../src/storage/index.ts";

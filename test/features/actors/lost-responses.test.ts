@@ -1,5 +1,7 @@
 /** Processes that close while their responses are lost, as they are when the leader changes. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";

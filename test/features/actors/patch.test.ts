@@ -1,5 +1,7 @@
 /** A save has the changes of an actor, not its whole state. */
 
+// @heavy
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { encodeValue } from "../../../src/base/codec/value-codec.ts";

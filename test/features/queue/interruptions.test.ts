@@ -1,5 +1,7 @@
 /** Jobs that are interrupted: by `maxRunMs`, by `cancel`, or because they are lost. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import type { Client, Job } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";

@@ -1,5 +1,7 @@
 /** A peer that breaks the protocol loses its link. It has no effect on the process and on other links. */
 
+// @heavy
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { ByteWriter, joinBytes } from "../../../src/base/codec/bytes.ts";
