@@ -1,6 +1,6 @@
 /** The conformance suite of `Network`, which every implementation passes, and the tests of listening. */
 
-// @long
+// @heavy @long
 
 import cluster from "node:cluster";
 import { once } from "node:events";

@@ -1,6 +1,6 @@
 /** The client for etcd: users, certificates, other programs, and what etcd does not have. */
 
-// @long @full-tier
+// @heavy @long @full-tier
 
 import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";

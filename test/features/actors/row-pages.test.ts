@@ -1,6 +1,6 @@
 /** The pages that hold the rows of an actor, in its executor and in the state machine, compared with a plain Map. */
 
-// @deno-in-full @bun-in-full
+// @heavy @deno-in-full @bun-in-full
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";

@@ -1,5 +1,7 @@
 /** Jobs that undo their steps before they fail, and the children of `job.child`. */
 
+// @heavy
+
 import * as assert from "uvu/assert";
 import { type Job, type StepOptions, UnrecoverableError } from "../../../src/index.ts";
 import { codeOf, eventually } from "../../support/network.ts";

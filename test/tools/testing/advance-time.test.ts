@@ -1,6 +1,6 @@
 /** `advanceTime` of a test cluster runs all that falls due, and takes nothing from holders that live. */
 
-// @every-runtime
+// @heavy @every-runtime
 
 import { Cron } from "croner";
 import * as assert from "uvu/assert";
