@@ -66,7 +66,7 @@ async function stop(fleet: Fleet, replicas: readonly Replica[], code = 0): Promi
     replicas.map(() => code),
     replicas.map(({ running }) => running.errors).join(""),
   );
-  for (const { running } of replicas) assert.not.match(running.errors, /vote|Error/);
+  for (const { running } of replicas) assert.not.match(running.errors, /vote|Error/, running.errors);
 }
 
 async function bootstrap(fleet: Fleet, args = BOOTSTRAP): Promise<void> {
