@@ -79,7 +79,7 @@ test("values that Keyv could not replace or delete during an outage are gone aft
   for (const one of [keyv, cleared]) await one.setMany(keys.map((key) => ({ key, value: "old" })));
   cluster.kill("n1");
   const errors: unknown[] = [];
-  keyv.on("error", (error) => errors.push(error));
+  for (const one of [keyv, cleared]) one.on("error", (error) => errors.push(error));
   await Promise.all([
     keyv.set("set", "new"),
     keyv.setMany([{ key: "setMany", value: "new" }]),
@@ -89,7 +89,7 @@ test("values that Keyv could not replace or delete during an outage are gone aft
     keyv.get("kept"),
     cleared.clear(),
   ]);
-  assert.is(errors.length, 6);
+  assert.is(errors.length, 7);
   await sleep(20_000);
   await cluster.restart("n1");
   const [found] = await Promise.all([keyv.getMany(keys.slice(0, 5)), keyv.set("again", "newest")]);
