@@ -130,6 +130,7 @@ test("a NODE_ENV with stray characters still refuses a first start that would lo
 });
 
 test.slow("a URL and a schema of PostgreSQL with stray characters find the same data", async () => {
+  enterProject();
   const { url } = await getServer();
   await countStart({ storage: postgres(url, { schema: "shop" }) });
   assert.is(await countStart({ storage: postgres(`\uFEFF"${url}" \r`, { schema: "shop\r" }) }), 2);

@@ -73,9 +73,8 @@ function withLocalAddresses(code: string): string {
 
 /** Gives the node of a complete program a data directory and a port. */
 function inFolder(code: string, cwd: string, port: number | undefined): string {
-  return code
-    .replaceAll("await join(", `await ((options) => join({ ...options, dataDir: ${JSON.stringify(cwd)} + "/data" }))(`)
-    .replaceAll(/\b7101\b/g, `${port}`);
+  const joinInFolder = `((options) => join({ ...options, dataDir: ${JSON.stringify(cwd)} + "/data" }))(`;
+  return code.replaceAll(/(?<=await |=> )join\(/g, joinInFolder).replaceAll(/\b7101\b/g, `${port}`);
 }
 
 /** Runs an example with its globals. */
