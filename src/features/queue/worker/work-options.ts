@@ -21,6 +21,11 @@ export interface WorkOptions<T> extends Pick<TakeOptions, "visibilityTimeoutMs">
    * as 0. If it throws or returns anything else, the process gets a warning, and the job gets its usual back-off.
    */
   readonly backoff?: Backoff | number | BackoffOf<T>;
+  /**
+   * The longest delay of an exponential back-off, whether the worker, the job or a step has set that back-off. Default:
+   * the delay stops doubling at 24 hours.
+   */
+  readonly maxBackoffMs?: number;
   /** The default for jobs without the option `maxRunMs`. It counts from the start of the function. Default: no limit. */
   readonly maxRunMs?: number;
   /**
@@ -45,6 +50,7 @@ export const WORK_OPTIONS: OptionTypes<WorkOptions<never>> = {
   concurrency: "number?",
   visibilityTimeoutMs: "number?",
   backoff: "number or object or function?" as "number or object?",
+  maxBackoffMs: "number?",
   maxRunMs: "number?",
   onCompleted: "function?",
   onError: "function?",

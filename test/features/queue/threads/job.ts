@@ -95,6 +95,12 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     await job.step("ask", () => job.progress("started"));
     return [date, code, child.data, job.patched("new"), await approval, job.attempt];
   },
+  /** Has a step that always fails, and asks for a delay of a day. */
+  retries: (job) =>
+    job.step("pay", () => Promise.reject(new Error("declined")), {
+      attempts: Number.POSITIVE_INFINITY,
+      backoff: { type: "exponential", delayMs: 86_400_000 },
+    }),
   /** Charges, and then awaits a timer outside of a step. With data, it waits for a message at the same time. */
   async misuse(job) {
     await job.step("charge", () => 7, { undo: (step) => job.log(`undo ${step.state === "completed" && step.result}`) });

@@ -54,6 +54,14 @@ test("a job has steps, sleeps and messages in a thread", () =>
     assert.equal([await queue.getJobLogs(id), errors.length], [["charge 1", "charge 2", "ship 1", "ship 2"], 2]);
   }));
 
+test("a step in a thread has its own `backoff` within `maxBackoffMs`, and unlimited attempts", () =>
+  withQueue(async ({ queue, errors, onError }) => {
+    await using _worker = queue.work(MODULE, { backoff: 86_400_000, maxBackoffMs: 1, onError });
+    const id = await queue.push(null, { name: "retries" });
+    await eventually("more attempts than the job has", () => errors.length > 2);
+    assert.ok(await queue.cancel(id));
+  }));
+
 test("a replay in a thread sees the data of the first run, and repeats no write", () =>
   withQueue(async ({ queue }) => {
     await using _worker = queue.work(MODULE);

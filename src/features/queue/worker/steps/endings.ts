@@ -17,7 +17,7 @@ import type { RunRequest } from "./calls.ts";
 import * as errors from "./errors.ts";
 import type { StepsHost } from "./host.ts";
 import type { OpenStepCalls, StepCall } from "./open-calls.ts";
-import { type Ending, type FailedEnding, toBug, toStepReason } from "./outcomes.ts";
+import { type Ending, type FailedEnding, type FailedStep, toBug, toStepReason } from "./outcomes.ts";
 
 const MAX_CAUSES = 5;
 
@@ -85,13 +85,20 @@ export function suspend(host: StepsHost, calls: OpenStepCalls, messageCount: num
   // The attempt counts for the job, unless all failed steps count their own.
   const call = failed.find(({ request }) => !(request as RunRequest).attempts) ?? failed[0];
   if (call !== undefined) {
-    host.onEnd({ error: call.error, stepAttempt: (call.request as RunRequest).attempts && call.step.failures });
+    const stepAttempt = (call.request as RunRequest).attempts && call.step.failures;
+    const hasBackoff = failed.some(({ request }) => (request as RunRequest).backoff);
+    host.onEnd({ error: call.error, stepAttempt, failedSteps: hasBackoff ? failed.map(describeRetry) : undefined });
     return host.isUndoing ? null : { settled: Promise.resolve() };
   }
   // A job with steps that have not started does not wait.
   const waits = calls.select("new").length > 0 ? [] : calls.select("waiting").map(({ step }) => step);
   const settled = giveBack(host, host.journal.suspend(waits, messageCount));
   return waits[0] === undefined ? null : { settled, wait: waits[0] };
+}
+
+function describeRetry({ request, step }: StepCall): FailedStep {
+  const { attempts, backoff } = request as RunRequest;
+  return { attempt: (attempts ?? backoff) && step.failures, backoff };
 }
 
 /** Ends the run when a request has given the job back, or has failed. */
