@@ -71,6 +71,8 @@ import {
 import type { Queue, Schedule } from "./queue.ts";
 import { DEFAULT_ATTEMPTS, type JobData, type JobLimits, type OfJob, type QueueLimits } from "./records.ts";
 import { toContinuation } from "./repetition.ts";
+import { Batcher } from "./worker/batches/batcher.ts";
+import { type BatchFunction, WORK_BATCH_OPTIONS, type WorkBatchOptions } from "./worker/batches/options.ts";
 import type { Caller } from "./worker/consumer.ts";
 import type { Job } from "./worker/job.ts";
 import { takeUntilClosing } from "./worker/take.ts";
@@ -122,6 +124,12 @@ export class WorkQueue<T> implements Queue<T> {
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {
     checkOptions("queue.work", options, WORK_OPTIONS);
     return new FunctionWorker(this.#client, this.#getCaller(options), run, options);
+  }
+
+  workBatch(run: BatchFunction<T>, options: WorkBatchOptions<T> = {}): QueueWorker {
+    checkOptions("queue.workBatch", options, WORK_BATCH_OPTIONS);
+    const batcher = new Batcher(this.#client.environment, run, options);
+    return new FunctionWorker(this.#client, this.#getCaller(options), batcher, options);
   }
 
   async send(jobId: string | number, name: string, given: unknown, sendOptions: SendOptions = {}): Promise<boolean> {

@@ -24,6 +24,7 @@ import type {
   TakeOptions,
 } from "./options.ts";
 import type { JobLimits, QueueLimits } from "./records.ts";
+import type { BatchFunction, WorkBatchOptions } from "./worker/batches/options.ts";
 import type { Job } from "./worker/job.ts";
 import type { WorkOptions } from "./worker/work-options.ts";
 import type { QueueWorker } from "./worker/worker.ts";
@@ -98,6 +99,18 @@ export interface Queue<T> {
    * @throws ConclaveError `INVALID_ARGUMENT`
    */
   work(run: ((job: Job<T>) => unknown) | URL, options?: WorkOptions<T>): QueueWorker;
+  /**
+   * Starts a worker that calls a function for many jobs at once, for example to insert them with one statement. A batch
+   * starts when it has `size` jobs, or after `waitMs`. Its jobs are completed when the function returns, and their
+   * attempts have failed when it throws. To give one job another outcome or a result, await its `ack`, `nack` or
+   * `moveToDelayed`.
+   *
+   * Each retry of a job runs in a batch of a tenth the size, and the final retry runs alone, so one bad job fails alone.
+   * For the same reason, an `UnrecoverableError` ends the attempts of a job only if that job is alone in its batch.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`
+   */
+  workBatch(run: BatchFunction<T>, options?: WorkBatchOptions<T>): QueueWorker;
   /**
    * Sends a message to an unfinished job, for `job.receive`. The cluster keeps the message, but the job can end
    * without asking for it. Returns false if the job already has a message with the same `options.id`.

@@ -119,6 +119,21 @@ export const queueWorkers: Feature = {
       assert.is(await codeOf(Promise.reject(errors[0])), "JOB_FAILED");
     });
 
+    test("a worker runs jobs in batches, in which one bad job fails alone", async ([a, b]) => {
+      const queue = a.queue<number>("work", { defaultJobOptions: { attempts: 3, backoff: 0 } });
+      const ids = await queue.pushBulk(Array.from({ length: 20 }, (_, data) => ({ data })));
+      const sizes: number[] = [];
+      await using _worker = b.queue<number>("work").workBatch(
+        (jobs) => {
+          sizes.push(jobs.length);
+          if (jobs.some(({ data }) => data === 7)) throw new Error("declined");
+        },
+        { size: 20, waitMs: 60_000, onError: () => {} },
+      );
+      const jobs = await Promise.all(ids.map((id) => whenFinished(queue, id)));
+      assert.equal([sizes[0], jobs.filter((job) => job?.state !== "completed").map((job) => job?.data)], [20, [7]]);
+    });
+
     test("a paused worker leaves its jobs to other workers, until it resumes", async ([a, b]) => {
       const queue = a.queue("work");
       const worker = b.queue("work").work(() => "worker", { concurrency: 3 });

@@ -182,6 +182,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "ClusterAdmin.backup(options)": (o) => client.cluster.backup(o),
     "Queue.watchJob(options)": (o) => queue.watchJob("a", o),
     "Queue.work(options)": (o) => queue.work(run, o),
+    "Queue.workBatch(options)": (o) => queue.workBatch(run, o),
     "runInOneProcess(options)": (o) => runInOneProcess(client, UNUSED, run, o),
     "InOneProcess(options)": InOneProcess,
     "oneProcessModule(options)": oneProcessModule,

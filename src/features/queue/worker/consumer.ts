@@ -30,13 +30,15 @@ const CONFIRMATION_SHARE = 0.8;
  * of a job that might keep crashing its process, because the crash would cost other jobs an attempt too. One crash of a
  * job with `attempts: 2` is not enough evidence.
  */
-const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => hasStalled && isLast && attempt > 2;
+export const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => hasStalled && isLast && attempt > 2;
 
 /** The queue object through which a call of `take` is made. */
 export interface Caller extends DrainState, Taker {
   readonly options: TakeTerms & Pick<OfConsumer, "queue">;
   /** The largest number of calls that have shared a consumer, which is usually the `concurrency` of a worker. */
   maxCalls: number;
+  /** True if jobs can wait after their delivery, so that the caller confirms their starts. See `needsConfirmation`. */
+  readonly leavesConfirmation?: boolean;
 }
 
 interface Call {
@@ -51,7 +53,7 @@ interface Call {
 export function takeJob<T>(client: QueueClientOptions, caller: Caller, signal?: AbortSignal): Promise<TakenJob<T>> {
   if (isAborted(signal)) return Promise.reject(abortedError(signal));
   const { queue, visibilityTimeoutMs, defaultAttempts } = caller.options;
-  const key = joinNames(queue, `${visibilityTimeoutMs} ${defaultAttempts}`);
+  const key = joinNames(queue, `${visibilityTimeoutMs} ${defaultAttempts} ${caller.leavesConfirmation}`);
   const consumer = client.openJobs.consumers.get(key) ?? new Consumer(client, key, caller);
   return consumer.add(caller, signal) as Promise<TakenJob<T>>;
 }
@@ -112,7 +114,7 @@ class Consumer {
   /** Asks for jobs until all calls have one. */
   async #serve(): Promise<void> {
     const { environment } = this.#client;
-    const { options } = this.#caller;
+    const { options, leavesConfirmation } = this.#caller;
     const { visibilityTimeoutMs } = options;
     const { signal } = this.#ended;
     for (let { mustWait } = this.#requests; this.#calls.size > 0;) {
@@ -125,7 +127,7 @@ class Consumer {
       const { jobs, hasMore, revision } = response;
       const respondedMs = environment.clock.nowMs();
       const isLate = respondedMs - askedMs >= visibilityTimeoutMs / 2;
-      const mustConfirm = jobs.some((job) => isLate || needsConfirmation(job));
+      const mustConfirm = jobs.some((job) => isLate || (!leavesConfirmation && needsConfirmation(job)));
       if (mustConfirm && !(await this.#confirm(response))) continue;
       const [first] = this.#deliver(jobs, mustConfirm ? respondedMs : askedMs, revision);
       mustWait = !hasMore || jobs.length >= share;

@@ -25,6 +25,8 @@ type State = "taken" | "running" | "overdue" | "finished" | "abandoned";
 export interface Watcher {
   /** Is called if the function ignores an interruption, or hangs after it has ended the attempt. */
   onAbandon(): void;
+  /** For a function that serves other jobs too, and so might continue. The watcher then has to call `abandonLater`. */
+  onInterrupt?(): void;
   /** For a function in a thread, whose result can arrive late if this thread is busy. */
   hasReturnedInTime?(): boolean;
 }
@@ -87,6 +89,11 @@ export class JobRun {
   handleAttemptEnd(isInterrupted: boolean): void {
     if (this.#watcher === undefined) this.#timer?.cancel();
     else if (!isInterrupted && this.#state === "overdue") this.abandonLater();
+  }
+
+  handleInterruption(): void {
+    if (this.#watcher?.onInterrupt === undefined) this.abandonLater();
+    else this.#watcher.onInterrupt();
   }
 
   abandonLater(): void {

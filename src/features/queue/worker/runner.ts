@@ -17,6 +17,9 @@ import { type OnLateEnd, type ThreadOutcome, ThreadPool } from "./threads/pool.t
 /** The function of a worker, or the URL of its module. */
 export type JobFunction<T> = ((job: Job<T>) => unknown) | URL;
 
+/** Resolves when the function has ended, or is abandoned. Never rejects. */
+type CallFunction<T> = (taken: TakenJob<T>) => Promise<ThreadOutcome>;
+
 interface Returned extends EncodedResult {
   /** The value that has caused `resultError`, for `onCompleted`. Such a value can't leave a thread. */
   readonly unencodable?: unknown;
@@ -33,13 +36,13 @@ export class Runner<T> {
   readonly #environment: ClientEnvironment;
   readonly #sendAck: SendAck;
   readonly #failures: Failures<T>;
-  /** Calls the function. Resolves when the function has ended, or is abandoned. Never rejects. */
-  readonly #call: (taken: TakenJob<T>) => Promise<ThreadOutcome>;
+  /** Null if a `Batcher` calls the function. Each job then comes with its outcome. */
+  readonly #call: CallFunction<T> | null = null;
 
   constructor(
     environment: ClientEnvironment,
     sendAck: SendAck,
-    run: JobFunction<T>,
+    run: JobFunction<T> | null,
     failures: Failures<T>,
     onLateEnd: OnLateEnd,
   ) {
@@ -49,7 +52,7 @@ export class Runner<T> {
     const { wrapHandler = (handler) => handler } = environment;
     if (typeof run === "function") {
       this.#call = wrapHandler(bindContext((taken: TakenJob<T>) => callFunction(taken, run, onLateEnd)));
-    } else {
+    } else if (run !== null) {
       const threads = new ThreadPool(environment, run, onLateEnd);
       this.threads = threads;
       this.loadThread = wrapHandler((signal: AbortSignal) => threads.ready(signal));
@@ -64,7 +67,7 @@ export class Runner<T> {
    */
   async run(taken: TakenJob<T>, late?: ThreadOutcome): Promise<EncodedResult | null> {
     this.#warnOfJobScheduler(taken.job);
-    let outcome = late ?? (await this.#call(taken));
+    let outcome = late ?? (await (this.#call as CallFunction<T>)(taken));
     // If the function has not awaited `waitForChildren`, the job must not complete without its children.
     if (taken.ends.openWait !== null && !taken.isAbandoned) outcome = (await taken.ends.openWait) ?? outcome;
     const interruption = taken.finish();
@@ -117,7 +120,8 @@ export class Runner<T> {
     // the job has only waited for a thread.
     if (taken.isAbandoned && code !== "RELEASED" && thrown?.error !== interruption) {
       const text = `The function of job "${taken.id}" is still running ${MAX_JOB_STOP_MS} ms after its signal was aborted.`;
-      const remedy = "Pass `job.signal` to the calls that the function awaits, and check it in long loops.";
+      const signal = this.#call === null ? "the `signal` of the batch" : "`job.signal`";
+      const remedy = `Pass ${signal} to the calls that the function awaits, and check it in long loops.`;
       this.#warnOfAbandoned(text, remedy, interruption.message);
     }
     const stopped = taken.ends.failIfStopped();

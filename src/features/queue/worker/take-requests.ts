@@ -1,12 +1,13 @@
 /** Sends the commands with which one consumer gets its jobs. Conclave's workers and those of BullMQ both use it. */
 
+import type { ClientEnvironment } from "../../../base/environment.ts";
 import { OWN_REQUEST } from "../../../client/call.ts";
 import type { CallOptions } from "../../../client/options.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { describeHold } from "../capacity.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { TakeRequest, TakeResponse } from "../machine/take.ts";
-import { consumerOf, type OfConsumer } from "../protocol.ts";
+import { type AssignedJob, consumerOf, type OfConsumer } from "../protocol.ts";
 
 const LAST_ATTEMPT =
   "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
@@ -24,6 +25,11 @@ export interface DrainState {
   drained: Pick<TakeResponse, "throttledMs"> | null;
   /** The local time until which a held-back queue causes no further warning. */
   quietUntilMs?: number;
+}
+
+/** Warns before the job starts, because no worker can report the failure if the job crashes this process too. */
+export function warnIfLastAfterStall(environment: ClientEnvironment, queue: string, job: AssignedJob): void {
+  if (job.hasStalled && job.isLast) warnOfQueue(environment, "job-stalled", queue, `Job "${job.id}" ${LAST_ATTEMPT}`);
 }
 
 export class TakeRequests {
@@ -82,9 +88,9 @@ export class TakeRequests {
   /** Confirms the start of jobs by extending them, see `needsConfirmation`. A job without a response counts as lost. */
   confirm({ jobs }: TakeResponse, options: CallOptions = {}): Promise<("extended" | "cancelled" | "lost")[]> {
     const { environment, machine } = this.#client;
-    const extensions = jobs.map(({ id, token, hasStalled, isLast }, i) => {
-      // Warns before the job starts, because no worker can report the failure if the job crashes this process too.
-      if (hasStalled && isLast) warnOfQueue(environment, "job-stalled", this.#queue, `Job "${id}" ${LAST_ATTEMPT}`);
+    const extensions = jobs.map((job, i) => {
+      const { id, token } = job;
+      warnIfLastAfterStall(environment, this.#queue, job);
       const extending = machine().extend({ ...this.#consumerOf(this.#received + i), id, token }, options);
       return extending.catch(() => "lost" as const);
     });

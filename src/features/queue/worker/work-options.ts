@@ -5,6 +5,9 @@ import type { TakeOptions } from "../options.ts";
 import type { Backoff } from "../records.ts";
 import type { Job } from "./job.ts";
 
+/** The maximum number of jobs that one worker has at the same time. */
+export const MAX_SLOTS = 1_000;
+
 /** Declared as a method, like the other callbacks, so that a worker of any data counts as a worker of unknown data. */
 type BackoffOf<T> = { backoff(error: unknown, job: Job<T>): number | undefined }["backoff"];
 

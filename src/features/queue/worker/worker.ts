@@ -11,7 +11,9 @@ import { ShortLivedMap, ShortLivedSet } from "../../../base/collections/short-li
 import { hasCode, invalidArgument, messageOf } from "../../../base/errors.ts";
 import { Turns } from "../../shared/turns.ts";
 import type { QueueClientOptions } from "../context.ts";
+import type { EncodedResult } from "../data.ts";
 import { checkMaxRunMs } from "../options.ts";
+import { Batcher } from "./batches/batcher.ts";
 import { batchAcks } from "./completions.ts";
 import type { Caller } from "./consumer.ts";
 import { Failures } from "./failures.ts";
@@ -21,7 +23,7 @@ import { takeAgain, takeNext, unblockJobs } from "./take.ts";
 import type { TakenJob } from "./taken-job.ts";
 import type { ThreadOutcome } from "./threads/pool.ts";
 import type { LateAttempt } from "./threads/protocol.ts";
-import type { WorkOptions } from "./work-options.ts";
+import { MAX_SLOTS, type WorkOptions } from "./work-options.ts";
 
 /** Options of `QueueWorker.close`. */
 export interface WorkerCloseOptions {
@@ -29,9 +31,9 @@ export interface WorkerCloseOptions {
   readonly timeoutMs?: number;
 }
 
-/** Runs a function for each job of a queue, as returned by `queue.work`. */
+/** Runs a function for each job of a queue, as returned by `queue.work` and `queue.workBatch`. */
 export interface QueueWorker {
-  /** The maximum number of jobs that this worker runs at the same time. */
+  /** The maximum number of jobs that this worker runs at the same time. With `workBatch`, it counts batches. */
   readonly concurrency: number;
   /** True between `pause` and `resume`. */
   readonly isPaused: boolean;
@@ -60,14 +62,17 @@ export interface QueueWorker {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-const MAX_CONCURRENCY = 1_000;
-
-/** The worker that `queue.work` returns. It has a *slot* for each job that it can run, which is a loop over jobs. */
+/**
+ * The worker that `queue.work` and `queue.workBatch` return. It has a *slot* for each job that it can run, which is a
+ * loop over jobs.
+ */
 export class FunctionWorker<T> implements QueueWorker {
   readonly #client: QueueClientOptions;
   readonly #caller: Caller;
   readonly #failures: Failures<T>;
   readonly #runner: Runner<T>;
+  /** Null unless the jobs run in batches. */
+  readonly #batcher: Batcher<T> | null;
   /**
    * Paces the starts of jobs. Jobs that were taken together would otherwise all compute in one turn of the event loop,
    * and time out if that takes too long.
@@ -94,8 +99,9 @@ export class FunctionWorker<T> implements QueueWorker {
     addAsyncStacks(FunctionWorker.prototype);
   }
 
-  constructor(client: QueueClientOptions, caller: Caller, run: JobFunction<T>, options: WorkOptions<T>) {
-    if (typeof run !== "function" && typeof run?.href !== "string") {
+  constructor(client: QueueClientOptions, caller: Caller, run: JobFunction<T> | Batcher<T>, options: WorkOptions<T>) {
+    const isBatcher = run instanceof Batcher;
+    if (!isBatcher && typeof run !== "function" && typeof run?.href !== "string") {
       throw invalidArgument("queue.work needs a function, or the URL of a module. For a path, use `pathToFileURL`.");
     }
     const { concurrency = 1, maxRunMs } = options;
@@ -103,10 +109,17 @@ export class FunctionWorker<T> implements QueueWorker {
     const { environment, reloads, work } = client;
     const { queue } = caller.options;
     this.#client = client;
-    this.#caller = caller;
+    this.#caller = isBatcher ? { ...caller, leavesConfirmation: true } : caller;
+    this.#batcher = isBatcher ? run : null;
     this.#failures = new Failures(client, queue, bindCallbacks(options));
-    const sendAck = batchAcks(client, queue, caller);
-    this.#runner = new Runner(environment, sendAck, run, this.#failures, (...late) => void this.#endLate(...late));
+    const sendAck = batchAcks(client, queue, this.#caller);
+    this.#runner = new Runner(
+      environment,
+      sendAck,
+      isBatcher ? null : run,
+      this.#failures,
+      (...late) => void this.#endLate(...late),
+    );
     this.#turns = new Turns(environment.clock);
     this.setConcurrency(concurrency);
     this.#registrations = [
@@ -129,8 +142,11 @@ export class FunctionWorker<T> implements QueueWorker {
   }
 
   setConcurrency(concurrency: number): void {
-    if (!(Number.isInteger(concurrency) && concurrency > 0 && concurrency <= MAX_CONCURRENCY)) {
-      throw invalidArgument(`concurrency must be an integer from 1 to ${MAX_CONCURRENCY}, not ${concurrency}.`);
+    const size = this.#batcher?.size ?? 1;
+    const max = Math.floor(MAX_SLOTS / size);
+    if (!(Number.isInteger(concurrency) && concurrency > 0 && concurrency <= max)) {
+      const reason = size > 1 ? ` A worker has at most ${MAX_SLOTS} jobs, and its \`size\` is ${size}.` : "";
+      throw invalidArgument(`concurrency must be an integer from 1 to ${max}, not ${concurrency}.${reason}`);
     }
     this.#concurrency = concurrency;
     this.#runner.threads?.setMaxSize(concurrency);
@@ -182,10 +198,11 @@ export class FunctionWorker<T> implements QueueWorker {
   }
 
   get #wantedSlots(): number {
-    return this.#closing.signal.aborted || this.isPaused ? 0 : this.#concurrency;
+    return this.#closing.signal.aborted || this.isPaused ? 0 : this.#concurrency * (this.#batcher?.size ?? 1);
   }
 
   #adjustSlots(): void {
+    this.#batcher?.setConcurrency(this.#wantedSlots / this.#batcher.size);
     if (this.#slots > this.#wantedSlots) {
       const taking = this.#taking;
       this.#taking = new AbortController();
@@ -212,8 +229,14 @@ export class FunctionWorker<T> implements QueueWorker {
     while (this.#slots <= this.#wantedSlots) {
       const job = await this.#take();
       if (job === null) continue;
-      for (let turn = this.#turns.wait("call"); turn !== null; turn = this.#turns.wait("call")) await turn;
-      const result = await (this.#canStart(job) ? this.#runner.run(job) : this.#returnUnstarted(job));
+      let result: EncodedResult | null;
+      if (this.#batcher === null) {
+        for (let turn = this.#turns.wait("call"); turn !== null; turn = this.#turns.wait("call")) await turn;
+        result = await (this.#canStart(job) ? this.#runner.run(job) : this.#returnUnstarted(job));
+      } else {
+        const outcome = await this.#batcher.run(job);
+        result = await (outcome === null ? this.#returnUnstarted(job) : this.#runner.run(job, outcome));
+      }
       if (result === null) {
         this.#jobs.delete(job);
         continue;
