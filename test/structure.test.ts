@@ -143,6 +143,8 @@ const isAllowedPackage = (file: string, name: string): boolean =>
 const BLOCKING = /\b(?!(?:trace|hkdf|generateKeyPair|query|request)Sync\b)\w+Sync\b|\bAtomics\.wait\b/;
 /** The files that may block, each with the beginnings of the paths that may import it. */
 const BLOCKING_FILES: Readonly<Record<string, readonly string[]>> = {
+  // Only in the thread of a job.
+  "features/queue/worker/threads/remote-schemas.ts": ["features/queue/worker/threads/thread-job.ts"],
   "join/thread/exit.ts": ["join/thread/start.ts"], // Only while the process exits.
   "os/disk/direct-disk.ts": ["tools/cli/", "join/thread/serve.ts"],
   "os/process/package-versions.ts": ["adapters/"], // Reads `node_modules` at the start, like `require`.

@@ -31,6 +31,7 @@ import { type QueueEvent, subscribeToQueue } from "./caller/subscription.ts";
 import type { StepInfo } from "./caller/timeline.ts";
 import type { QueueClientOptions } from "./context.ts";
 import { encodeJobData, limitData } from "./data.ts";
+import type { QueueDefinition } from "./definition.ts";
 import { isJobId } from "./machine/arguments.ts";
 import type { queues } from "./machine/machine.ts";
 import type { OperationStatus, SweepRequest } from "./machine/operation-records.ts";
@@ -69,8 +70,9 @@ import {
   toSentOptions,
 } from "./options.ts";
 import type { Queue, Schedule } from "./queue.ts";
-import { DEFAULT_ATTEMPTS, type JobData, type JobLimits, type OfJob, type QueueLimits } from "./records.ts";
+import { DEFAULT_ATTEMPTS, type JobLimits, type OfJob, type QueueLimits } from "./records.ts";
 import { toContinuation } from "./repetition.ts";
+import { parseMessage } from "./schemas.ts";
 import { Batcher } from "./worker/batches/batcher.ts";
 import { type BatchFunction, WORK_BATCH_OPTIONS, type WorkBatchOptions } from "./worker/batches/options.ts";
 import type { Caller } from "./worker/consumer.ts";
@@ -84,6 +86,7 @@ const JOB_GOES_ON = "The job is not cancelled. If it has not started, `waitingFo
 /** The queue that `client.queue` returns. */
 export class WorkQueue<T> implements Queue<T> {
   readonly name: string;
+  readonly definition: QueueDefinition;
   readonly #client: QueueClientOptions;
   readonly #defaultJobOptions: JobOptions;
   readonly #builder: JobBuilder;
@@ -96,16 +99,18 @@ export class WorkQueue<T> implements Queue<T> {
     addAsyncStacks(WorkQueue.prototype);
   }
 
-  constructor(client: QueueClientOptions, name: string, options: QueueOptions) {
+  constructor(client: QueueClientOptions, definition: QueueDefinition, options: QueueOptions) {
     checkOptions("queue", options, QUEUE_OPTIONS);
     const { maxJobs = MAX_JOBS, maxBytes = MAX_BYTES, defaultJobOptions = {} } = options;
+    const { name } = definition;
     this.#client = client;
+    this.definition = definition;
     this.name = name;
     this.#defaultJobOptions = defaultJobOptions;
     const target = { queue: name, maxJobs, maxBytes };
-    this.#builder = new JobBuilder(client, target, defaultJobOptions).standFor(this);
+    this.#builder = new JobBuilder(client, target, defaultJobOptions, definition).standFor(this);
     this.#pusher = new Pusher(client, target, this.#builder);
-    this.#reader = new JobReader(client, name);
+    this.#reader = new JobReader(client, definition);
   }
 
   push(data: T, options: PushOptions = {}): Promise<string> {
@@ -141,7 +146,9 @@ export class WorkQueue<T> implements Queue<T> {
       const reason = "because null and undefined stand for a timeout and for a sleep";
       throw invalidArgument(`The message "${name}" needs a value, ${reason}. If it has no content, send \`true\`.`);
     }
-    const value = this.#encode(given, `message "${name}"`);
+    const subject = `message "${name}"`;
+    const value = limitData(this.#client, encodeJobData(given, subject), subject);
+    parseMessage(this.definition, name, given);
     const request = {
       queue: this.name,
       id,
@@ -212,7 +219,7 @@ export class WorkQueue<T> implements Queue<T> {
   async schedule(id: string, data: T, options: ScheduleOptions): Promise<void> {
     checkOptions("queue.schedule", options, SCHEDULE_OPTIONS);
     const jobOptions = toSentOptions("queue.schedule", options, this.#defaultJobOptions);
-    const job = { queue: this.name, id, data: this.#encode(data), ...jobOptions };
+    const job = { queue: this.name, id, data: this.#builder.encode(data), ...jobOptions };
     const send = (): Promise<void> => declareSchedule(this.#client, job, options);
     return this.#client.callOrder.startSeveral(this.name, options, send, [`schedule ${id}`]);
   }
@@ -255,7 +262,7 @@ export class WorkQueue<T> implements Queue<T> {
 
   async updateData(id: string | number, data: T, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.updateData", options, CALL_OPTIONS);
-    const request = { queue: this.name, id: toId(id), data: this.#encode(data) };
+    const request = { queue: this.name, id: toId(id), data: this.#builder.encode(data) };
     return this.#inOrder(options, () => this.#machine.updateData(request, options), JOBS);
   }
 
@@ -336,7 +343,14 @@ export class WorkQueue<T> implements Queue<T> {
     checkMaxRunMs(this.#defaultJobOptions.maxRunMs);
     const defaults = toSentOptions("queue", {}, this.#defaultJobOptions);
     const options = { queue: this.name, visibilityTimeoutMs, defaultAttempts: defaults.attempts ?? DEFAULT_ATTEMPTS };
-    this.#caller = { options, defaults, builder: this.#builder, drained: null, maxCalls: 1 };
+    this.#caller = {
+      options,
+      defaults,
+      builder: this.#builder,
+      definition: this.definition,
+      drained: null,
+      maxCalls: 1,
+    };
     return this.#caller;
   }
 
@@ -360,10 +374,6 @@ export class WorkQueue<T> implements Queue<T> {
       return (await finishOperation(this.#machine, this.name, await first, options)).count;
     };
     return translateRejections(this.#client.callOrder.startSeveral(this.name, options, sweep));
-  }
-
-  #encode(value: unknown, name = "data"): JobData {
-    return limitData(this.#client, encodeJobData(value, name), name);
   }
 
   get #machine(): ClientOf<typeof queues> {

@@ -154,7 +154,7 @@ export interface ChildJob extends JobOptions, When, Pick<NewJobOptions, "childre
   readonly data: unknown;
   /**
    * The queue of the child. If this is the result of `client.queue`, the options of that call apply to the child. If it
-   * is a name, the default options apply. Default: the queue of the parent.
+   * is a name or the result of `defineQueue`, the default options apply. Default: the queue of the parent.
    */
   readonly queue?: { readonly name: string } | string;
   /** The id of the child. If an unfinished job has the same id, the whole flow is rejected. Default: a random id. */
@@ -232,7 +232,10 @@ export const PUSH_BULK_OPTIONS: OptionTypes<PushBulkOptions> = {
 };
 
 /** Options of `push`. */
-export interface PushOptions extends NewJobOptions, PushBulkOptions {
+export interface PushOptions<Children extends readonly ChildJob[] = readonly ChildJob[]>
+  extends NewJobOptions,
+    PushBulkOptions {
+  readonly children?: Children;
   /** Limits only this call, which adds the job. The time limit of the job itself is `maxRunMs`. */
   readonly timeoutMs?: number;
 }

@@ -6,6 +6,7 @@ import type { SubscribeOptions, Subscription } from "../topics/client/listeners.
 import type { FlowNode, JobInfo, ListedJob } from "./caller/reader.ts";
 import type { QueueEvent } from "./caller/subscription.ts";
 import type { StepInfo } from "./caller/timeline.ts";
+import type { QueueDefinition } from "./definition.ts";
 import type { GroupInfo, JobCounts, QueueStatus } from "./machine/queries.ts";
 import type {
   BulkJob,
@@ -24,6 +25,15 @@ import type {
   TakeOptions,
 } from "./options.ts";
 import type { JobLimits, QueueLimits } from "./records.ts";
+import type {
+  DataInput,
+  DataOutput,
+  MessageInput,
+  MessageName,
+  ResultOutput,
+  TypedChildren,
+  WorkResult,
+} from "./types.ts";
 import type { BatchFunction, WorkBatchOptions } from "./worker/batches/options.ts";
 import type { Job } from "./worker/job.ts";
 import type { WorkOptions } from "./worker/work-options.ts";
@@ -51,10 +61,12 @@ export interface Schedule {
 
 /**
  * A queue of jobs. The data and the result of a job are plain values, see the guide "Values". Each can have up to
- * `maxValueBytes`, by default 1 MiB.
+ * `maxValueBytes`, by default 1 MiB. `T` is the type of `job.data`, and `D` is the result of `defineQueue`, if any.
  */
-export interface Queue<T> {
+export interface Queue<T, D extends QueueDefinition = QueueDefinition> {
   readonly name: string;
+  /** The result of `defineQueue` that `client.queue` has got. Otherwise it has only the name. */
+  readonly definition: D;
   /**
    * Adds a job, with its `children` if it has any, and returns its id. If the job is a duplicate, adds nothing, calls
    * `onDuplicate`, and returns the id of the existing job. With `transaction`, always returns the new job's id, because
@@ -64,7 +76,10 @@ export interface Queue<T> {
    * `maxBytes`, `FORBIDDEN`, `TOO_LARGE`, `INVALID_ARGUMENT`. With `from`: also the reason of `job.signal`. With
    * `transaction`: `TOO_LARGE`, `INVALID_ARGUMENT`, `NOT_SUPPORTED`, `DATABASE_REJECTED`, and the errors of the driver
    */
-  push(data: T, options?: PushOptions): Promise<string>;
+  push<Queues extends readonly unknown[]>(
+    data: DataInput<D, T>,
+    options?: PushOptions<TypedChildren<Queues, D>>,
+  ): Promise<string>;
   /**
    * Adds jobs in order, and returns their ids. If any job is invalid, none is added.
    *
@@ -76,7 +91,7 @@ export interface Queue<T> {
    * @param options `timeoutMs` applies to each batch, and to the whole wait for capacity
    * @throws like `push`
    */
-  pushBulk(jobs: readonly BulkJob<T>[], options?: PushBulkOptions): Promise<string[]>;
+  pushBulk(jobs: readonly BulkJob<DataInput<D, T>>[], options?: PushBulkOptions): Promise<string[]>;
   /**
    * Waits for the next job, and takes it. The next job comes from the group whose turn it is, and is that group's
    * oldest job with the lowest `priority` number. If several clients wait, they get jobs in turn.
@@ -86,7 +101,7 @@ export interface Queue<T> {
    *
    * @throws ConclaveError `ABORTED`, `CLOSED`
    */
-  take(options?: TakeOptions): Promise<Job<T>>;
+  take(options?: TakeOptions): Promise<Job<T, D>>;
   /**
    * Starts a worker, which calls a function for each job until the worker is closed. The job is completed when the
    * function returns, and the attempt has failed when it throws.
@@ -98,7 +113,7 @@ export interface Queue<T> {
    * function
    * @throws ConclaveError `INVALID_ARGUMENT`
    */
-  work(run: ((job: Job<T>) => unknown) | URL, options?: WorkOptions<T>): QueueWorker;
+  work<R extends WorkResult<D>>(run: ((job: Job<T, D>) => R) | URL, options?: WorkOptions<T, D>): QueueWorker;
   /**
    * Starts a worker that calls a function for many jobs at once, for example to insert them with one statement. A batch
    * starts when it has `size` jobs, or after `waitMs`. Its jobs are completed when the function returns, and their
@@ -110,7 +125,7 @@ export interface Queue<T> {
    *
    * @throws ConclaveError `INVALID_ARGUMENT`
    */
-  workBatch(run: BatchFunction<T>, options?: WorkBatchOptions<T>): QueueWorker;
+  workBatch(run: BatchFunction<T, D>, options?: WorkBatchOptions<T, D>): QueueWorker;
   /**
    * Sends a message to an unfinished job, for `job.receive`. The cluster keeps the message, but the job can end
    * without asking for it. Returns false if the job already has a message with the same `options.id`.
@@ -120,9 +135,14 @@ export interface Queue<T> {
    * @throws ConclaveError `JOB_FINISHED`, `JOB_NOT_FOUND`, `TOO_LARGE`, `QUOTA_EXCEEDED`, `INVALID_ARGUMENT`
    * @experimental
    */
-  send(id: string | number, name: string, value: unknown, options?: SendOptions): Promise<boolean>;
+  send<Name extends MessageName<D>>(
+    id: string | number,
+    name: Name,
+    value: MessageInput<D, Name>,
+    options?: SendOptions,
+  ): Promise<boolean>;
   /** Returns a job in any state. Returns null if the queue has no job with this id, or this client may not read it. */
-  getJob(id: string | number, options?: ReadOptions): Promise<JobInfo<T> | null>;
+  getJob(id: string | number, options?: ReadOptions): Promise<JobInfo<DataInput<D, T>, ResultOutput<D>> | null>;
   /**
    * Returns the lines that `job.log` has stored for a job, oldest first. Returns null in the same cases as `getJob`.
    */
@@ -139,7 +159,7 @@ export interface Queue<T> {
    * Delayed jobs are sorted by the end of their delay. Active jobs come in the order in which they started, and jobs in
    * other states newest first.
    */
-  getJobs(options: GetJobsOptions): Promise<ListedJob<T>[]>;
+  getJobs(options: GetJobsOptions): Promise<ListedJob<DataInput<D, T>, ResultOutput<D>>[]>;
   /**
    * Returns a job and its descendants as a tree, or null as `getJob` does. The jobs are read separately, so the tree
    * can mix earlier and later states.
@@ -158,7 +178,10 @@ export interface Queue<T> {
    *
    * @throws ConclaveError `JOB_NOT_FOUND`, `ABORTED`, `CLOSED`
    */
-  watchJob(id: string | number, options?: SignalOptions): AsyncIterableIterator<JobInfo<T>>;
+  watchJob(
+    id: string | number,
+    options?: SignalOptions,
+  ): AsyncIterableIterator<JobInfo<DataInput<D, T>, ResultOutput<D>>>;
   /**
    * Waits until a job has finished, and returns the return value of the worker's function. If the job is removed at
    * once, as with `removeOnComplete: true`, its result is still available for a minute.
@@ -168,7 +191,7 @@ export interface Queue<T> {
    * @param options `timeoutMs` limits only the wait, and does not cancel the job. Default: no limit
    * @throws ConclaveError `JOB_FAILED`, `JOB_NOT_FOUND`, `RESULT_NOT_STORED`, `TIMEOUT`, `ABORTED`, `CLOSED`
    */
-  result<R = unknown>(id: string | number, options?: CallOptions): Promise<R>;
+  result<R = unknown>(id: string | number, options?: CallOptions): Promise<ResultOutput<D, R>>;
   /**
    * Calls a function for each event in the lifecycle of each job of the queue, from now on. Each event is delivered
    * once, in the order of the cluster's log, even when the leader changes.
@@ -188,7 +211,7 @@ export interface Queue<T> {
    * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` if the data has more than 64 KiB, `BUSY` if the queue has
    * 1,000 schedules, or if the times have changed 100 times while missed times wait for their jobs
    */
-  schedule(id: string, data: T, options: ScheduleOptions): Promise<void>;
+  schedule(id: string, data: DataInput<D, T>, options: ScheduleOptions): Promise<void>;
   /**
    * Deletes a schedule. Jobs that it has added remain, but its missed times get no further jobs. Returns false if no
    * schedule has this id.
@@ -233,7 +256,7 @@ export interface Queue<T> {
    *
    * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`, `QUOTA_EXCEEDED`
    */
-  updateData(id: string | number, data: T, options?: CallOptions): Promise<boolean>;
+  updateData(id: string | number, data: DataInput<D, T>, options?: CallOptions): Promise<boolean>;
   /** Delays a waiting or delayed job until `at`, or for `delayMs`. Returns false if no such job has this id. */
   changeDelay(id: string | number, when: DelayOptions | TimeObject): Promise<boolean>;
   /**
@@ -299,3 +322,6 @@ export interface Queue<T> {
   resume(options?: GroupOptions): Promise<void>;
   status(options?: ReadOptions): Promise<QueueStatus>;
 }
+
+/** The type of `client.queue(definition)`, as in `QueueOf<typeof refunds>`. */
+export type QueueOf<D extends QueueDefinition> = Queue<DataOutput<D>, D>;

@@ -25,8 +25,12 @@ export function validateArgs(callee: Callee, method: string, args: unknown): unk
     throw invalid(callee, method, 'schemas in "args" must be synchronous');
   }
   if (result.issues === undefined) return result.value;
-  throw invalid(callee, method, result.issues.slice(0, MAX_ISSUES_SHOWN).map(issueText).join("; "));
+  throw invalid(callee, method, describeIssues(result.issues, "args"));
 }
+
+/** Returns a short text with the location of each issue. @param list names the value, in case it is an array */
+export const describeIssues = (issues: readonly SchemaIssue[], list = ""): string =>
+  Array.from(issues.slice(0, MAX_ISSUES_SHOWN), (issue) => issueText(issue, list)).join("; ");
 
 export const schemaOf = ({ args }: Callee, method: string): StandardSchema | undefined =>
   args !== undefined && Object.hasOwn(args, method) ? args[method] : undefined;
@@ -34,11 +38,11 @@ export const schemaOf = ({ args }: Callee, method: string): StandardSchema | und
 const invalid = ({ name }: Callee, method: string, why: string): ConclaveError =>
   invalidArgument(`${name}.${method}: ${why}`);
 
-function issueText({ message, path = [] }: SchemaIssue): string {
-  const keys = path.map((step) => (typeof step === "object" ? step.key : step));
+function issueText({ message, path = [] }: SchemaIssue, list: string): string {
+  const keys = Array.from(path, (step) => (typeof step === "object" ? step.key : step));
   // The arguments of an actor's method are a list, and a position alone would be unclear.
   const location = keys
-    .map((key, i) => (i === 0 && typeof key === "number" ? `args[${key}]` : stepText(key)))
+    .map((key, i) => (i === 0 && typeof key === "number" ? `${list}[${key}]` : stepText(key)))
     .join(".");
   const text = shorten(message, MAX_TEXT_LENGTH);
   return location === "" ? text : `${shorten(location, MAX_TEXT_LENGTH)}: ${text}`;

@@ -11,6 +11,7 @@ import { validateArgs } from "../../../machine/typed/validate-args.ts";
 import { LARGEST_QUEUE, MAX_FLOW_DEPTH, MAX_FLOW_SIZE, TOO_DEEP } from "../bounds.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { encodeJobData, limitData } from "../data.ts";
+import { definitionOfChild, isDefinition, type QueueDefinition } from "../definition.ts";
 import { JOB_WITH_TARGET } from "../machine/arguments.ts";
 import type { Descendant } from "../machine/new-jobs.ts";
 import type { NewJob, PushTarget } from "../machine/producers.ts";
@@ -25,7 +26,8 @@ import {
   toId,
   toSentOptions,
 } from "../options.ts";
-import { depthOf, type SentOptions, withoutUndefined } from "../records.ts";
+import { depthOf, type JobData, type SentOptions, withoutUndefined } from "../records.ts";
+import { parseData } from "../schemas.ts";
 import { toBatches } from "./batches.ts";
 
 /**
@@ -48,17 +50,26 @@ export class JobBuilder {
   readonly #client: QueueClientOptions;
   readonly #target: PushTarget;
   readonly #defaults: JobOptions;
+  readonly #definition: QueueDefinition;
 
-  constructor(client: QueueClientOptions, target: PushTarget, defaults: JobOptions) {
+  constructor(client: QueueClientOptions, target: PushTarget, defaults: JobOptions, definition: QueueDefinition) {
     this.#client = client;
     this.#target = target;
     this.#defaults = defaults;
+    this.#definition = definition;
   }
 
   /** Registers this builder for a queue object, see `builders`. */
   standFor(queue: object): this {
     builders.set(queue, this);
     return this;
+  }
+
+  /** Checks and encodes the data of a job. @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
+  encode(data: unknown): JobData {
+    const encoded = limitData(this.#client, encodeJobData(data));
+    parseData(this.#definition, data);
+    return encoded;
   }
 
   /**
@@ -145,7 +156,7 @@ export class JobBuilder {
         // With another priority, a parent could wait for the children of all later flows in its queue.
         const inherited = { group, priority: of.#target.queue === this.#target.queue ? (priority ?? 0) : undefined };
         const defaults = { ...of.#defaults, ...withoutUndefined(inherited) } as JobOptions;
-        const job = this.#toJob("a child", child.data, child, defaults, nowMs);
+        const job = of.#toJob("a child", child.data, child, defaults, nowMs);
         validateJob(of.#target, job);
         all.push({ ...job, ...of.#target, parent, isOptional: child.optional === true });
         return of;
@@ -161,14 +172,18 @@ export class JobBuilder {
     }
   }
 
-  #builderOf(queue: ChildJob["queue"] = this.#target.queue): JobBuilder {
-    if (queue === this.#target.queue) return this;
-    if (typeof queue === "string") {
-      return new JobBuilder(this.#client, { queue, ...LARGEST_QUEUE }, {});
-    }
-    const builder = builders.get(queue);
+  #builderOf(queue: ChildJob["queue"]): JobBuilder {
+    const builder = typeof queue === "object" ? builders.get(queue) : undefined;
     if (builder !== undefined) return builder;
-    throw invalidArgument("Its `queue` must be a name, or a queue that `client.queue` has returned.");
+    if (typeof queue === "object" && !isDefinition(queue))
+      throw invalidArgument(
+        "Its `queue` must be a name, or a queue that `client.queue` or `defineQueue` has returned.",
+      );
+    const definition = definitionOfChild(queue, this.#definition);
+    if (definition === this.#definition) return this;
+    if (definition.name === this.#target.queue)
+      return new JobBuilder(this.#client, this.#target, this.#defaults, definition);
+    return new JobBuilder(this.#client, { queue: definition.name, ...LARGEST_QUEUE }, {}, definition);
   }
 
   /** Each call reads the time once, so that its jobs with the same `at` get the same delay, and keep their order. */
@@ -189,7 +204,7 @@ export class JobBuilder {
     const { random } = this.#client.environment;
     const id = options.id === undefined ? random.id().slice(-ID_LENGTH) : toId(options.id);
     const delay = delayOf(owner, options, nowMs) ?? { delayMs: 0 };
-    return toNewJob(owner, { id, data: limitData(this.#client, encodeJobData(data)), ...delay }, options, defaults);
+    return toNewJob(owner, { id, data: this.encode(data), ...delay }, options, defaults);
   }
 }
 

@@ -11,6 +11,7 @@ import { listTooLarge, MAX_WHOLE_LIST } from "../../shared/whole-list.ts";
 import { STACK_SEPARATOR } from "../bounds.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { damagedError, decodeData, readData, resultNotStored } from "../data.ts";
+import type { QueueDefinition } from "../definition.ts";
 import { readJournal } from "../journal.ts";
 import { isJobId } from "../machine/arguments.ts";
 import type { JobCursor } from "../machine/job-list.ts";
@@ -18,12 +19,13 @@ import type { GroupInfo, JobRequest, JobResponse, JobView } from "../machine/que
 import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSelectedGroup } from "../options.ts";
 import type { Child, FailureCause, JobState, OfJob, UndoState, WaitingFor } from "../records.ts";
 import { sumOfBytes, toMaxAttempts } from "../records.ts";
+import { readResult } from "../schemas.ts";
 import type { Transition } from "../transitions.ts";
 import { waitForPayloads } from "../unavailable.ts";
 import { type StepInfo, toTimeline } from "./timeline.ts";
 
 /** A job as the cluster has stored it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */
-export interface JobInfo<T> {
+export interface JobInfo<T, R = unknown> {
   readonly id: string;
   /** The option `name` with which the job was added, or "". */
   readonly name: string;
@@ -49,8 +51,8 @@ export interface JobInfo<T> {
   readonly priority: number;
   /** The most recent value of `job.progress`; undefined if there is none. */
   readonly progress: unknown;
-  /** The value that the function of the worker has returned. */
-  readonly result: unknown;
+  /** The value that the function of the worker has returned. If the queue has a schema for it, the output of that schema. */
+  readonly result: R | undefined;
   /** The reason why the result of a completed job could not be stored or read. Otherwise null. */
   readonly resultError: string | null;
   /** The error message of the most recent failed attempt. Null if no attempt has failed. */
@@ -83,7 +85,7 @@ export interface JobInfo<T> {
 }
 
 /** A job in a page of `getJobs`. */
-export interface ListedJob<T> extends JobInfo<T> {
+export interface ListedJob<T, R = unknown> extends JobInfo<T, R> {
   /** For the option `after`, to get the jobs that follow this one. */
   readonly cursor: string;
 }
@@ -106,16 +108,18 @@ const MAX_ID_SHOWN = 100;
 export class JobReader<T> {
   readonly #client: QueueClientOptions;
   readonly #queue: string;
+  readonly #definition: QueueDefinition;
 
-  constructor(client: QueueClientOptions, queue: string) {
+  constructor(client: QueueClientOptions, definition: QueueDefinition) {
     this.#client = client;
-    this.#queue = queue;
+    this.#queue = definition.name;
+    this.#definition = definition;
   }
 
   async getJob(id: string, options: ReadOptions): Promise<JobInfo<T> | null> {
     if (!isJobId(id)) return null; // The id can come straight from a URL, so an invalid id is not an error.
     const { job } = await this.#read({ queue: this.#queue, id }, options);
-    return job?.data === undefined ? null : toJobInfo(job);
+    return job?.data === undefined ? null : toJobInfo(this.#definition, job);
   }
 
   async getJobLogs(id: string, options: ReadOptions): Promise<string[] | null> {
@@ -145,7 +149,7 @@ export class JobReader<T> {
       const read = () => this.#client.machine().jobs({ ...request, ...filter }, options);
       const { jobs, next } = await waitForPayloads(this.#client.environment, read, options);
       for (const job of jobs) {
-        listed.push({ ...toJobInfo<T>(job), cursor: formatCursor(job.cursor) });
+        listed.push({ ...toJobInfo<T>(this.#definition, job), cursor: formatCursor(job.cursor) });
         bytes += sumOfBytes(job.data, job.result, job.progress);
       }
       if (given.limit === undefined && (listed.length > MAX_WHOLE_LIST || bytes > MAX_WHOLE_LIST_BYTES)) {
@@ -212,7 +216,7 @@ export class JobReader<T> {
       let { job, revision } = await this.#readFirst(id, false, signal);
       for (let data = job.data; ;) {
         data = job.data ?? data; // Remembers the data, because the cluster no longer has it once the job is removed.
-        yield toJobInfo({ ...job, data });
+        yield toJobInfo(this.#definition, { ...job, data });
         if (job.finishedAt !== undefined) return;
         await watch.next(revision, signal);
         ({ job, revision } = await this.#readExisting({ id, serial: job.serial, isBrief: false }, signal));
@@ -230,10 +234,11 @@ export class JobReader<T> {
         const [, , serial, , , state = null, , { isLarge, value, ...end } = {}] =
           (await watch.next(revision, signal)) ?? [];
         // A later job can have taken the id, and a large result has to be read.
-        if (serial === job.serial && state !== null && !isLarge) return toResult(id, { state, result: value, ...end });
+        if (serial === job.serial && state !== null && !isLarge)
+          return toResult(this.#definition, id, { state, result: value, ...end });
         ({ job, revision } = await this.#readExisting({ id, serial: job.serial, isBrief: true }, signal));
       }
-      return toResult(id, job);
+      return toResult(this.#definition, id, job);
     } finally {
       watch.close();
     }
@@ -274,12 +279,17 @@ const isEnd = ([type]: Transition): boolean => ["completed", "failed", "removed"
 
 /** @throws ConclaveError `JOB_FAILED`, `RESULT_NOT_STORED`, `BAD_MESSAGE` */
 function toResult<R>(
+  definition: QueueDefinition,
   id: string,
   end: Partial<Pick<JobView, "state" | "result" | "resultError" | "reason" | "cause">>,
 ): R {
   const { state, result, resultError, reason, cause = "error" } = end;
   if (resultError !== undefined) throw resultNotStored(id, resultError);
-  if (state === "completed") return decodeData(`result of job "${id}"`, result);
+  if (state === "completed") {
+    const [output, problem] = readResult(definition, decodeData(`result of job "${id}"`, result));
+    if (problem !== null) throw resultNotStored(id, problem);
+    return output as R;
+  }
   const message = `Job "${id}" has failed${reason === undefined ? "." : `: ${reason}`}`;
   throw new ConclaveError("JOB_FAILED", message, { details: { failureCause: cause } });
 }
@@ -291,12 +301,14 @@ export const notFound = (id: string): ConclaveError =>
       "and `removeOnFail`).",
   );
 
-function toJobInfo<T>(job: JobView): JobInfo<T> {
+function toJobInfo<T>(definition: QueueDefinition, job: JobView): JobInfo<T> {
   const { id, name = "", group = null, state, waitingFor, isCancelling, priority, createdAt } = job;
   const { attemptsMade, maxAttempts = null, process = null, undoState = null } = job;
   const { dueAt = null, processedAt = null, finishedAt = null } = job;
   const [data, dataProblem] = readData<T>(`data of job "${id}"`, job.data);
-  const [result, resultProblem] = readData(`result of job "${id}"`, job.result);
+  const stored = readData(`result of job "${id}"`, job.result);
+  const hasResult = state === "completed" && job.resultError === undefined && stored[1] === null;
+  const [result, resultProblem] = hasResult ? readResult(definition, stored[0]) : stored;
   const [progress] = readData(`progress of job "${id}"`, job.progress);
   const hasFailed = state === "failed" || job.reason !== undefined;
   const errors = {

@@ -10,12 +10,14 @@ import type { CallOptions } from "../../../client/options.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { checkBounds, isLackOfCapacity, mayWaitFor, type OriginJob, sendWhenItFits } from "../capacity.ts";
 import type { QueueClientOptions } from "../context.ts";
-import { type EncodedResult, limitData } from "../data.ts";
+import { decodeData, type EncodedResult, limitData } from "../data.ts";
+import type { QueueDefinition } from "../definition.ts";
 import type { ReturnRequest } from "../machine/attempts.ts";
 import type { Descendant } from "../machine/new-jobs.ts";
 import { type ChildJob, DELAY_OPTIONS, type DelayOptions, toDuration } from "../options.ts";
 import type { Ack, Report } from "../protocol.ts";
 import type { Backoff, JobState } from "../records.ts";
+import { readResult } from "../schemas.ts";
 import { type Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import { NACK_OPTIONS, type NackOptions } from "./job.ts";
 import type { Interruption, JobSignal } from "./job-signal.ts";
@@ -46,6 +48,7 @@ type State =
 export interface AttemptOwner<T> extends OriginJob {
   readonly id: string;
   readonly job: ProgramJob<T>;
+  readonly definition: QueueDefinition;
   readonly reservation: Reservation;
   readonly jobSignal: JobSignal;
   readonly span: JobSpan | null;
@@ -144,8 +147,9 @@ export class AttemptEnd<T> implements EndCalls {
    * @param send sends the acknowledgement, either alone or in a batch
    * @param mayWait false if the call fails when the result does not fit
    */
-  async complete(outcome: EncodedResult, send: (ack: Ack) => Promise<boolean>, mayWait = true): Promise<void> {
+  async complete(given: EncodedResult, send: (ack: Ack) => Promise<boolean>, mayWait = true): Promise<void> {
     const { jobSignal, reservation, span } = this.#taken;
+    const outcome = this.#checkResult(given);
     limitData(this.#client, outcome.result, "result");
     jobSignal.suspend();
     const reopen = this.#beginToEnd({ name: "completing" });
@@ -210,6 +214,16 @@ export class AttemptEnd<T> implements EndCalls {
       await this.release();
       throw taken.ended.reason;
     }
+  }
+
+  /** Replaces a result that does not match its schema with the reason. The job is completed, so that it does not run again. */
+  #checkResult(outcome: EncodedResult): EncodedResult {
+    const { id, definition } = this.#taken;
+    if (definition.result === undefined || outcome.resultError !== undefined) return outcome;
+    const [, problem] = readResult(definition, decodeData("result", outcome.result));
+    if (problem === null) return outcome;
+    this.#taken.failures.warn("job-result-invalid", `Job "${id}" completes without its result. ${problem}`);
+    return { resultError: toReason(problem) };
   }
 
   async #return(

@@ -9,7 +9,9 @@ import { invalidArgument } from "../../../base/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import { ORIGIN, type OriginJob } from "../capacity.ts";
 import { encodeData, encodeJobData, limitData, limitProgress, type SizeLimit } from "../data.ts";
+import type { QueueDefinition } from "../definition.ts";
 import { type JobData, scheduledAtOf } from "../records.ts";
+import { parseData } from "../schemas.ts";
 import { type SentChild, toChildResult, toChildValue } from "./child-results.ts";
 import type { FunctionRun } from "./function-run.ts";
 import { ACK_OPTIONS, type Job } from "./job.ts";
@@ -41,6 +43,7 @@ export interface JobHost extends OriginJob {
   readonly requests: RequestCalls;
   readonly jobSignal: JobSignal;
   readonly limit: SizeLimit;
+  readonly definition: QueueDefinition;
   readonly hasEnded: boolean;
   /** Null unless the function of a worker was called in this thread. */
   readonly functionRun: FunctionRun | null;
@@ -153,9 +156,10 @@ export class ProgramJob<T> implements Job<T> {
     return this.#host.functionRun?.steps?.isRepeating === true;
   }
 
-  async #updateData(value: T, options: CallOptions): Promise<void> {
+  async #updateData(given: T, options: CallOptions): Promise<void> {
     checkOptions("job.updateData", options, CALL_OPTIONS);
-    const encoded = limitData(this.#host.limit, encodeJobData(value));
+    const encoded = limitData(this.#host.limit, encodeJobData(given));
+    const value = parseData(this.#host.definition, given) as T;
     const send = () => this.#host.requests.updateData(encoded, options);
     const steps = this.#useSteps();
     if (steps !== null) return steps.updateData({ encoded, value }, send);

@@ -6,6 +6,7 @@ import type { ClientEnvironment } from "../../../base/environment.ts";
 import { type ConclaveError, hasCode, messageOf } from "../../../base/errors.ts";
 import { warnOfLateError } from "../../shared/late-error.ts";
 import { decodeData, type EncodedResult, encodeJobResult } from "../data.ts";
+import { readResult } from "../schemas.ts";
 import type { SendAck } from "./completions.ts";
 import { type Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import type { Job } from "./job.ts";
@@ -153,7 +154,7 @@ export class Runner<T> {
     const { result, unencodable }: Returned = (completion.resultError !== undefined && returned) || completion;
     try {
       await this.#failures.runCallback("onCompleted", () =>
-        onCompleted(taken.job, unencodable ?? decodeData("result", result)),
+        onCompleted(taken.job, readResult(taken.definition, unencodable ?? decodeData("result", result))[0]),
       );
     } catch (bug) {
       this.#failures.warn("on-completed-failed", `onCompleted of a queue's worker has failed: ${messageOf(bug)}`);

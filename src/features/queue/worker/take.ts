@@ -10,6 +10,7 @@ import type { OfTakenJob } from "../protocol.ts";
 import { toContinuation } from "../repetition.ts";
 import { payloadDelayOf } from "../unavailable.ts";
 import { type Caller, takeJob } from "./consumer.ts";
+import { Failures } from "./failures.ts";
 import type { Job } from "./job.ts";
 import { TakenJob } from "./taken-job.ts";
 
@@ -27,19 +28,26 @@ export interface UnstartedJob
   };
 }
 
-/** @throws ConclaveError `ABORTED`, `CLOSED` */
+/**
+ * @param failures reports the jobs whose data does not match the schema. Default: warnings, and the usual back-off
+ * @throws ConclaveError `ABORTED`, `CLOSED`
+ */
 export async function takeNext<T>(
   client: QueueClientOptions,
   caller: Caller,
-  signal?: AbortSignal,
+  signal: AbortSignal,
+  failures?: Failures<T>,
 ): Promise<TakenJob<T>> {
   for (;;) {
     const job = await takeJob<T>(client, caller, signal);
-    if (job.schedule === undefined && job.dataProblem === null && !job.needsProbe && !job.isCancelled)
-      return job.startTrace();
+    const isPrepared = job.schedule === undefined && job.dataProblem === null && !job.needsProbe && !job.isCancelled;
     // If the call was aborted, the next `takeJob` rejects.
     const isWanted = (): boolean => !isAborted(signal) && job.interruption === null;
-    if (await prepareStart(client, caller.options.queue, job, isWanted)) return job.startTrace();
+    if (!isPrepared && !(await prepareStart(client, caller.options.queue, job, isWanted))) continue;
+    const invalid = job.startTrace().parseData();
+    if (invalid === null) return job;
+    job.keep(failures ?? new Failures(client, job.queue, {}), client.work.closing);
+    await job.ends.fail(invalid);
   }
 }
 
@@ -83,7 +91,10 @@ export async function takeAgain<T>(
     return machine().takeAgain(request, OWN_REQUEST);
   });
   if (response === null) return null;
-  return new TakenJob(client, consumer, response.job, { ...options, requestedMs, revision: response.revision }, caller);
+  const delivery = { ...options, requestedMs, revision: response.revision };
+  const job = new TakenJob<T>(client, consumer, response.job, delivery, caller);
+  job.parseData(); // The function has already run, so only the worker's callbacks get the data.
+  return job;
 }
 
 /** Ends the back-off of a queue's blocked jobs, because a worker that starts might have corrected code. Never rejects. */

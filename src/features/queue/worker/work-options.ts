@@ -1,8 +1,10 @@
 /** The options of `queue.work`. */
 
 import type { OptionTypes } from "../../../base/api/options.ts";
+import type { QueueDefinition } from "../definition.ts";
 import type { TakeOptions } from "../options.ts";
 import type { Backoff } from "../records.ts";
+import type { ResultOutput } from "../types.ts";
 import type { Job } from "./job.ts";
 
 /** The maximum number of jobs that one worker has at the same time. */
@@ -12,7 +14,8 @@ export const MAX_SLOTS = 1_000;
 type BackoffOf<T> = { backoff(error: unknown, job: Job<T>): number | undefined }["backoff"];
 
 /** Options of `work`. */
-export interface WorkOptions<T> extends Pick<TakeOptions, "visibilityTimeoutMs"> {
+export interface WorkOptions<T, D extends QueueDefinition = QueueDefinition>
+  extends Pick<TakeOptions, "visibilityTimeoutMs"> {
   /** The maximum number of jobs that this worker runs at the same time. Default 1. */
   readonly concurrency?: number;
   /**
@@ -35,7 +38,7 @@ export interface WorkOptions<T> extends Pick<TakeOptions, "visibilityTimeoutMs">
    * Called with the result, when the cluster has stored that a job of this worker is completed. A worker that is
    * killed can miss the call. If `onCompleted` fails, the process gets a warning.
    */
-  onCompleted?(job: Job<T>, result: unknown): void;
+  onCompleted?(job: Job<T, D>, result: ResultOutput<D> | undefined): void;
   /**
    * Called with each error that the job's function throws, for each timeout, when a job is lost, when `nack` makes a
    * job fail permanently, and when a result can't be stored. It gets `JOB_BLOCKED` for each run that blocks

@@ -277,7 +277,7 @@ export class FunctionWorker<T> implements QueueWorker {
     const { signal } = this.#taking;
     try {
       if (this.#runner.loadThread !== null) await this.#runner.loadThread(signal);
-      const job = await takeNext<T>(this.#client, this.#caller, signal);
+      const job = await takeNext<T>(this.#client, this.#caller, signal, this.#failures);
       this.#jobs.set(job, null);
       job.keep(this.#failures, this.#closing.signal);
       return job;

@@ -78,7 +78,7 @@ test("a replay in a thread sees the data of the first run, and repeats no write"
 test("a job has only its documented members, in a thread and from `take`", () =>
   withQueue(async ({ queue }) => {
     const source = readFileSync(new URL("../../../../src/features/queue/worker/job.ts", import.meta.url), "utf8");
-    const declarations = source.slice(source.indexOf("interface Job<T>")).matchAll(/^ {2}(?:readonly )?(\w+)/gm);
+    const declarations = source.slice(source.indexOf("interface Job<")).matchAll(/^ {2}(?:readonly )?(\w+)/gm);
     const documented = [...Array.from(declarations, ([, name]) => name), "constructor"].sort();
     await queue.push(null, { name: "members" });
     await using taken = await queue.take();

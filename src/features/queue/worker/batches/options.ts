@@ -1,11 +1,15 @@
 /** The function and the options of `queue.workBatch`. */
 
 import type { OptionTypes } from "../../../../base/api/options.ts";
+import type { QueueDefinition } from "../../definition.ts";
 import type { Job } from "../job.ts";
 import { WORK_OPTIONS, type WorkOptions } from "../work-options.ts";
 
 /** A job of a batch. It has no steps, because a job with steps needs a call of the function for itself. */
-export type BatchJob<T> = Omit<Job<T>, "step" | "sleep" | "receive" | "child" | "patched">;
+export type BatchJob<T, D extends QueueDefinition = QueueDefinition> = Omit<
+  Job<T, D>,
+  "step" | "sleep" | "receive" | "child" | "patched"
+>;
 
 /** The second argument of the function of `workBatch`. */
 export interface BatchContext {
@@ -19,10 +23,13 @@ export interface BatchContext {
 }
 
 /** The function of `workBatch`. It gets at least one job. Its return value is ignored. */
-export type BatchFunction<T> = (jobs: BatchJob<T>[], context: BatchContext) => unknown;
+export type BatchFunction<T, D extends QueueDefinition = QueueDefinition> = (
+  jobs: BatchJob<T, D>[],
+  context: BatchContext,
+) => unknown;
 
 /** Options of `workBatch`. The callbacks are called for each job of a batch. */
-export interface WorkBatchOptions<T> extends WorkOptions<T> {
+export interface WorkBatchOptions<T, D extends QueueDefinition = QueueDefinition> extends WorkOptions<T, D> {
   /** The maximum number of jobs in a batch. `size` times `concurrency` can be at most 1,000. Default 100. */
   readonly size?: number;
   /**

@@ -16,6 +16,7 @@ import { isSameBytes } from "../../../../base/codec/bytes.ts";
 import { decodeData } from "../../data.ts";
 import { isMark, type Step, toMarkName } from "../../journal.ts";
 import type { JobData } from "../../records.ts";
+import { parseData } from "../../schemas.ts";
 import type { StepsHost } from "./host.ts";
 import type { JournalCopy } from "./journal-copy.ts";
 
@@ -55,7 +56,7 @@ export class DataVersions {
     this.#shown = this.#seen;
   }
 
-  /** Takes the marks among the steps of earlier runs. @throws ConclaveError `DATA_CORRUPT`, `BAD_MESSAGE` */
+  /** Takes the marks among the steps of earlier runs. @throws ConclaveError `DATA_CORRUPT`, `BAD_MESSAGE`, `INVALID_ARGUMENT` */
   load(steps: readonly Step[]): void {
     const [first, ...changes] = steps.filter((step) => isMark(step, "data"));
     if (first === undefined) return;
@@ -155,7 +156,8 @@ export class DataVersions {
 
   #see(mark: Step): void {
     const encoded = mark.value as JobData;
-    this.#seen = { encoded, value: decodeData(`earlier data of job "${this.#host.job.id}"`, encoded) };
+    const subject = `earlier data of job "${this.#host.job.id}"`;
+    this.#seen = { encoded, value: parseData(this.#host.definition, decodeData(subject, encoded), subject) };
     if (isSame(encoded, this.#stored.encoded)) this.#stored = this.#seen;
   }
 

@@ -1,5 +1,6 @@
 import type { Moment } from "../../../../base/async/moment.ts";
 import type { Clock } from "../../../../base/environment.ts";
+import type { QueueDefinition } from "../../definition.ts";
 import type { JournalStart } from "../../protocol.ts";
 import type { JobData } from "../../records.ts";
 import type { Job } from "../job.ts";
@@ -10,8 +11,9 @@ import type { Ending } from "./outcomes.ts";
 export interface StepsHost extends JournalStart {
   readonly queue: string;
   readonly job: Pick<Job<unknown>, "id" | "createdAt" | "attempt" | "maxAttempts" | "signal"> & { data: unknown };
-  /** The encoded form of `job.data`, at the start of the run. */
+  /** The stored form of `job.data`, at the start of the run. */
   readonly data: JobData;
+  readonly definition: QueueDefinition;
   readonly journal: JournalAccess;
   readonly clock: Pick<Clock, "defer" | "setTimer">;
   /** Aborted when the worker begins to close. */

@@ -10,6 +10,7 @@ import { warn } from "../../../../base/warning.ts";
 import { closedError } from "../../../../client/errors.ts";
 import { startJobThread } from "../../../../os/thread/job-thread.ts";
 import { decodeData, type EncodedResult } from "../../data.ts";
+import type { QueueDefinition } from "../../definition.ts";
 import type { ChildJob } from "../../options.ts";
 import type { Thrown } from "../failures.ts";
 import { type Interruption, MAX_JOB_STOP_MS } from "../job-signal.ts";
@@ -26,6 +27,7 @@ import {
   type ThreadStart,
   type WorkerFunctions,
 } from "./protocol.ts";
+import { answerSchemaRequest, toSentDefinition } from "./schema-requests.ts";
 
 export type ThreadOutcome = EncodedResult | Thrown;
 /** Gets the outcome of a function that has ended after its job was given back. */
@@ -58,6 +60,7 @@ function toThreadStart(taken: TakenJob<unknown>): Omit<ThreadStart, "expiry" | "
     ...journalStart,
     queue,
     data,
+    definition: toSentDefinition(taken.definition),
     maxRunMs,
     serial: assigned.serial,
     maxValueBytes: limit.maxValueBytes,
@@ -74,6 +77,8 @@ class JobThread {
   readonly #ending = new AbortController();
   readonly exited: Promise<unknown>;
   #job: TakenJob<unknown> | null = null;
+  /** It is the same for all jobs, and stays after a job, because the job's leftovers can still use a schema. */
+  #definition: QueueDefinition = { name: "" };
   /** Copies the state of the current job to `ThreadStart.expiry`. */
   #updateExpiry = (): void => {};
 
@@ -95,10 +100,12 @@ class JobThread {
         call(fencingToken, ({ ends }) => ends.waitForChildren(mapChildren(sent, decodeChild))),
       children: async (fencingToken) => this.#jobWith(fencingToken).requests.fetchChildren(),
       updateData: async (fencingToken, data, options) => {
-        const { job, requests } = this.#jobWith(fencingToken);
-        await requests.updateData(data, options);
-        job.data = decodeData("data", data); // For the worker's callbacks.
+        const taken = this.#jobWith(fencingToken);
+        await taken.requests.updateData(data, options);
+        taken.job.data = decodeData("data", data); // For the worker's callbacks.
+        taken.parseData();
       },
+      applySchema: (request) => answerSchemaRequest(this.#definition, request),
       beginStep: (fencingToken, step) => {
         const job = this.#findJob(fencingToken);
         // The context of the step's span is not used, because it can't enter another thread.
@@ -156,6 +163,7 @@ class JobThread {
     };
     const listeners = [onAbort(signal, update), closing && onAbort(closing, update)];
     this.#job = job;
+    this.#definition = job.definition;
     this.#updateExpiry = update;
     job.start({
       onAbandon: () => this.stop(IGNORED_SIGNAL, signal.reason),

@@ -14,6 +14,7 @@ import type { Interruption } from "../job-signal.ts";
 import type { JobFields } from "../program-job.ts";
 import type { JournalAccess } from "../steps/journal-client.ts";
 import type { FailedEnding } from "../steps/outcomes.ts";
+import type { SchemaRequest, SentDefinition } from "./schema-requests.ts";
 
 /** The values of `ThreadStart.expiry` after the job's signal was aborted, by the code of its reason. */
 export const ABORTED: Readonly<Record<Interruption, bigint>> = { LOST: -1n, RELEASED: -2n, TIMEOUT: -3n, ABORTED: -4n };
@@ -30,6 +31,7 @@ export interface ThreadStart extends JobFields, JournalStart, SizeLimit {
   readonly queue: string;
   readonly serial: number;
   readonly data: JobData;
+  readonly definition: SentDefinition;
   readonly maxRunMs: number | undefined;
   /**
    * The time at which the job's signal is aborted, in milliseconds after the job's start. It is in shared memory
@@ -56,19 +58,26 @@ export interface SentThrown extends FailedEnding {
 /**
  * Copies a tree of children, and converts each child. Keeps cycles and invalid parts, so that the main thread rejects
  * them with the same errors as without a thread.
+ *
+ * @param convert also gets the option `queue` of the nearest ancestor in the tree that has one
  */
 export function mapChildren(
   children: readonly ChildJob[],
-  convert: (child: ChildJob) => ChildJob,
+  convert: (child: ChildJob, inherited: ChildJob["queue"]) => ChildJob,
 ): readonly ChildJob[] {
   const copies = new Map<unknown, ChildJob[]>();
-  const copyAll = (all: readonly ChildJob[]): readonly ChildJob[] => {
+  const copyAll = (all: readonly ChildJob[], queue?: ChildJob["queue"]): readonly ChildJob[] => {
     if (!Array.isArray(all) || copies.has(all)) return copies.get(all) ?? all;
     const copy: ChildJob[] = [];
     copies.set(all, copy);
     for (const child of all as readonly ChildJob[]) {
       copy.push(
-        isObject(child) ? { ...convert(child), ...(child.children && { children: copyAll(child.children) }) } : child,
+        isObject(child)
+          ? {
+              ...convert(child, queue),
+              ...(child.children && { children: copyAll(child.children, child.queue ?? queue) }),
+            }
+          : child,
       );
     }
     return copy;
@@ -99,6 +108,8 @@ export type WorkerFunctions = {
   waitForChildren(fencingToken: number, children: readonly ChildJob[]): Promise<void>;
   children(fencingToken: number): Promise<readonly SentChild[]>;
   updateData(fencingToken: number, data: JobData, options: CallOptions): Promise<void>;
+  /** Applies a schema of the worker's queue. The thread blocks until the response is in shared memory. */
+  applySchema(request: SchemaRequest): void;
   /** Calls `begin` of the job's `JournalAccess`. It has no response, so that each step needs only one open call. */
   beginStep(fencingToken: number, step: Step): void;
   /** Calls another method of the job's `JournalAccess`. */

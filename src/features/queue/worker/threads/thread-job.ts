@@ -10,7 +10,9 @@ import { warn } from "../../../../base/warning.ts";
 import type { CallOptions } from "../../../../client/options.ts";
 import type { Stops } from "../../capacity.ts";
 import { decodeData, encodeData, type SizeLimit } from "../../data.ts";
+import { isDefinition, type QueueDefinition } from "../../definition.ts";
 import { type ChildJob, DELAY_OPTIONS } from "../../options.ts";
+import { parseData } from "../../schemas.ts";
 import { FunctionRun } from "../function-run.ts";
 import type { Job } from "../job.ts";
 import { INTERRUPTIONS, interruptionError, JobSignal } from "../job-signal.ts";
@@ -20,12 +22,17 @@ import type { StepsHost } from "../steps/host.ts";
 import type { JournalAccess } from "../steps/journal-client.ts";
 import type { Ending } from "../steps/outcomes.ts";
 import { ABORTED, mapChildren, type ThreadStart, type WorkerFunctions } from "./protocol.ts";
+import { toRemoteDefinition } from "./remote-schemas.ts";
 import { ThrottledProgress } from "./throttled-progress.ts";
+
+const NEEDS_NAME =
+  "In a thread, the `queue` of a child must be a name or the result of `defineQueue`, because the main thread adds the child.";
 
 export class ThreadJob implements JobHost {
   readonly queue: string;
   readonly fencingToken: number;
   readonly limit: SizeLimit;
+  readonly definition: QueueDefinition;
   readonly jobSignal: JobSignal;
   readonly stops: Stops;
   readonly ends = this.#createEnds();
@@ -44,6 +51,7 @@ export class ThreadJob implements JobHost {
     this.queue = sent.queue;
     this.fencingToken = sent.fencingToken;
     this.limit = sent;
+    this.definition = toRemoteDefinition(sent.definition, (request) => bridge.tell("applySchema", request));
     this.jobSignal = createSignal(sent);
     this.stops = [this.signal, this.#finished.signal, closing];
     this.#bridge = bridge;
@@ -66,11 +74,17 @@ export class ThreadJob implements JobHost {
   callFunction(run: (job: Job<unknown>) => unknown, onLateEnd: StepsHost["onLateEnd"]): Promise<Ending> {
     const { queue, data, hasSteps, isUndoing } = this.#sent;
     const job = new ProgramJob(this, this.#sent, decodeData("data", data));
+    try {
+      job.data = parseData(this.definition, job.data);
+    } catch (error) {
+      return Promise.resolve({ error, isBlocking: hasSteps }); // The output is not a plain value.
+    }
     const { promise, resolve } = Promise.withResolvers<Ending>();
     this.functionRun = new FunctionRun({ hasSteps, beginMoment, onEnd: resolve }, () => ({
       queue,
       job,
       data,
+      definition: this.definition,
       journal: this.#createJournal(job),
       closing: this.#closing,
       isUndoing,
@@ -145,10 +159,10 @@ export class ThreadJob implements JobHost {
       read: (firstMessage) => ask("read", firstMessage),
       begin: (step) => void this.#bridge.tell("beginStep", this.fencingToken, step),
       async write(write) {
-        checkQueue(write.child);
+        const { child } = write;
         const written = await ask<Awaited<ReturnType<JournalAccess["write"]>>>("write", {
           ...write,
-          ...(write.child && { child: withPlainTime(write.child) }),
+          ...(child && { child: encodeChild({ ...child, data: decodeData("data", child.data as Uint8Array) }) }),
         });
         if (write.step.order !== undefined) job.attempt = 1;
         return written;
@@ -182,12 +196,12 @@ function withoutSignal<Options extends CallOptions>({ signal, ...options }: Opti
 const withPlainTime = <Options extends When>(options: Options): Options =>
   isTimeObject(options.at) ? { ...options, at: toTimeMs("`at`", options.at) } : options;
 
-function encodeChild(child: ChildJob): ChildJob {
-  checkQueue(child);
-  return { ...withPlainTime(child), data: encodeData("data", child.data) };
-}
-
-function checkQueue({ queue }: Partial<ChildJob> = {}): void {
-  if (typeof queue !== "object") return;
-  throw invalidArgument("In a thread, the `queue` of a child must be a name, because the main thread adds the child.");
+/** Checks the data of a child whose queue is a definition, because the main thread gets only the name of that queue. */
+function encodeChild(child: ChildJob, inherited?: ChildJob["queue"]): ChildJob {
+  const encoded = { ...withPlainTime(child), data: encodeData("data", child.data) };
+  const { queue = inherited } = child;
+  if (typeof queue !== "object") return encoded;
+  if (!isDefinition(queue)) throw invalidArgument(NEEDS_NAME);
+  parseData(queue, child.data, "data of a child");
+  return { ...encoded, queue: queue.name };
 }
