@@ -10,7 +10,7 @@ import { decodeData, encodeJobData } from "../../data.ts";
 import type { QueueDefinition } from "../../definition.ts";
 import type { JobData } from "../../records.ts";
 import {
-  HEADER_BYTES,
+  LENGTH_PREFIX_BYTES,
   type SchemaName,
   type SchemaRequest,
   type SchemaResponse,
@@ -43,12 +43,12 @@ export function toRemoteDefinition(sent: SentDefinition, send: (request: SchemaR
 
 function ask(schema: SchemaName, value: JobData, send: (request: SchemaRequest) => void): SchemaResponse {
   for (let expectedBytes = value.length; ;) {
-    const shared = new SharedArrayBuffer(HEADER_BYTES + expectedBytes + SPARE_BYTES);
+    const shared = new SharedArrayBuffer(LENGTH_PREFIX_BYTES + expectedBytes + SPARE_BYTES);
     const header = new Int32Array(shared, 0, 1);
     send({ schema, value, shared });
     Atomics.wait(header, 0, 0);
     expectedBytes = Atomics.load(header, 0);
-    const body = new Uint8Array(shared, HEADER_BYTES);
+    const body = new Uint8Array(shared, LENGTH_PREFIX_BYTES);
     if (expectedBytes <= body.length) return decodeValue(body.slice(0, expectedBytes)) as SchemaResponse;
   }
 }

@@ -27,7 +27,7 @@ export interface SchemaRequest {
 
 export type SchemaResponse = { readonly output: JobData } | { readonly problem: string };
 
-export const HEADER_BYTES = Int32Array.BYTES_PER_ELEMENT;
+export const LENGTH_PREFIX_BYTES = Int32Array.BYTES_PER_ELEMENT;
 
 export const toSentDefinition = ({ name, data, result, messages }: QueueDefinition): SentDefinition => ({
   name,
@@ -40,7 +40,7 @@ export const toSentDefinition = ({ name, data, result, messages }: QueueDefiniti
 export function answerSchemaRequest(definition: QueueDefinition, { schema: name, value, shared }: SchemaRequest): void {
   const schema = typeof name === "string" ? definition[name] : definition.messages?.[name.message];
   const response = encodeValue(toResponse(schema as StandardSchema, value));
-  const [header, body] = [new Int32Array(shared, 0, 1), new Uint8Array(shared, HEADER_BYTES)];
+  const [header, body] = [new Int32Array(shared, 0, 1), new Uint8Array(shared, LENGTH_PREFIX_BYTES)];
   if (response.length <= body.length) body.set(response);
   Atomics.store(header, 0, response.length);
   Atomics.notify(header, 0);
