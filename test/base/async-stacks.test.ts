@@ -142,6 +142,7 @@ async function createLateCalls(cluster: TestCluster): Promise<Record<string, () 
     "ActorsStatus.list": () => firstOf(client.actors.list(cart)),
     "ActorsStatus.listFailing": () => firstOf(client.actors.listFailing()),
     "ActorsStatus.listSetAside": () => firstOf(client.actors.listSetAside()),
+    "Queue.readStreams": () => firstOf(queue.readStreams("a")),
     "Queue.watchJob": () => firstOf(queue.watchJob("a")),
     "Job.getChildren": () => job.getChildren(),
     "Job.getChildrenValues": () => job.getChildrenValues(),

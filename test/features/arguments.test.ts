@@ -145,6 +145,8 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     takeAgain: { ...taken, visibilityTimeoutMs: 100, defaultAttempts: 1, process: "p" },
     send: { ...job, name: "n", value: bytes, messageId: "m" },
     journal: { ...job, firstStep: 0, firstPack: 0, firstMessage: 0, withValues: true },
+    addChunk: { ...taken, index: 0, name: "n", items: [bytes], isFirst: true, isLast: true },
+    chunks: { ...job, first: 0, after: 0 },
     cancel: job,
     nack: { ...taken, delayMs: 0, reason: "why", isUnrecoverable: true, isBlocking: true, isCountedByStep: true },
     jobs: { queue: "q", state: "failed", cursor: null, limit: 1, name: "n", isBrief: true, isBlocked: true },

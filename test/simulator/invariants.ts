@@ -128,6 +128,8 @@ export const INVARIANTS = {
     "Each run of a workflow makes the same calls, sees the same data, and gets the same outcomes in the same order. A replay stores no log line and no progress again.",
   "messages-exact":
     "A receive returns the message with its name and index, unless the timeout came first. A job gets one message for each id.",
+  "streams-exact":
+    "A reader gets each stored chunk of a job once, in order and soon, from any cursor. After a reset, a stream has the items of one call, without a gap.",
   "past-unchanged":
     "A run starts nothing until it has replayed the journal, even if the code has changed. `patched` has one answer for each name, which is false only if the job has passed its first place.",
   "undos-exact":

@@ -41,5 +41,10 @@ export const MAX_STEP_ROWS = 2 * MAX_STEPS;
 /** The maximum size of the results in a journal, and of its messages. A worker has both in memory while the job runs. */
 export const MAX_JOURNAL_BYTES = 64 * 1024 * 1024;
 export const MAX_STEPS_PER_COMMAND = 100;
+/** The maximum size of the streams of a job. A worker has the items of a stream in memory until the stream ends. */
+export const MAX_STREAM_BYTES = 64 * 1024 * 1024;
+/** The maximum number of items in a chunk of a stream, and their maximum size unless the chunk has only one. */
+export const MAX_CHUNK_ITEMS = 4_096;
+export const MAX_CHUNK_BYTES = 64 * 1024;
 /** The longest error message that a step keeps in memory, for its timeline. */
 export const MAX_STEP_REASON_LENGTH = 200;

@@ -27,6 +27,7 @@ import { JobBuilder } from "./caller/job-builder.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
 import { type FlowNode, type JobInfo, JobReader, type ListedJob, notFound } from "./caller/reader.ts";
 import { checkGroupLimits, checkQueueLimits, toAffectedGroup, toDrainedStates, toRetryFilter } from "./caller/scope.ts";
+import { readStreams, type StreamChunk } from "./caller/stream-reader.ts";
 import { type QueueEvent, subscribeToQueue } from "./caller/subscription.ts";
 import type { StepInfo } from "./caller/timeline.ts";
 import type { QueueClientOptions } from "./context.ts";
@@ -57,7 +58,9 @@ import {
   type PushOptions,
   QUEUE_OPTIONS,
   type QueueOptions,
+  READ_STREAMS_OPTIONS,
   RETRY_ALL_OPTIONS,
+  type ReadStreamsOptions,
   type RetryAllOptions,
   SCHEDULE_OPTIONS,
   type ScheduleOptions,
@@ -203,6 +206,13 @@ export class WorkQueue<T> implements Queue<T> {
   watchJob(id: string | number, options: SignalOptions = {}): AsyncIterableIterator<JobInfo<T>> {
     checkOptions("queue.watchJob", options, SIGNAL_OPTIONS);
     return closableIterator(options.signal, (ended) => this.#reader.watchJob(toId(id), ended));
+  }
+
+  readStreams<Item>(id: string | number, options: ReadStreamsOptions = {}): AsyncIterableIterator<StreamChunk<Item>> {
+    checkOptions("queue.readStreams", options, READ_STREAMS_OPTIONS);
+    const read = (ended: AbortSignal) =>
+      readStreams<Item>(this.#client, { queue: this.name, id: toId(id) }, options.after ?? "", ended);
+    return closableIterator(options.signal, read);
   }
 
   async result<R>(id: string | number, options: CallOptions = {}): Promise<R> {

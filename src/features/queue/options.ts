@@ -9,6 +9,7 @@ import {
   READ_OPTIONS,
   type ReadOptions,
   SIGNAL_OPTIONS,
+  type SignalOptions,
 } from "../../client/options.ts";
 import { MISSED_RUNS, type MissedRuns } from "../schedule/last-runs.ts";
 import { notFinite } from "../shared/checks.ts";
@@ -493,3 +494,14 @@ export interface SendOptions extends CallOptions {
 }
 
 export const SEND_OPTIONS: OptionTypes<SendOptions> = { ...CALL_OPTIONS, id: "string or number?" };
+
+/** Options of `readStreams`. @experimental */
+export interface ReadStreamsOptions extends SignalOptions {
+  /**
+   * Continues after the chunk with this `cursor`. Any other value starts at the first chunk, so you can pass the header
+   * `Last-Event-ID` as it is.
+   */
+  readonly after?: string | null | undefined;
+}
+
+export const READ_STREAMS_OPTIONS: OptionTypes<ReadStreamsOptions> = { ...SIGNAL_OPTIONS, after: "string or null?" };

@@ -4,6 +4,7 @@ import type { TimeObject } from "../../base/api/when.ts";
 import type { CallOptions, ReadOptions, SignalOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../topics/client/listeners.ts";
 import type { FlowNode, JobInfo, ListedJob } from "./caller/reader.ts";
+import type { StreamChunk } from "./caller/stream-reader.ts";
 import type { QueueEvent } from "./caller/subscription.ts";
 import type { StepInfo } from "./caller/timeline.ts";
 import type { QueueDefinition } from "./definition.ts";
@@ -19,6 +20,7 @@ import type {
   PauseOptions,
   PushBulkOptions,
   PushOptions,
+  ReadStreamsOptions,
   RetryAllOptions,
   ScheduleOptions,
   SendOptions,
@@ -182,6 +184,19 @@ export interface Queue<T, D extends QueueDefinition = QueueDefinition> {
     id: string | number,
     options?: SignalOptions,
   ): AsyncIterableIterator<JobInfo<DataInput<D, T>, ResultOutput<D>>>;
+  /**
+   * Yields the chunks that `job.stream` has stored, and then each new chunk, until the job has completed or failed. Each
+   * chunk comes once and in order, also when the leader changes.
+   *
+   * If the job is removed at once, as with `removeOnComplete: true`, its streams are still available for a minute.
+   *
+   * @throws ConclaveError `JOB_NOT_FOUND`, also if the job is deleted before all chunks are read; `ABORTED`, `CLOSED`
+   * @experimental
+   */
+  readStreams<Item = unknown>(
+    id: string | number,
+    options?: ReadStreamsOptions,
+  ): AsyncIterableIterator<StreamChunk<Item>>;
   /**
    * Waits until a job has finished, and returns the return value of the worker's function. If the job is removed at
    * once, as with `removeOnComplete: true`, its result is still available for a minute.

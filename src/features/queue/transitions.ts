@@ -102,3 +102,6 @@ export type QueueChange =
 
 /** The topic that clients follow while they have jobs. No queue can have this name. */
 export const CANCEL_TOPIC = "";
+
+/** Returns true if a job has finished or is gone after a transition. */
+export const isEnd = ([type]: Transition): boolean => ["completed", "failed", "removed", "skipped"].includes(type);

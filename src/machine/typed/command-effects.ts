@@ -37,6 +37,8 @@ export class CommandEffects extends MachineQuota implements CommandContext {
   readonly revision: number;
   /** The changes that the command has emitted. The key of each is its topic. */
   readonly emitted: { readonly key: string; readonly bytes: Uint8Array }[] = [];
+  /** The topics that have new hints. */
+  readonly hinted: string[] = [];
   readonly #warnings: MachineWarning[] = [];
   /** The timers that the command has set, by id. Null clears the timer. */
   readonly #timers = new Map<string, CommandTimer | null>();
@@ -83,6 +85,10 @@ export class CommandEffects extends MachineQuota implements CommandContext {
   emit(change: unknown, topic = ""): void {
     if (typeof topic !== "string" || !topic.isWellFormed()) throw new TypeError("a topic must be a valid string");
     this.emitted.push({ key: topic, bytes: this.#encode(change) });
+  }
+
+  hint(topic: string): void {
+    this.hinted.push(topic);
   }
 
   warn(warning: MachineWarning): void {

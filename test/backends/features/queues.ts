@@ -1,7 +1,7 @@
 /** Work queues, with workers, delays, groups, flows and schedules. */
 
 import * as assert from "uvu/assert";
-import type { Job, Queue, QueueEvent } from "../../../src/index.ts";
+import type { Job, Queue, QueueEvent, StreamChunk } from "../../../src/index.ts";
 import { UNSTARTED } from "../../support/job-states.ts";
 import { codeOf } from "../../support/network.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -449,6 +449,27 @@ export const queueFlows: Feature = {
       await completeJobs(queue, 1);
       const again = await b.queue("work").take();
       assert.equal([await again.getChildrenValues(), await queue.getJobLogs(id)], [["PART"], ["split"]]);
+    });
+
+    test("a stream continues through a change of leader, for its worker and its reader", async ([a, b], {
+      killLeader,
+    }) => {
+      const id = await a.queue("work").push(null, { removeOnComplete: true });
+      const reader = b.queue("work").readStreams(id);
+      const job = await a.queue("work").take();
+      const chunks: StreamChunk[] = [];
+      async function* source() {
+        yield "before";
+        while (!chunks.at(-1)?.items.length) chunks.push((await reader.next()).value);
+        await killLeader();
+        yield "after";
+        chunks.push((await reader.next()).value);
+      }
+      await job.stream("answer", source());
+      await job.ack();
+      chunks.push(...(await Array.fromAsync(reader)));
+      const resets = chunks.filter(({ reset }) => reset).length;
+      assert.equal([chunks.flatMap(({ items }) => items), resets, chunks.at(-1)?.done], [["before", "after"], 1, true]);
     });
 
     test("a child that fails makes its ancestors fail, and a retry resumes the flow", async ([a, b], {

@@ -180,6 +180,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Client.queue(options)": (o) => client.queue("a", o),
     "Client.rateLimiter(limit)": (o) => client.rateLimiter("a", o),
     "ClusterAdmin.backup(options)": (o) => client.cluster.backup(o),
+    "Queue.readStreams(options)": (o) => queue.readStreams("a", o),
     "Queue.watchJob(options)": (o) => queue.watchJob("a", o),
     "Queue.work(options)": (o) => queue.work(run, o),
     "Queue.workBatch(options)": (o) => queue.workBatch(run, o),

@@ -20,7 +20,7 @@ import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSele
 import type { Child, FailureCause, JobState, OfJob, UndoState, WaitingFor } from "../records.ts";
 import { sumOfBytes, toMaxAttempts } from "../records.ts";
 import { readResult } from "../schemas.ts";
-import type { Transition } from "../transitions.ts";
+import { isEnd } from "../transitions.ts";
 import { waitForPayloads } from "../unavailable.ts";
 import { type StepInfo, toTimeline } from "./timeline.ts";
 
@@ -246,9 +246,7 @@ export class JobReader<T> {
 
   /** Reads the newest job with an id, even if this client is still adding that job. */
   async #readFirst(id: string, isBrief: boolean, signal: AbortSignal | undefined): Promise<ExistingJob> {
-    if (!isJobId(id)) throw notFound(id);
-    const pushes = this.#client.callOrder.pushesOf(this.#queue, id);
-    if (pushes !== undefined) await rejectOnAbort(pushes, signal);
+    await waitForPushes(this.#client, { queue: this.#queue, id }, signal);
     return this.#readExisting({ id, isBrief }, signal);
   }
 
@@ -266,6 +264,13 @@ export class JobReader<T> {
   }
 }
 
+/** Waits while this client is still adding a job. @throws ConclaveError `JOB_NOT_FOUND` for an invalid id; `ABORTED` */
+export async function waitForPushes({ callOrder }: QueueClientOptions, { queue, id }: OfJob, signal?: AbortSignal) {
+  if (!isJobId(id)) throw notFound(id);
+  const pushes = callOrder.pushesOf(queue, id);
+  if (pushes !== undefined) await rejectOnAbort(pushes, signal);
+}
+
 type ExistingJob = JobResponse & { readonly job: JobView };
 
 /** Returns the node for a child that is no longer kept. */
@@ -274,8 +279,6 @@ function toMissingNode({ queue, id, name = "", onFailure, outcome }: Child, pare
   const state = outcome?.state ?? (parentState === "completed" && !optional ? parentState : null);
   return { queue, id, name, state, waitingFor: null, failedReason: null, optional, children: [] };
 }
-
-const isEnd = ([type]: Transition): boolean => ["completed", "failed", "removed", "skipped"].includes(type);
 
 /** @throws ConclaveError `JOB_FAILED`, `RESULT_NOT_STORED`, `BAD_MESSAGE` */
 function toResult<R>(
@@ -294,11 +297,11 @@ function toResult<R>(
   throw new ConclaveError("JOB_FAILED", message, { details: { failureCause: cause } });
 }
 
-export const notFound = (id: string): ConclaveError =>
+export const notFound = (id: string, remedy?: string): ConclaveError =>
   new ConclaveError(
     "JOB_NOT_FOUND",
     `Job "${shorten(id, MAX_ID_SHOWN)}" was never added, was removed, or is no longer kept (see \`removeOnComplete\` ` +
-      "and `removeOnFail`).",
+      `and \`removeOnFail\`).${remedy === undefined ? "" : ` ${remedy}`}`,
   );
 
 function toJobInfo<T>(definition: QueueDefinition, job: JobView): JobInfo<T> {

@@ -8,7 +8,7 @@
  *
  * 1. **Size.** The *begun work* of a queue is the sum of the following. Nothing counts twice for one queue.
  *    - The jobs with `isBegunWork` whose parent is in this queue, or that are in this queue and have no parent.
- *    - For its jobs with steps or children: the journal, and the stored outcomes of the children.
+ *    - For its jobs with steps, streams or children: the journal, the streams, and the stored outcomes of the children.
  *    - For its jobs with a packed journal: an estimate of what the next run adds.
  * 2. **Begun flows.** A flow is *begun* while it has a *reason*. One reason is a job of the flow that stores outcomes of
  *    children. The other is a job of the flow that is the first of an ordered group, while a later job of that group
@@ -32,6 +32,7 @@ import { flowOf, groupOf, hasSteps, type Journal, type OpenJob, stateOf } from "
 import { JobList, ORDERS, type SortKey } from "./job-list.ts";
 import { payloadBytesOfJob, sizeOfJob } from "./job-rows.ts";
 import { payloadBytesOfJournal, sizeOfJournal } from "./journal-tables.ts";
+import { sizeOfStreams } from "./stream-records.ts";
 
 /** 1 adds a job to an index, and -1 undoes exactly that. */
 type Sign = 1 | -1;
@@ -50,15 +51,18 @@ const NO_WORK: Growth = { bytes: 0, payloadBytes: 0 };
 const findOwner = ({ name }: Queue, { options, parent }: OpenJob): string | null =>
   options.isBegunWork ? (parent?.queue ?? name) : null;
 
-const hasStepsOrChildren = (job: OpenJob): boolean => hasSteps(job) || job.children !== undefined;
+/** Whether a job has stored steps or streams, which stay until it has finished. */
+const hasRun = (job: OpenJob): boolean => hasSteps(job) || job.streams !== undefined;
+
+const hasRunOrChildren = (job: OpenJob): boolean => hasRun(job) || job.children !== undefined;
 
 const storesOutcomes = ({ children }: OpenJob): boolean => children !== undefined && children.outcomeBytes > 0;
 
 /** Whether a job takes memory as begun work, because it is such work or stores some. */
-const holdsBegunWork = (job: OpenJob): boolean => job.options.isBegunWork || hasSteps(job) || storesOutcomes(job);
+const holdsBegunWork = (job: OpenJob): boolean => job.options.isBegunWork || hasRun(job) || storesOutcomes(job);
 
 /** Whether a job continues begun work even if its flow is not begun. A parent does, because its children run first. */
-const continuesByItself = (job: OpenJob): boolean => job.options.isBegunWork || hasStepsOrChildren(job);
+const continuesByItself = (job: OpenJob): boolean => job.options.isBegunWork || hasRunOrChildren(job);
 
 /** Most jobs are plain: they are in none of the indexes, and their flow can't be begun. */
 const isPlain = (job: OpenJob): boolean => !continuesByItself(job) && job.parent === undefined && !job.options.ordered;
@@ -66,8 +70,8 @@ const isPlain = (job: OpenJob): boolean => !continuesByItself(job) && job.parent
 /** Whether a job waits for no delay, no child and no earlier job. A pause or a limit might still keep it from starting. */
 const isStartable = (job: OpenJob): boolean => stateOf(job) === "waiting" && !job.isBehind;
 
-/** Whether a job is new work for its queue: a child without steps or children, whose ancestors are all in other queues. */
-const isForeign = (job: OpenJob): boolean => job.parent?.hasAncestorInQueue === false && !hasStepsOrChildren(job);
+/** Whether a job is new work for its queue: a child without steps, streams or children, whose ancestors are all in other queues. */
+const isForeign = (job: OpenJob): boolean => job.parent?.hasAncestorInQueue === false && !hasRunOrChildren(job);
 
 /** A packed journal is small only while its job sleeps, so an estimate of what its next run adds counts too. */
 const nextRunBytesOf = ({ steps }: Journal): number => Math.min(1_000, 250 * steps.count);
@@ -156,12 +160,13 @@ export class BegunWork {
   // Invariant 1: size.
 
   #countSizes(queue: Queue, job: OpenJob, sign: Sign): void {
-    const { journal, children } = job;
+    const { journal, streams, children } = job;
     const owner = findOwner(queue, job);
     if (owner !== null) this.#addSize(owner, sizeOfJob(job), payloadBytesOfJob(job), sign);
-    // The size of a job includes its journal and its results, so the owner has already counted these.
-    if (owner !== queue.name && hasStepsOrChildren(job)) {
+    // The size of a job includes its journal, its streams and its results, so the owner has already counted these.
+    if (owner !== queue.name && hasRunOrChildren(job)) {
       if (journal) this.#addSize(queue.name, sizeOfJournal(journal), payloadBytesOfJournal(journal), sign);
+      if (streams) this.#addSize(queue.name, sizeOfStreams(streams), streams.payloadBytes, sign);
       if (children) this.#addSize(queue.name, children.outcomeBytes, children.payloadBytes, sign);
     }
     if (journal?.packed) this.#addSize(queue.name, nextRunBytesOf(journal), 0, sign);

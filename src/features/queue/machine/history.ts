@@ -7,8 +7,8 @@
  * - `unlimited completed` and `unlimited failed` have BullMQ's jobs without such an option. They count as data too. As in
  *   Redis, the limit of any later job or worker removes them.
  * - `completed` and `failed` have the jobs with a default `retention`. The newest job's `retention` applies.
- * - `removed` keeps, for a minute, the results of jobs that were removed soon after they finished. A client might still
- *   ask for such a result, or repeat its acknowledgement.
+ * - `removed` keeps, for a minute, the results and the streams of jobs that were removed soon after they finished. A
+ *   client might still ask for them, or repeat its acknowledgement.
  *
  * The lists of the last two kinds are *optional*. The lists `failed` are evictable data (`machine/quota.ts`), and
  * together take at most `failureBytes` and `failureDiskBytes`. The other optional lists together take at most

@@ -21,6 +21,7 @@ import {
 import { CHILDREN_BYTES } from "./children.ts";
 import { hasIdentity } from "./job-list.ts";
 import { payloadBytesOfJournal, sizeOfJournal } from "./journal-tables.ts";
+import { sizeOfStreams } from "./stream-records.ts";
 
 /** The options of a job before they are stored. */
 export type JobSettings = Omit<StoredOptions, "epochMs" | "text">;
@@ -146,12 +147,13 @@ export const sizeOfFinished = (job: FinishedJob): number =>
   shallowSizeOf(job.resultError) +
   sizeOfDetails(job);
 
-/** Returns the size of a job's payloads. Those of its children's results and of its journal count too. */
+/** Returns the size of a job's payloads. Those of its children's results, its journal and its streams count too. */
 export const payloadBytesOfJob = (job: OpenJob | FinishedJob): number =>
   payloadBytesOf(job.data) +
   payloadBytesOf(job.stack) +
   payloadBytesOf((job as FinishedJob).result) +
   (job.children?.payloadBytes ?? 0) +
+  (job.streams?.payloadBytes ?? 0) +
   (job.journal === undefined ? 0 : payloadBytesOfJournal(job.journal));
 
 function sizeOfDetails(job: OpenJob | FinishedJob): number {
@@ -159,14 +161,14 @@ function sizeOfDetails(job: OpenJob | FinishedJob): number {
   const attempts = isFinished(job) ? job.attempts : undefined;
   const detail =
     attempts ?? reason ?? progress ?? deduplicationId ?? traceparent ?? parent ?? children ?? log ?? journal;
-  if (detail === undefined) return 0;
+  if (detail === undefined && job.streams === undefined) return 0;
   const flowBytes =
     (parent === undefined ? 0 : sizeOf(parent)) +
     (children === undefined ? 0 : CHILDREN_BYTES + children.linkBytes + children.outcomeBytes);
   const utf8Length = shallowSizeOf(reason) + shallowSizeOf(stack) + shallowSizeOf(deduplicationId);
   const reportBytes = shallowSizeOf(progress) + shallowSizeOf(job.processedBy) + (log?.bytes ?? 0);
-  const journalBytes = journal === undefined ? 0 : sizeOfJournal(journal);
-  return DETAILS_BYTES + journalBytes + flowBytes + utf8Length + reportBytes + shallowSizeOf(traceparent);
+  const runBytes = (journal ? sizeOfJournal(journal) : 0) + (job.streams ? sizeOfStreams(job.streams) : 0);
+  return DETAILS_BYTES + runBytes + flowBytes + utf8Length + reportBytes + shallowSizeOf(traceparent);
 }
 
 type AnyJob = OpenJob & FinishedJob;
@@ -203,6 +205,7 @@ const OPTIONAL_FIELDS = Object.keys({
   delayMs: 0,
   journal: 0,
   timeOfDay: 0,
+  streams: 0,
 } satisfies Record<OptionalField, 0>) as OptionalField[];
 const FIELD_NUMBERS = new Map<string, number>(OPTIONAL_FIELDS.map((field, i) => [field, i]));
 

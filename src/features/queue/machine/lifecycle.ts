@@ -130,6 +130,7 @@ function moveToHistory(queue: QueueState, job: OpenJob, outcome: Outcome, contex
     sinceMs: context.elapsedMs,
   };
   if (job.journal !== undefined) Object.assign(finished, { journal: { ...job.journal, isBlocked: undefined } });
+  if (job.streams !== undefined) Object.assign(finished, { streams: job.streams });
   transition(queue, outcome.state, finished, context, outcome);
   state.history.applyLimit(name, finished, outcome.workerKeep, context);
   if (parent === undefined) return;

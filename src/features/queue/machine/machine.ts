@@ -28,6 +28,7 @@ import { outboxCommands, refuse } from "./receipts.ts";
 import { scheduleCommands } from "./schedules.ts";
 import { settling } from "./settle.ts";
 import { type Context, State } from "./state.ts";
+import { addChunk, chunks, streamHints } from "./streams.ts";
 import { take } from "./take.ts";
 import { queuesVersion1 } from "./version-1.ts";
 
@@ -85,6 +86,7 @@ const createQueueKinds = (): CommandKinds<State> => ({
     group === undefined && hasJobs(state, queue) ? "bookkeeping" : "accepted",
   updateProgress: (state, job: OfJob) => (state.isActive(job) ? "bookkeeping" : "accepted"),
   recordSteps: (_, { steps }: StepsRequest) => (steps.some(({ child }) => child) ? "follow-up" : "accepted"),
+  addChunk: "accepted",
   // A queue that is full of waiting jobs can only drain if their messages get in.
   send: "follow-up",
   scheduleDue: "accepted",
@@ -113,11 +115,12 @@ export const queues = defineMachine({
   eviction: { kind: "failures", command: "historyFull" },
   // More changes would be most of the state of an empty queue, and would slow each snapshot and takeover.
   changes: defineChanges<QueueChange>({ maxCount: 16_384 }),
+  hints: streamHints,
   metrics: metricsOf,
   checkSizes: checkArgumentSizes,
   args: createQueueArgs(),
   kinds: createQueueKinds(),
-  since: { timeOfDayDue: 2 },
+  since: { timeOfDayDue: 2, addChunk: 2 },
   earlier: { 1: queuesVersion1 },
   commands: settling(
     {
@@ -133,6 +136,7 @@ export const queues = defineMachine({
       ...journalCommands,
       ...bullmqCommands,
       waitForChildren,
+      addChunk,
       wake,
       timeOfDayDue,
 
@@ -147,5 +151,13 @@ export const queues = defineMachine({
     },
     releaseWaitingParents,
   ),
-  queries: { ...queueQueries, ...logQueries, ...journalQueries, ...bullmqQueries, overview, refuseQuery: refuse },
+  queries: {
+    ...queueQueries,
+    ...logQueries,
+    ...journalQueries,
+    ...bullmqQueries,
+    chunks,
+    overview,
+    refuseQuery: refuse,
+  },
 });

@@ -264,10 +264,8 @@ function groupInfoOf(queue: QueueState | undefined, id: string): GroupInfo {
 }
 
 function findJob(state: State, request: JobRequest, { revision, quota }: QueryContext): JobResponse {
-  const { queue, id, serial, isBrief } = request;
-  const open = state.jobs.get(queue, id);
-  const isOpen = open !== undefined && (serial === undefined || serial === open.serial);
-  const found = isOpen ? open : state.history.find(request);
+  const { queue, id, isBrief } = request;
+  const found = state.findBySerial(request);
   if (found === undefined) return { job: null, revision };
   const view = viewOf(state, queue, id, found, quota);
   const ofFlow = request.isForFlow && { result: undefined, stack: undefined };

@@ -136,7 +136,7 @@ export function addAgain(
   return 1 + (other === undefined ? addAgain(openQueue(state, link.queue), parent, undefined, context) : 0);
 }
 
-/** Returns a finished job as it was before its first attempt, at the end of its group. It keeps its log and its journal. */
+/** Returns a finished job as it was before its first attempt, at the end of its group. It keeps its log, its journal and its streams. */
 function toFreshJob(queue: QueueState, job: FinishedJob, context: Context): OpenJob {
   const { id, createdMs, deduplicationId, traceparent, parent, children, log, journal } = job;
   queue.state.batch.visits += journal?.steps.count ?? 0;
@@ -154,6 +154,7 @@ function toFreshJob(queue: QueueState, job: FinishedJob, context: Context): Open
     dueAfterMs: context.loggedAt - createdAtOf(job),
     children: children && { ...children, abortedBy: undefined },
     journal: journal && queue.state.journals.reopen(queue.name, { ...journal, failure }),
+    ...(job.streams && { streams: job.streams }),
   };
 }
 

@@ -13,6 +13,7 @@ import {
   type JobData,
   type JobLimits,
   type OfJob,
+  type OfSerial,
   type OpenJob,
   type OpenState,
   type QueueLimits,
@@ -188,6 +189,8 @@ export class State extends Tables {
   readonly knownGroups = new KnownGroups();
   /** The queues that have a `QueueRow`. */
   readonly queues = new Map<string, QueueState>();
+  /** The unfinished jobs that have streams, by the position of their latest chunk. */
+  readonly streaming = emptyTree<number, OfJob>();
   /** The queues that the running command has opened, see `settle.ts`. */
   readonly opened = new Set<QueueState>();
 
@@ -204,7 +207,11 @@ export class State extends Tables {
     sizeOf: sizeOfJob,
     payloadBytesOf: payloadBytesOfJob,
     newFormat: newJobFormat,
-    onChange: (name, before, after) => this.#queue(name).indexJob(before, after),
+    onChange: (name, before, after) => {
+      if (before?.streams) this.streaming.delete(before.streams.last);
+      if (after?.streams) this.streaming.set(after.streams.last, { queue: name, id: after.id });
+      return this.#queue(name).indexJob(before, after);
+    },
   });
   readonly groups: Table<GroupRow> = this.addTable("groups", {
     sizeOf: sizeOfGroup,
@@ -251,6 +258,12 @@ export class State extends Tables {
   /** Returns a job in any state. A recently removed job is returned without its data. */
   findJob({ queue, id }: OfJob): StoredJob | undefined {
     return this.jobs.get(queue, id) ?? this.history.find({ queue, id });
+  }
+
+  /** Like `findJob`, but also finds a job whose id a later job has taken. */
+  findBySerial(request: OfSerial): StoredJob | undefined {
+    const open = this.jobs.get(request.queue, request.id);
+    return open !== undefined && open.serial === (request.serial ?? open.serial) ? open : this.history.find(request);
   }
 
   isActive({ queue, id }: OfJob): boolean {

@@ -2,6 +2,7 @@
 
 import { checkOptions } from "../../../base/api/options.ts";
 import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import { sleep } from "../../../base/async/wait.ts";
 import { hasCode, messageOf } from "../../../base/errors.ts";
 import { OWN_REQUEST } from "../../../client/call.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
@@ -11,11 +12,14 @@ import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { RecordedSteps, SentStep } from "../machine/journal.ts";
 import type { AssignedJob } from "../protocol.ts";
 import type { JobData } from "../records.ts";
+import { NEEDS_VERSION_2, type SentChunk } from "../streams.ts";
 import type { AttemptEnd, AttemptOwner } from "./attempt-end.ts";
 import { fetchChildren, type SentChild } from "./child-results.ts";
 import { createLog } from "./log.ts";
 import type { RequestCalls } from "./program-job.ts";
 import { ProgressSender } from "./progress.ts";
+
+const VERSION_INTERVAL_MS = 1_000;
 
 /** The parts of `TakenJob` that these requests need. */
 interface RequestOwner<T> extends AttemptOwner<T> {
@@ -30,6 +34,7 @@ export class JobRequests<T> implements RequestCalls {
   readonly #taken: RequestOwner<T>;
   #progress: ProgressSender | null = null;
   #log: RequestCalls["log"] | null = null;
+  #chunkCount = 0;
 
   constructor(client: QueueClientOptions, taken: RequestOwner<T>) {
     this.#client = client;
@@ -115,5 +120,32 @@ export class JobRequests<T> implements RequestCalls {
     if (steps.some(({ order }) => order !== undefined)) job.attempt = 1;
     if (recorded.isCancelled) reservation.cancel();
     return recorded;
+  }
+
+  /** Waits like `recordSteps`, and for cluster version 2. @throws the reason of `ended`; ConclaveError `TOO_LARGE` */
+  async addChunk(chunk: SentChunk): Promise<void> {
+    const { environment, machine } = this.#client;
+    const { ended, ends, reservation } = this.#taken;
+    await this.#waitForVersion2();
+    const request = { ...reservation.job, ...chunk, index: this.#chunkCount };
+    const send = () => machine().addChunk(request, { ...OWN_REQUEST, signal: ended });
+    if (await ends.sendResult(() => retryUntilAvailable(environment, send, ended), true)) this.#chunkCount++;
+    else {
+      // A stream that the function has not awaited must not turn a completed job into a lost one.
+      if (ends.isOpen) reservation.stop("lost");
+      throw this.#taken.interruption ?? this.#taken.toError("LOST");
+    }
+  }
+
+  /** An error would use up the job's attempts during an upgrade. @throws the reason of the job's signal */
+  async #waitForVersion2(): Promise<void> {
+    const { environment, version } = this.#client;
+    const { queue, signal, ended } = this.#taken;
+    while (!(await version.hasVersion2())) {
+      warnOfQueue(environment, "stream-waits", queue, `A job waits in \`job.stream\`. ${NEEDS_VERSION_2}`);
+      await sleep(environment.clock, VERSION_INTERVAL_MS, signal, ended);
+      signal.throwIfAborted();
+      ended.throwIfAborted();
+    }
   }
 }

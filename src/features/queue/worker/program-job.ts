@@ -12,11 +12,13 @@ import { encodeData, encodeJobData, limitData, limitProgress, type SizeLimit } f
 import type { QueueDefinition } from "../definition.ts";
 import { type JobData, scheduledAtOf } from "../records.ts";
 import { parseData } from "../schemas.ts";
+import type { SentChunk } from "../streams.ts";
 import { type SentChild, toChildResult, toChildValue } from "./child-results.ts";
 import type { FunctionRun } from "./function-run.ts";
 import { ACK_OPTIONS, type Job } from "./job.ts";
 import type { JobSignal } from "./job-signal.ts";
 import type { Steps } from "./steps/steps.ts";
+import { type StreamHost, StreamWriter } from "./stream-writer.ts";
 
 const DISPOSED = "the job was disposed without a call of `ack`";
 const NO_STEPS =
@@ -35,10 +37,11 @@ export interface RequestCalls extends Pick<Job<unknown>, "extend" | "log"> {
   skipProgress(): Promise<void> | undefined;
   updateData(data: JobData, options: CallOptions): Promise<void>;
   fetchChildren(): Promise<readonly SentChild[]>;
+  addChunk(chunk: SentChunk): Promise<void>;
 }
 
 /** A `TakenJob`, or its stand-in in a thread. */
-export interface JobHost extends OriginJob {
+export interface JobHost extends OriginJob, StreamHost {
   readonly ends: EndCalls;
   readonly requests: RequestCalls;
   readonly jobSignal: JobSignal;
@@ -67,6 +70,7 @@ export class ProgramJob<T> implements Job<T> {
   readonly fencingToken: number;
   declare readonly signal: AbortSignal;
   readonly #host: JobHost;
+  #streams: StreamWriter | null = null;
 
   /** A getter, because signals are costly. It is an own property, so that `{ ...job }` has it. */
   static readonly #SIGNAL: PropertyDescriptor = {
@@ -126,6 +130,11 @@ export class ProgramJob<T> implements Job<T> {
 
   readonly log: Job<T>["log"] = async (line) => {
     if (!this.#host.hasEnded) await this.#track(this.#isRepeating ? Promise.resolve() : this.#host.requests.log(line));
+  };
+
+  readonly stream: Job<T>["stream"] = (name, source) => {
+    this.#streams ??= new StreamWriter(this.#host);
+    return this.#host.jobSignal.guard(this.#streams.write(name, source));
   };
 
   readonly getChildrenValues = async <R>() =>

@@ -140,6 +140,7 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     await job.updateData("updated");
     return [job.data, job.createdAt, job.maxAttempts];
   },
+  stream: (job) => job.step("answer", () => job.stream("answer", ["a", new Date(5), "b".repeat(100_000)])),
   /** Computes until the signal is aborted, and returns with its code as the progress. */
   stop({ signal, progress }) {
     void progress("started");

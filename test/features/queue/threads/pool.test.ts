@@ -62,6 +62,14 @@ test("a step in a thread has its own `backoff` within `maxBackoffMs`, and unlimi
     assert.ok(await queue.cancel(id));
   }));
 
+test("a job streams from a thread", () =>
+  withQueue(async ({ queue }) => {
+    await using _worker = queue.work(MODULE);
+    const id = await queue.push(null, { name: "stream" });
+    const streamed = (await Array.fromAsync(queue.readStreams(id))).flatMap(({ items }) => items);
+    assert.equal([streamed.length, streamed], [3, await queue.result(id)]);
+  }));
+
 test("a replay in a thread sees the data of the first run, and repeats no write", () =>
   withQueue(async ({ queue }) => {
     await using _worker = queue.work(MODULE);

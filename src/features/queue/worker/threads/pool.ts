@@ -99,6 +99,7 @@ class JobThread {
       waitForChildren: (fencingToken, sent) =>
         call(fencingToken, ({ ends }) => ends.waitForChildren(mapChildren(sent, decodeChild))),
       children: async (fencingToken) => this.#jobWith(fencingToken).requests.fetchChildren(),
+      addChunk: (fencingToken, chunk) => call(fencingToken, ({ requests }) => requests.addChunk(chunk)),
       updateData: async (fencingToken, data, options) => {
         const taken = this.#jobWith(fencingToken);
         await taken.requests.updateData(data, options);

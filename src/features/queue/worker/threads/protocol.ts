@@ -8,6 +8,7 @@ import type { Step } from "../../journal.ts";
 import type { ChildJob, DelayOptions } from "../../options.ts";
 import type { JournalStart, OfTakenJob } from "../../protocol.ts";
 import type { JobData } from "../../records.ts";
+import type { SentChunk } from "../../streams.ts";
 import type { SentChild } from "../child-results.ts";
 import type { NackOptions } from "../job.ts";
 import type { Interruption } from "../job-signal.ts";
@@ -107,6 +108,7 @@ export type WorkerFunctions = {
   extend(fencingToken: number, options: CallOptions): Promise<void>;
   waitForChildren(fencingToken: number, children: readonly ChildJob[]): Promise<void>;
   children(fencingToken: number): Promise<readonly SentChild[]>;
+  addChunk(fencingToken: number, chunk: SentChunk): Promise<void>;
   updateData(fencingToken: number, data: JobData, options: CallOptions): Promise<void>;
   /** Applies a schema of the worker's queue. The thread blocks until the response is in shared memory. */
   applySchema(request: SchemaRequest): void;

@@ -33,6 +33,7 @@ export class ThreadJob implements JobHost {
   readonly fencingToken: number;
   readonly limit: SizeLimit;
   readonly definition: QueueDefinition;
+  readonly clock = clock;
   readonly jobSignal: JobSignal;
   readonly stops: Stops;
   readonly ends = this.#createEnds();
@@ -149,6 +150,7 @@ export class ThreadJob implements JobHost {
       },
       updateData: async (data, options) => bridge.ask("updateData", token, data, withoutSignal(options)),
       fetchChildren: () => bridge.ask("children", token),
+      addChunk: (chunk) => bridge.ask("addChunk", token, chunk),
     };
   }
 
