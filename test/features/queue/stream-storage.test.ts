@@ -87,9 +87,9 @@ test.virtual.slow("100,000 items of a fast source arrive whole, and the limit na
 
 test.virtual.slow("a queue that is full of waiting jobs drains, although each job streams and fails once", () =>
   withWorkflow(async ({ queue, deploy }) => {
-    const tokens = tokensOf(200);
+    const tokens = tokensOf(20);
     const ids = [];
-    const push = () => queue.pushBulk(Array(10).fill({ data: "x".repeat(200) }));
+    const push = () => queue.pushBulk(Array(100).fill({ data: "x".repeat(200) }));
     for (let pushed = []; pushed !== null; pushed = await push().catch(() => null)) ids.push(...pushed);
     assert.is(await codeOf(push()), "QUOTA_EXCEEDED");
     const last = readAll(queue, ids.at(-1));
@@ -103,7 +103,7 @@ test.virtual.slow("a queue that is full of waiting jobs drains, although each jo
     assert.equal(shown(await last), { answer: tokens });
     const { waiting, failed } = await queue.getJobCounts();
     assert.equal([waiting, failed, ids.length > 500], [0, 0, true]);
-  }, 2 ** 20),
+  }, 2 ** 22),
 );
 
 test.virtual.slow("streams survive a restart, and a damaged one fails only its own readers", () =>

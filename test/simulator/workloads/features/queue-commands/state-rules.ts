@@ -163,11 +163,12 @@ function* findWrongBegunJobs(queue: QueueState, jobs: readonly OpenJob[]): Gener
   const flows = new Set(all.filter(({ children }) => children?.outcomeBytes).map(flowOf));
   for (const one of state.queues.values()) {
     for (const job of jobsOf(one.ordered))
-      if (job.isBehind && (hasSteps(job) || job.children?.outcomeBytes || job.options.isBegunWork))
+      if (job.isBehind && (hasSteps(job) || job.streams || job.children?.outcomeBytes || job.options.isBegunWork))
         flows.add(flowOf(one.ordered.firstOf(groupOf(job)) as OpenJob));
   }
   const hasBegun = (job: OpenJob) =>
     hasSteps(job) ||
+    job.streams ||
     job.children ||
     job.options.isBegunWork ||
     ((job.parent || job.options.ordered) && flows.has(flowOf(job)));
@@ -238,6 +239,18 @@ function* findWrongLinks(state: State, name: string, jobs: readonly StoredJob[])
     if (!isFinished(job) && failed > 0) yield `job ${job.id} is ${stateOfAny(job)}, although a child has failed`;
   }
   yield* compare("the list of rows without a parent", [...unused.links, ...unused.outcomes], []);
+}
+
+/** Checks the sizes of the streams, and the index of the unfinished jobs that have streams. */
+function* findWrongStreams(state: State, name: string, jobs: readonly StoredJob[]): Generator<string> {
+  for (const job of jobs) {
+    const { packs = [], payloadBytes = 0, unpacked = [] } = job.streams ?? {};
+    yield* compare(`the size of the streams of job ${job.id}`, [payloadBytes], [sumOfBytes(...packs)]);
+    if (unpacked.length > 0 && stateOfAny(job) !== "active") yield `job ${job.id} keeps chunks in memory`;
+  }
+  const indexed = state.streaming.toArray().flatMap(([last, { queue, id }]) => (queue === name ? `${id} ${last}` : []));
+  const open = jobs.flatMap((job) => (job.streams && !isFinished(job) ? `${job.id} ${job.streams.last}` : []));
+  yield* compare("the jobs with streams", indexed.sort(), open.sort());
 }
 
 /** Compares the counters of each journal with its rows, each of which has to belong to one job, or to garbage. */
