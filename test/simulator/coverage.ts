@@ -26,6 +26,8 @@ export const NO_COVERAGE = {
   heldBackStarts: 0,
   /** Packs of steps that the workload `queue-journals` has stored. */
   journalsPacked: 0,
+  /** Chunks of streams that pages have got. */
+  chunksRead: 0,
   /** Commands that left work to a later command: of `drain`, `retryAll`, `pushBulk`, and a queue's timer. */
   drainsContinued: 0,
   retriesContinued: 0,

@@ -33,6 +33,7 @@ import { SESSION_MUTANTS } from "./session-mutants.ts";
 import { SLOW_LINK_MUTANTS } from "./slow-link-mutants.ts";
 import { SNAPSHOT_MUTANTS } from "./snapshot-mutants.ts";
 import { STORAGE_MUTANTS } from "./storage-mutants.ts";
+import { STREAM_MUTANTS } from "./stream-mutants.ts";
 import { TRANSACTION_MUTANTS } from "./transaction-mutants.ts";
 import { USER_MUTANTS } from "./user-mutants.ts";
 import { WAIT_MUTANTS } from "./wait-mutants.ts";
@@ -68,6 +69,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...WAIT_MUTANTS,
   ...FLOW_MUTANTS,
   ...WORKFLOW_MUTANTS,
+  ...STREAM_MUTANTS,
   ...RESTORE_MUTANTS,
   ...ACTOR_MUTANTS,
   ...ACTOR_EXECUTOR_MUTANTS,

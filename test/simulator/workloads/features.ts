@@ -46,6 +46,7 @@ import { createQueueJobWorkload } from "./features/queue-job-workload.ts";
 import { JournalWorkload } from "./features/queue-journal-workload.ts";
 import { TransitionLog } from "./features/queue-model/transition-log.ts";
 import { createQueueScheduleWorkload } from "./features/queue-schedule-workload.ts";
+import { StreamWorkload } from "./features/queue-stream-workload.ts";
 import { createQueueWaitWorkload } from "./features/queue-wait-workload.ts";
 import { createQueueWorkerWorkload } from "./features/queue-worker-workload.ts";
 import { WorkflowWorkload } from "./features/queue-workflows/workload.ts";
@@ -74,6 +75,7 @@ export const EXCLUSIVE: readonly string[] = [
   "browsers",
   "queue-backlogs",
   "queue-journals",
+  "queue-streams",
   "quota",
 ];
 
@@ -93,6 +95,7 @@ const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonl
   "queue-jobs": { weight: 2, create: createQueueJobWorkload },
   "queue-journals": { weight: 2, create: (context) => new JournalWorkload(context) },
   "queue-schedules": { weight: 1, create: createQueueScheduleWorkload },
+  "queue-streams": { weight: 1, create: (context) => new StreamWorkload(context) },
   "queue-waits": { weight: 2, create: createQueueWaitWorkload },
   "queue-workers": { weight: 2, create: createQueueWorkerWorkload },
   "queue-workflows": { weight: 3, create: (context) => new WorkflowWorkload(context) },

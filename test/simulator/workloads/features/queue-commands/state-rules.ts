@@ -50,6 +50,7 @@ export function brokenRules(
     ...toRules("queue-exact", queue === undefined ? [] : findWrongWait(queue, open, quota)),
     ...toRules("flows-exact", findWrongLinks(state, name, [...open, ...finished])),
     ...toRules("queue-exact", findWrongJournals(state, name, [...open, ...finished])),
+    ...toRules("streams-exact", findWrongStreams(state, name, [...open, ...finished])),
   ];
 }
 
