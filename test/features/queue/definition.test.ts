@@ -303,6 +303,36 @@ for (const [subject, stored] of Object.entries(STORED_VALUES)) {
     }));
 }
 
+for (const [kind, depth] of [
+  ["child", 1],
+  ["grandchild", 2],
+] as const) {
+  test(`a stricter schema for its ${kind} does not undo a job with steps, which continues after a rollback`, () =>
+    withCluster(async ({ cluster, client, name }) => {
+      const [orders, counts] = [client.queue("orders"), client.queue(name)];
+      const [ran, errors]: unknown[][] = [[], []];
+      const wrong = { queue: name, id: "a", data: 11, attempts: 1 };
+      orders.work(async (job) => {
+        if (job.name === "middle") return (await job.getChildren()).length > 0 || job.waitForChildren([wrong]);
+        await job.step("charge", () => ran.push("charge"), { undo: () => ran.push("refund") });
+        await job.child("count", depth === 1 ? wrong : { name: "middle", data: null });
+      });
+      const stricter = client.queue(defineQueue({ name, data: small }));
+      const worker = stricter.work(() => {}, { backoff: () => 0, onError: (error) => errors.push(error.code) });
+      const id = await orders.push(null);
+      await eventually("the error", () => errors.length > 0);
+      await cluster.advanceTime(DAY / 24);
+      assert.equal([ran, [...new Set(errors)]], [["charge"], ["JOB_BLOCKED"]]);
+      assert.ok(errors.length < 20, "the delay grows");
+      assert.match((await counts.getJob("a"))?.failedReason ?? "", "too large");
+      await worker.close();
+      counts.work(() => {});
+      await cluster.advanceTime(600_000);
+      await orders.result(id);
+      assert.equal(ran, ["charge"]);
+    }));
+}
+
 test("a job that its data has blocked continues after `updateData` and `retry`", () =>
   withCluster(async (tools) => {
     const { queue, ran } = await blockJob(tools, STORED_VALUES.data);

@@ -11,6 +11,7 @@ import { toContinuation } from "../repetition.ts";
 import { payloadDelayOf } from "../unavailable.ts";
 import { type Caller, takeJob } from "./consumer.ts";
 import { Failures } from "./failures.ts";
+import { refuseJob } from "./invalid-data.ts";
 import type { Job } from "./job.ts";
 import { TakenJob } from "./taken-job.ts";
 
@@ -47,7 +48,7 @@ export async function takeNext<T>(
     const invalid = job.startTrace().parseData();
     if (invalid === null) return job;
     job.keep(failures ?? new Failures(client, job.queue, {}), client.work.closing);
-    await job.ends.fail(invalid);
+    await refuseJob(client, job, invalid);
   }
 }
 
