@@ -33,7 +33,8 @@ export const ERROR_CODES = {
   JOB_BLOCKED: "A job with steps waits for corrected code. It keeps its steps, and undoes nothing.",
   JOB_FINISHED: "The job has completed or failed, so it can't receive a message. Nothing was changed.",
   JOB_NOT_FOUND: "No job with this id is kept: it was never added, was discarded, or has finished too long ago.",
-  RESULT_NOT_STORED: "The job is completed, but its result was too large, or was not data that can be stored.",
+  RESULT_NOT_STORED:
+    "The job is completed, but its result was too large, could not be stored, or does not match its schema.",
   NOT_A_NUMBER: "The value is not a number, or the sum is not a safe integer. Nothing was changed.",
   WRONG_TYPE: "The key has a value of another type than the one that is appended or compared. Nothing was changed.",
   NOT_SUPPORTED: "The backend of this client does not have this feature. Nothing was changed.",
