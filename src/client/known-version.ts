@@ -47,7 +47,7 @@ export class KnownVersion {
    * Lets a request and the later ones of its queue wait for the version, if that matters. In version 1, the request
    * fails if its bytes have a value of Temporal.
    *
-   * @param convert changes the request into its form for version 1, if it has one
+   * @param convert changes the request into its form for version 1, if it has one. If it throws, the request fails
    */
   guard(request: Request<never>, bytes: Uint8Array, convert?: () => void): void {
     if (this.#hasVersion2) return;
@@ -55,8 +55,12 @@ export class KnownVersion {
     if (!hasTemporal && convert === undefined) return;
     request.isHeld = true;
     const release = (hasVersion2: boolean): void => {
-      if (!hasVersion2 && hasTemporal) request.cancel(temporalTooEarly());
-      else if (!hasVersion2) convert?.();
+      try {
+        if (!hasVersion2 && hasTemporal) throw temporalTooEarly();
+        if (!hasVersion2) convert?.();
+      } catch (error) {
+        request.cancel(error as ConclaveError);
+      }
       request.isHeld = false;
       request.queue?.schedule();
     };

@@ -31,6 +31,8 @@ export async function findLeftBehind(client: Client): Promise<string[]> {
   return (await Promise.all(finders.map((find) => find(client)))).flat();
 }
 
+const MAX_NAMED_SCHEDULES = 10;
+
 async function findQueues(client: Client): Promise<string[]> {
   const machine = client.machine(queues);
   const { entries } = await readPages(async (after) => {
@@ -38,12 +40,14 @@ async function findQueues(client: Client): Promise<string[]> {
     return { entries: items.map((queue) => ({ ...queue, key: queue.name })), more, revision: 0 };
   });
   const lines: string[] = [];
-  for (const { name, counts, isPaused, limits } of entries) {
+  for (const { name, counts, schedules, isPaused, limits } of entries) {
     const jobs = counts.waiting + counts.delayed + counts["waiting-children"] + counts.active;
+    const named = schedules === 0 ? [] : await client.queue(name).getSchedules({ limit: MAX_NAMED_SCHEDULES });
     const parts = [
       ...(jobs > 0 ? [counted(jobs, "job")] : []),
       ...(counts.failed > 0 ? [counted(counts.failed, "failed job")] : []),
-      ...(await machine.schedules({ queue: name })).map(({ id }) => `the schedule ${quote(id)}`),
+      ...named.map(({ id }) => `the schedule ${quote(id)}`),
+      ...(schedules > named.length ? [counted(schedules - named.length, "more schedule")] : []),
       ...(Object.keys(limits).length > 0 ? ["its limits"] : []),
       ...(isPaused ? ["it is paused"] : []),
     ];

@@ -16,6 +16,7 @@ import { MAX_BYTES, MAX_JOBS, MAX_TEXT_LENGTH } from "../../features/queue/bound
 import { toNewJob } from "../../features/queue/caller/job-builder.ts";
 import { checkForOutbox } from "../../features/queue/caller/outbox.ts";
 import { decodeData } from "../../features/queue/data.ts";
+import { hasOrderKey } from "../../features/queue/earlier-args.ts";
 import { queues } from "../../features/queue/machine/machine.ts";
 import type { Descendant } from "../../features/queue/machine/new-jobs.ts";
 import type { OutboxJob } from "../../features/queue/machine/receipts.ts";
@@ -243,8 +244,10 @@ export class Mover {
         count *= GROWTH;
       } catch (error) {
         if (hasCode(error, "ABORTED", "CLOSED") || (isRetryable(error) && !hasCode(error, "BUSY"))) throw error;
+        // A row that waited for cluster version 2 would hold up the jobs without an `orderKey` too.
+        const isTooEarly = hasCode(error, "NOT_SUPPORTED") && rows.some(hasOrderKey);
         // After an unexpected error, the row waits, because the cause might not be the row.
-        const state = hasCode(error, "TOO_LARGE", "INVALID_ARGUMENT") ? "rejected" : "waiting";
+        const state = isTooEarly || hasCode(error, "TOO_LARGE", "INVALID_ARGUMENT") ? "rejected" : "waiting";
         // Marks a row only if it was sent alone, because any of several jobs might be the cause. At a later turn, the
         // job at fault is first in its queue, and so is sent alone.
         if (batch.length === 1) for (const { row } of batch) this.#report(row, state, error, result);

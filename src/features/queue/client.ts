@@ -24,6 +24,8 @@ import { finishOperation } from "./caller/batches.ts";
 import { JOBS, type Release, STARTS_AND_JOBS, type Subject } from "./caller/call-order.ts";
 import { declareSchedule } from "./caller/declare-schedule.ts";
 import { JobBuilder } from "./caller/job-builder.ts";
+import { listGroups, listSchedules } from "./caller/named-lists.ts";
+import { purgeGroup } from "./caller/purge.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
 import { type FlowNode, type JobInfo, JobReader, type ListedJob, notFound } from "./caller/reader.ts";
 import { checkGroupLimits, checkQueueLimits, toAffectedGroup, toDrainedStates, toRetryFilter } from "./caller/scope.ts";
@@ -44,16 +46,19 @@ import {
   type DelayOptions,
   type DrainOptions,
   GET_FLOW_OPTIONS,
-  GET_GROUPS_OPTIONS,
   GET_JOBS_OPTIONS,
   type GetFlowOptions,
   type GetGroupsOptions,
   type GetJobsOptions,
+  type GetSchedulesOptions,
   GROUP_OPTIONS,
   type GroupOptions,
   type JobOptions,
+  NAMED_LIST_OPTIONS,
   PAUSE_OPTIONS,
   type PauseOptions,
+  PURGE_OPTIONS,
+  type PurgeOptions,
   type PushBulkOptions,
   type PushOptions,
   QUEUE_OPTIONS,
@@ -194,8 +199,8 @@ export class WorkQueue<T> implements Queue<T> {
   }
 
   async getGroups(options: GetGroupsOptions = {}): Promise<GroupInfo[]> {
-    checkOptions("queue.getGroups", options, GET_GROUPS_OPTIONS);
-    return this.#reader.getGroups(options);
+    checkOptions("queue.getGroups", options, NAMED_LIST_OPTIONS);
+    return listGroups(this.#machine, this.name, options);
   }
 
   async getJobCounts(options: ReadOptions = {}): Promise<JobCounts> {
@@ -241,9 +246,9 @@ export class WorkQueue<T> implements Queue<T> {
     ]);
   }
 
-  async getSchedules(options: ReadOptions = {}): Promise<readonly Schedule[]> {
-    checkOptions("queue.getSchedules", options, READ_OPTIONS);
-    return this.#machine.schedules({ queue: this.name }, options);
+  async getSchedules(options: GetSchedulesOptions = {}): Promise<readonly Schedule[]> {
+    checkOptions("queue.getSchedules", options, NAMED_LIST_OPTIONS);
+    return listSchedules(this.#machine, this.name, options);
   }
 
   async retry(id: string | number, options: CallOptions = {}): Promise<boolean> {
@@ -310,6 +315,11 @@ export class WorkQueue<T> implements Queue<T> {
     const states = toDrainedStates(options);
     const group = toAffectedGroup("queue.drain", options);
     return this.#sweep({ action: "drain", group, states }, callOptionsOf(options));
+  }
+
+  async purge(options: PurgeOptions): Promise<number> {
+    checkOptions("queue.purge", options ?? {}, PURGE_OPTIONS);
+    return purgeGroup(this.#client, this.#reader, this.name, options);
   }
 
   async setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {

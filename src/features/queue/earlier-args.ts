@@ -1,6 +1,11 @@
-/** The arguments that a client sends to the queues while cluster version 1 is active, which has no times of day. */
+/**
+ * The arguments that a client sends to the queues while cluster version 1 is active, which has no times of day and no
+ * `orderKey`.
+ */
 
 import { isObject, type PlainObject } from "../../base/codec/plain-value.ts";
+import { ConclaveError } from "../../base/errors.ts";
+import type { SentOptions } from "./records.ts";
 
 /** Returns the arguments of a command with plain delays in place of its times of day, or undefined if it has none. */
 export function toPlainDelays<Args extends object>(args: Args): Args | undefined {
@@ -23,9 +28,23 @@ function withoutTimeOfDay(part: unknown): unknown {
   return others;
 }
 
+export const hasOrderKey = ({ orderKey }: SentOptions): boolean => orderKey !== undefined;
+
+/** A job must never be stored without its order, so version 1 gets no such job. */
+export function rejectOrderKey(): never {
+  throw new ConclaveError(
+    "NOT_SUPPORTED",
+    "`orderKey` needs cluster version 2, because release 0.1.0 can't keep that order. Upgrade Conclave in all " +
+      "processes, and wait ten minutes. Until then, use `ordered`.",
+  );
+}
+
+type Jobs = readonly SentOptions[];
+
 export const EARLIER_QUEUE_ARGS = {
-  push: toPlainDelays,
-  pushFromOutbox: toPlainDelays,
+  push: (args: { readonly jobs: Jobs }) => (args.jobs.some(hasOrderKey) ? rejectOrderKey : toPlainDelays(args)),
+  pushFromOutbox: (args: { readonly rows: Jobs }) =>
+    args.rows.some(hasOrderKey) ? rejectOrderKey : toPlainDelays(args),
   giveBack: toPlainDelays,
   nack: toPlainDelays,
   waitForChildren: toPlainDelays,

@@ -136,6 +136,14 @@ export interface NewJobOptions extends JobOptions, When {
    * added. Default: a random id.
    */
   readonly id?: string | number;
+  /**
+   * The jobs of a group that have the same key run one at a time, in the order in which they were added. Jobs with other
+   * keys, or without one, do not wait for them. Turns, limits and pauses still belong to the group. A number is
+   * converted to a string, and null means no key.
+   *
+   * It can't be combined with `ordered` or `priority`. Children and schedules can't have it.
+   */
+  readonly orderKey?: string | number | null;
   readonly deduplication?: DeduplicationOptions;
   /** Called if the job is not added because of `id` or `deduplication`. Gets the id of the existing job. */
   onDuplicate?(id: string): void;
@@ -180,6 +188,7 @@ export const CHILD_JOB: OptionTypes<ChildJob> = { ...CALLED_CHILD, optional: "bo
 const STORED_OPTIONS = {
   ...JOB_OPTIONS,
   ...WHEN,
+  orderKey: GROUP,
   deduplication: { id: "string", ttlMs: "number?", extend: "boolean?", replace: "boolean?" },
 } as const;
 
@@ -343,12 +352,22 @@ export interface GetGroupsOptions extends ReadOptions {
   readonly after?: string;
 }
 
-export const GET_GROUPS_OPTIONS: OptionTypes<GetGroupsOptions> = {
+export const NAMED_LIST_OPTIONS: OptionTypes<GetGroupsOptions & GetSchedulesOptions> = {
   ...READ_OPTIONS,
   prefix: "string?",
   limit: "number?",
   after: "string?",
 };
+
+/** Options of `getSchedules`. */
+export interface GetSchedulesOptions extends ReadOptions {
+  /** Only schedules whose ids start with this string. The schedule with exactly this id comes first. */
+  readonly prefix?: string;
+  /** The maximum number of schedules, or `Infinity`. Default: all schedules, or `TOO_LARGE` above 10,000. */
+  readonly limit?: number;
+  /** Continues a list: pass the id of the last schedule of the previous page. */
+  readonly after?: string;
+}
 
 /** Options of `getFlow`. */
 export interface GetFlowOptions extends ReadOptions {
@@ -381,6 +400,16 @@ export interface DrainOptions extends GroupOptions {
 /** `toDrainedStates` rejects options without `states`. */
 export const DRAIN_OPTIONS: OptionTypes<Partial<DrainOptions>> = { ...GROUP_OPTIONS, states: "string[]?" };
 
+/** Options of `purge`. */
+export interface PurgeOptions extends CallOptions {
+  /** The group to erase. It is required, and can't be null, so that a missing value never erases other jobs. */
+  readonly group: string | number;
+  /** Limits the whole call, including the wait for started jobs and their undos. Default: no limit. */
+  readonly timeoutMs?: number;
+}
+
+export const PURGE_OPTIONS: OptionTypes<PurgeOptions> = { ...CALL_OPTIONS, group: "string or number" };
+
 /** Options of `retryAll`. Many jobs take several requests, and `timeoutMs` applies to each request. */
 export interface RetryAllOptions extends GroupOptions {
   /** Retries only the jobs with this name. An explicit `undefined` is rejected, as for `group`. */
@@ -410,7 +439,7 @@ export const PAUSE_OPTIONS: OptionTypes<PauseOptions> = { ...GROUP_OPTIONS, dura
  */
 export function toId(id: string | number): string {
   if (typeof id === "string" || Number.isFinite(id)) return String(id);
-  if (typeof id === "number") throw notFinite("An id or a group", id);
+  if (typeof id === "number") throw notFinite("An id, a group or a key", id);
   throw invalidArgument(
     `An id must be a string or a number, not ${id === null ? id : typeof id}. For a job, pass \`job.id\`.`,
   );

@@ -25,6 +25,7 @@ export interface AssignedJob extends StallRisk {
   readonly serial: number;
   readonly name: string | undefined;
   readonly group?: string;
+  readonly orderKey?: string;
   readonly priority?: number;
   readonly data: Stored<JobData>;
   readonly createdAt: number;

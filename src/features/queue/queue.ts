@@ -16,8 +16,10 @@ import type {
   GetFlowOptions,
   GetGroupsOptions,
   GetJobsOptions,
+  GetSchedulesOptions,
   GroupOptions,
   PauseOptions,
+  PurgeOptions,
   PushBulkOptions,
   PushOptions,
   ReadStreamsOptions,
@@ -223,8 +225,8 @@ export interface Queue<T, D extends QueueDefinition = QueueDefinition> {
    * Call this in every process at startup: the call creates the schedule, or changes the existing schedule with this id.
    * With the same `everyMs`, or the same `cron` and `timeZone`, the schedule keeps its times and its count.
    *
-   * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` if the data has more than 64 KiB, `BUSY` if the queue has
-   * 1,000 schedules, or if the times have changed 100 times while missed times wait for their jobs
+   * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` if the data has more than 64 KiB, `QUOTA_EXCEEDED`, `BUSY`
+   * if the times have changed 100 times while missed times wait for their jobs
    */
   schedule(id: string, data: DataInput<D, T>, options: ScheduleOptions): Promise<void>;
   /**
@@ -232,8 +234,8 @@ export interface Queue<T, D extends QueueDefinition = QueueDefinition> {
    * schedule has this id.
    */
   unschedule(id: string, options?: CallOptions): Promise<boolean>;
-  /** Lists the schedules of the queue. */
-  getSchedules(options?: ReadOptions): Promise<readonly Schedule[]>;
+  /** Lists the schedules of the queue, in the order of their ids. */
+  getSchedules(options?: GetSchedulesOptions): Promise<readonly Schedule[]>;
   /**
    * Adds a failed job again at the end of its group, with all its attempts. Returns false if the queue keeps no failed
    * job with this id. Also returns false if a newer job has replaced it, or one with its deduplication id is unfinished.
@@ -278,7 +280,7 @@ export interface Queue<T, D extends QueueDefinition = QueueDefinition> {
    * Sets the `priority` of a job in any state. A waiting job goes behind the other jobs of its group with that
    * priority. The children that the job already has keep their priorities. Returns false if no job has this id.
    *
-   * @throws ConclaveError `INVALID_ARGUMENT`, also for an `ordered` job; `QUOTA_EXCEEDED`
+   * @throws ConclaveError `INVALID_ARGUMENT`, also for a job with `ordered` or `orderKey`; `QUOTA_EXCEEDED`
    */
   changePriority(id: string | number, priority: number, options?: CallOptions): Promise<boolean>;
   /**
@@ -310,6 +312,17 @@ export interface Queue<T, D extends QueueDefinition = QueueDefinition> {
    * @throws ConclaveError `INVALID_ARGUMENT` without `states`
    */
   drain(options: DrainOptions): Promise<number>;
+  /**
+   * Erases a group from this queue: its jobs in all states with their logs and steps, its schedules, its limits and its
+   * pause. Cancels the jobs that have started, and waits until they have ended and are undone, which needs a worker.
+   * Returns the number of erased jobs. Other groups keep running.
+   *
+   * Stop the group's producers first. If the call fails, the group can stay paused and partly erased, so repeat the call.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT` without a `group`, `TIMEOUT`, `ABORTED`, `MACHINE_INACTIVE` before cluster
+   * version 2
+   */
+  purge(options: PurgeOptions): Promise<number>;
   /**
    * Changes the limits of the whole queue, and the default limits of each group. A limit that the call leaves out stays,
    * and null removes a limit. The cluster stores the limits, and applies them to all workers together. Active jobs

@@ -1,6 +1,7 @@
 /** Pages of the named things in a machine, such as its locks. */
 
 import { encodeValue } from "../../base/codec/value-codec.ts";
+import type { Tree } from "../../base/collections/tree.ts";
 import { integer, PREFIX } from "./arguments.ts";
 
 const MAX_PAGE_SIZE = 1_000;
@@ -32,6 +33,12 @@ export function pageOf<State, Item>(
     bytes += encodeValue(item).byteLength;
   }
   return { items, more: items.length < found.length };
+}
+
+/** Yields the keys of a tree that start with `prefix` and follow `after`, in order. */
+export function* namesAfter<T>(tree: Tree<string, T> | undefined, prefix: string, after: string): Generator<string> {
+  let name = after < prefix ? tree?.getPairOrNextHigher(prefix)?.[0] : tree?.nextHigherKey(after);
+  for (; name?.startsWith(prefix); name = tree?.nextHigherKey(name)) yield name;
 }
 
 /**

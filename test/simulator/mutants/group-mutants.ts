@@ -13,8 +13,8 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/job-list.ts",
-        find: "compareGroups(a, b) || a.serial - b.serial",
-        replace: "compareGroups(a, b) || positionOf(a) - positionOf(b)",
+        find: "compareSequences(a, b) || a.serial - b.serial",
+        replace: "compareSequences(a, b) || positionOf(a) - positionOf(b)",
       },
     ],
   },

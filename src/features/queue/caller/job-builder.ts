@@ -230,10 +230,13 @@ export function toNewJob(
   options: NewJobOptions,
   defaults: JobOptions,
 ): NewJob {
-  const { deduplication } = options;
+  const { deduplication, orderKey = null } = options;
+  const sent = toSentOptions(owner, options, defaults);
+  if (orderKey !== null) checkOrderKey(options, sent);
   return {
     ...job,
-    ...toSentOptions(owner, options, defaults),
+    ...sent,
+    ...(orderKey !== null && { orderKey: toId(orderKey) }),
     ...(deduplication && {
       deduplication: withoutUndefined({
         ...deduplication,
@@ -242,6 +245,21 @@ export function toNewJob(
       }),
     }),
   };
+}
+
+/** @throws ConclaveError `INVALID_ARGUMENT` for the options that contradict an `orderKey` */
+function checkOrderKey({ priority }: NewJobOptions, { ordered }: SentOptions): void {
+  if (ordered) {
+    throw invalidArgument(
+      "`ordered` orders all jobs of a group, and `orderKey` only those with the same key, so a job can't have both. " +
+        "Leave out one of them. If `ordered` is in `defaultJobOptions`, pass `ordered: false`.",
+    );
+  }
+  if (priority) {
+    throw invalidArgument(
+      "A job with an `orderKey` can't overtake other jobs, so it has no `priority`. Leave out one of them.",
+    );
+  }
 }
 
 export const toFlow = (target: PushTarget, job: NewJob) => [{ ...target, ...job }, ...(job.descendants ?? [])];

@@ -10,7 +10,7 @@ import type { CallOptions } from "../../../client/options.ts";
 import { MAX_OUTBOX_DATA_BYTES } from "../bounds.ts";
 import { checkBounds } from "../capacity.ts";
 import type { JobRow, QueueClientOptions } from "../context.ts";
-import { toPlainDelays } from "../earlier-args.ts";
+import { hasOrderKey, rejectOrderKey, toPlainDelays } from "../earlier-args.ts";
 import type { NewJob, PushTarget } from "../machine/producers.ts";
 import type { NewJobOptions } from "../options.ts";
 import { type JobData, sumOfBytes } from "../records.ts";
@@ -18,6 +18,8 @@ import { MAX_FLOW_BYTES, toFlow, validateJob } from "./job-builder.ts";
 
 const NO_ANSWER =
   "No node has said whether the cluster can store a value of Temporal. Start a process that calls `join`, or pass a Date.";
+const NO_ANSWER_FOR_KEY =
+  "No node has said whether the cluster can store an `orderKey`. Start a process that calls `join`.";
 
 /**
  * Inserts jobs into the PostgreSQL table `Outbox`, within the program's transaction. Checks all jobs first, because
@@ -91,12 +93,14 @@ const hasTemporalData = ({ data }: { readonly data: JobData }): boolean =>
  */
 async function toReadableRows({ version, environment }: QueueClientOptions, rows: JobRow[][]): Promise<JobRow[][]> {
   const hasTemporal = rows.flat().some((row) => hasTemporalData(row) || row.descendants?.some(hasTemporalData));
+  const hasKey = rows.some((batch) => batch.some(hasOrderKey));
   const earlier = toPlainDelays(rows);
-  if (!hasTemporal && earlier === undefined) return rows;
+  if (!hasTemporal && !hasKey && earlier === undefined) return rows;
   const answer = version.hasVersion2().catch(() => null);
   await waitAtMost(environment.clock, SHORT_TIMEOUT_MS, answer);
   const hasVersion2 = await Promise.race([answer, null]);
   if (hasVersion2) return rows;
   if (hasTemporal) throw hasVersion2 === null ? new ConclaveError("NO_LEADER", NO_ANSWER) : temporalTooEarly();
-  return earlier ?? rows;
+  if (hasKey && hasVersion2 === null) throw new ConclaveError("NO_LEADER", NO_ANSWER_FOR_KEY);
+  return hasKey ? rejectOrderKey() : (earlier ?? rows);
 }

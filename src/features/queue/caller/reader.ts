@@ -15,8 +15,8 @@ import type { QueueDefinition } from "../definition.ts";
 import { readJournal } from "../journal.ts";
 import { isJobId } from "../machine/arguments.ts";
 import type { JobCursor } from "../machine/job-list.ts";
-import type { GroupInfo, JobRequest, JobResponse, JobView } from "../machine/queries.ts";
-import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSelectedGroup } from "../options.ts";
+import type { JobRequest, JobResponse, JobView } from "../machine/queries.ts";
+import { type GetFlowOptions, type GetJobsOptions, toSelectedGroup } from "../options.ts";
 import type { Child, FailureCause, JobState, OfJob, UndoState, WaitingFor } from "../records.ts";
 import { sumOfBytes, toMaxAttempts } from "../records.ts";
 import { readResult } from "../schemas.ts";
@@ -31,6 +31,8 @@ export interface JobInfo<T, R = unknown> {
   readonly name: string;
   /** The option `group` with which the job was added, or null. */
   readonly group: string | null;
+  /** The option `orderKey` with which the job was added, or null. */
+  readonly orderKey: string | null;
   /** The data of the job. Undefined if it can't be decoded, and `failedReason` then says why. */
   readonly data: T;
   readonly state: JobState;
@@ -160,20 +162,6 @@ export class JobReader<T> {
     return listed;
   }
 
-  async getGroups(given: GetGroupsOptions): Promise<GroupInfo[]> {
-    const { prefix = "", limit = MAX_WHOLE_LIST + 1, after = "", ...options } = given;
-    const groups: GroupInfo[] = [];
-    for (;;) {
-      const size = Math.min(limit - groups.length, MAX_PAGE_SIZE);
-      const request = { queue: this.#queue, prefix, after: groups.at(-1)?.id ?? after, limit: size };
-      const page = await this.#client.machine().groups(request, options);
-      groups.push(...page);
-      if (given.limit === undefined && groups.length > MAX_WHOLE_LIST)
-        throw listTooLarge("queue.getGroups", "10,000 groups");
-      if (groups.length >= limit || page.length < size) return groups;
-    }
-  }
-
   async getFlow(id: string, { fromRoot, ...options }: GetFlowOptions): Promise<FlowNode | null> {
     const read = (queue: string, id: string) => this.#readInFlow({ queue, id }, options);
     let queue = this.#queue;
@@ -244,6 +232,20 @@ export class JobReader<T> {
     }
   }
 
+  /** Waits while a job exists, and is in one of some states. @throws ConclaveError `ABORTED`, `CLOSED` */
+  async waitWhile(states: readonly JobState[], id: string, serial: number, signal?: AbortSignal): Promise<void> {
+    const watch = this.#client.jobWatches.open(this.#queue, id, ([, , , , from, to]) => from !== to);
+    try {
+      for (;;) {
+        const { job, revision } = await this.#readWhenAvailable({ id, serial, isBrief: true, isForFlow: true }, signal);
+        if (job === null || !states.includes(job.state)) return;
+        await watch.next(revision, signal);
+      }
+    } finally {
+      watch.close();
+    }
+  }
+
   /** Reads the newest job with an id, even if this client is still adding that job. */
   async #readFirst(id: string, isBrief: boolean, signal: AbortSignal | undefined): Promise<ExistingJob> {
     await waitForPushes(this.#client, { queue: this.#queue, id }, signal);
@@ -252,10 +254,14 @@ export class JobReader<T> {
 
   /** @throws ConclaveError `JOB_NOT_FOUND`, `ABORTED`, `CLOSED` */
   async #readExisting(request: Omit<JobRequest, "queue">, signal: AbortSignal | undefined): Promise<ExistingJob> {
-    const read = () => this.#read({ queue: this.#queue, ...request }, { ...OWN_REQUEST, ...(signal && { signal }) });
-    const { job, revision } = await retryUntilAvailable(this.#client.environment, read, signal);
+    const { job, revision } = await this.#readWhenAvailable(request, signal);
     if (job === null) throw notFound(request.id);
     return { job, revision };
+  }
+
+  #readWhenAvailable(request: Omit<JobRequest, "queue">, signal: AbortSignal | undefined): Promise<JobResponse> {
+    const read = () => this.#read({ queue: this.#queue, ...request }, { ...OWN_REQUEST, ...(signal && { signal }) });
+    return retryUntilAvailable(this.#client.environment, read, signal);
   }
 
   #read(request: JobRequest, options: ReadOptions): Promise<JobResponse> {
@@ -305,7 +311,7 @@ export const notFound = (id: string, remedy?: string): ConclaveError =>
   );
 
 function toJobInfo<T>(definition: QueueDefinition, job: JobView): JobInfo<T> {
-  const { id, name = "", group = null, state, waitingFor, isCancelling, priority, createdAt } = job;
+  const { id, name = "", group = null, orderKey = null, state, waitingFor, isCancelling, priority, createdAt } = job;
   const { attemptsMade, maxAttempts = null, process = null, undoState = null } = job;
   const { dueAt = null, processedAt = null, finishedAt = null } = job;
   const [data, dataProblem] = readData<T>(`data of job "${id}"`, job.data);
@@ -328,6 +334,7 @@ function toJobInfo<T>(definition: QueueDefinition, job: JobView): JobInfo<T> {
     id,
     name,
     group,
+    orderKey,
     data,
     ...place,
     progress,

@@ -305,6 +305,7 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
     token: taken.token,
     ...stallRiskOf(job, attempt, taken),
     ...(options.group !== undefined && { group: options.group }),
+    ...(options.orderKey !== undefined && { orderKey: options.orderKey }),
     ...(options.priority !== undefined && { priority: options.priority }),
     ...(job.children !== undefined && { hasChildren: true }),
     ...(payloadBytes > 0 && resultBytes <= MAX_PROBED_BYTES && { needsProbe: true }),

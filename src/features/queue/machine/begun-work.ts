@@ -11,7 +11,7 @@
  *    - For its jobs with steps, streams or children: the journal, the streams, and the stored outcomes of the children.
  *    - For its jobs with a packed journal: an estimate of what the next run adds.
  * 2. **Begun flows.** A flow is *begun* while it has a *reason*. One reason is a job of the flow that stores outcomes of
- *    children. The other is a job of the flow that is the first of an ordered group, while a later job of that group
+ *    children. The other is a job of the flow that is the first of a sequence, while a later job of that sequence
  *    `holdsBegunWork`, and so can't free its memory earlier.
  * 3. **Lists.** A job is *listed* if it `isStartable`, and either `continuesByItself` or has a begun flow. It is then in
  *    `foreignWork` of its queue if it `isForeign`, and otherwise in `ownWork`. No other job is in these lists.
@@ -19,7 +19,7 @@
  *    `foreignWork` or has children.
  *
  * Begun work can still wait for a job that is held back, as `guides/reference/queues.md` says: for an earlier job with
- * the same identity, or for a foreign child that is the first of its ordered group.
+ * the same identity, or for a foreign child that is the first of its sequence.
  *
  * `findWrongBegunJobs` in `test/simulator/workloads/features/queue-commands/state-rules.ts` checks which jobs are listed.
  */
@@ -39,7 +39,7 @@ type Sign = 1 | -1;
 
 interface Queue {
   readonly name: string;
-  /** The jobs with the option `ordered`, by group, oldest first. */
+  /** The ordered jobs, by sequence, oldest first. */
   readonly ordered: JobList<OpenJob>;
   readonly ownWork: BegunJobs;
   readonly foreignWork: BegunJobs;
@@ -50,6 +50,10 @@ const NO_WORK: Growth = { bytes: 0, payloadBytes: 0 };
 /** Returns the queue for whose begun work a whole job counts, or null. See the first item of invariant 1. */
 const findOwner = ({ name }: Queue, { options, parent }: OpenJob): string | null =>
   options.isBegunWork ? (parent?.queue ?? name) : null;
+
+/** Identifies the sequence of an ordered job among those of all queues. */
+const sequenceOf = ({ name }: Queue, job: OpenJob): string =>
+  joinNames(name, joinNames(groupOf(job), job.options.orderKey ?? ""));
 
 /** Whether a job has stored steps or streams, which stay until it has finished. */
 const hasRun = (job: OpenJob): boolean => hasSteps(job) || job.streams !== undefined;
@@ -114,9 +118,9 @@ export class BegunWork {
   readonly #sizes = new Map<string, Growth>();
   /** Invariant 2, by `flowOf`: the number of reasons why a flow is begun. */
   readonly #begunFlows = new Map<number, number>();
-  /** By queue and group: the number of ordered jobs that hold begun work, and wait for an earlier job. */
+  /** By `sequenceOf`: the number of ordered jobs that hold begun work, and wait for an earlier job. */
   readonly #behindCounts = new Map<string, number>();
-  /** For each key of `#behindCounts`: the flow of the group's first job. Each entry is one reason in `#begunFlows`. */
+  /** For each key of `#behindCounts`: the flow of the sequence's first job. Each entry is one reason in `#begunFlows`. */
   readonly #awaitedFlows = new Map<string, number>();
   /** The jobs that are startable, and are listed only while their flow is begun, with their queues. Sorted by flow. */
   readonly #listedWithFlow = emptyTree<SortKey, Queue>(ORDERS.oldestFlow);
@@ -144,15 +148,15 @@ export class BegunWork {
     if (after !== undefined && storesOutcomes(after)) this.#countReason(flowOf(after), 1);
     if (before !== undefined && storesOutcomes(before)) this.#countReason(flowOf(before), -1);
     if (after !== undefined) this.#indexJob(queue, after, 1);
-    if (before?.options.ordered) this.#updateAwaitedFlow(queue, groupOf(before));
-    if (after?.options.ordered) this.#updateAwaitedFlow(queue, groupOf(after));
+    if (before?.options.ordered) this.#updateAwaitedFlow(queue, before);
+    if (after?.options.ordered) this.#updateAwaitedFlow(queue, after);
   }
 
   #indexJob(queue: Queue, job: OpenJob, sign: Sign): void {
     if (isPlain(job)) return;
     this.#countSizes(queue, job, sign);
     if (job.options.ordered && job.isBehind && holdsBegunWork(job))
-      addToCount(this.#behindCounts, joinNames(queue.name, groupOf(job)), sign);
+      addToCount(this.#behindCounts, sequenceOf(queue, job), sign);
     if (isStartable(job)) this.#indexStartable(queue, job, sign);
     if (job.children !== undefined) this.#countDependency(queue, job, sign);
   }
@@ -181,10 +185,10 @@ export class BegunWork {
 
   // Invariant 2: begun flows.
 
-  /** Makes the entry of a group in `#awaitedFlows` agree with `#behindCounts`, and with the group's first job. */
-  #updateAwaitedFlow(queue: Queue, group: string): void {
-    const key = joinNames(queue.name, group);
-    const first = this.#behindCounts.has(key) ? queue.ordered.firstOf(group) : undefined;
+  /** Makes the entry of a job's sequence in `#awaitedFlows` agree with `#behindCounts`, and with its first job. */
+  #updateAwaitedFlow(queue: Queue, job: OpenJob): void {
+    const key = sequenceOf(queue, job);
+    const first = this.#behindCounts.has(key) ? queue.ordered.firstInSequence(job) : undefined;
     const flowBefore = this.#awaitedFlows.get(key);
     if (first === undefined) this.#awaitedFlows.delete(key);
     else {

@@ -105,8 +105,8 @@ const NOT_STARTED = {
 function replaceJob(queue: QueueState, old: OpenJob, added: AddedJob, context: Context): void {
   const { traceparent } = added;
   const data = context.toPayload(added.data);
-  const { group, ordered, mayOverlap } = old.options;
-  const options = queue.optionsOf({ ...added.options, group, ordered, mayOverlap }, createdAtOf(old));
+  const { group, ordered, orderKey, mayOverlap } = old.options;
+  const options = queue.optionsOf({ ...added.options, group, ordered, orderKey, mayOverlap }, createdAtOf(old));
   const job = { ...old, ...(old.attempts !== undefined && NOT_STARTED), data, options, traceparent };
   // A job whose delay is over keeps its position. If each change sent it to the end of a long queue, it might never
   // run.

@@ -160,6 +160,11 @@ export class JobHistory {
     return this.#queues.get(queue)?.[state];
   }
 
+  /** Returns the list `removed` of a queue, the newest first. */
+  removedOf(queue: string): JobList<FinishedJob> | undefined {
+    return this.#queues.get(queue)?.lists.get("removed")?.jobs;
+  }
+
   /** Yields the names of the queues that have completed or failed jobs. */
   *queues(): Generator<string> {
     for (const [queue, { completed, failed }] of this.#queues) if (completed.size + failed.size > 0) yield queue;

@@ -12,7 +12,7 @@ export interface SortKey
     OpenJob,
     "serial" | "position" | "dueMs" | "timeOfDay" | "isBehind" | "deduplicationId" | "taken" | "parent" | "children"
   > {
-  readonly options: Pick<StoredOptions, "group" | "priority" | "schedule">;
+  readonly options: Pick<StoredOptions, "group" | "orderKey" | "priority" | "schedule">;
 }
 
 /** Jobs have the same identity if they have the same deduplication id, or if the same schedule has added them. */
@@ -32,6 +32,9 @@ export interface JobCursor {
 export const compareStrings = (a: string, b: string): number => (a === b ? 0 : a < b ? -1 : 1);
 const compareGroups = (a: SortKey, b: SortKey): number =>
   a.options === b.options ? 0 : compareStrings(groupOf(a), groupOf(b));
+/** A *sequence* consists of the ordered jobs of a group that have the same `orderKey`, or that have none. */
+const compareSequences = (a: SortKey, b: SortKey): number =>
+  compareGroups(a, b) || compareStrings(a.options.orderKey ?? "", b.options.orderKey ?? "");
 const compareIdentities = (a: JobIdentity, b: JobIdentity): number =>
   compareStrings(a.deduplicationId ?? "", b.deduplicationId ?? "") ||
   compareStrings(a.options.schedule ?? "", b.options.schedule ?? "");
@@ -72,8 +75,8 @@ export const ORDERS = {
   oldestFlow: compareFlows,
   oldestFlowInGroup: (a, b) => compareGroups(a, b) || compareFlows(a, b),
   newestFirst: (a, b) => positionOf(b) - positionOf(a),
-  /** By group, and then in the order in which the jobs were added. */
-  added: (a, b) => compareGroups(a, b) || a.serial - b.serial,
+  /** By sequence, and then in the order in which the jobs were added. */
+  added: (a, b) => compareSequences(a, b) || a.serial - b.serial,
   identity: (a, b) => compareIdentities(a, b) || a.serial - b.serial,
 } satisfies Record<string, (a: SortKey, b: SortKey) => number>;
 
@@ -131,6 +134,12 @@ export class JobList<Job extends SortKey> {
         ? this.after({ deduplicationId, options, serial: 0 })
         : this.before({ deduplicationId, options, serial: Number.POSITIVE_INFINITY });
     return job !== undefined && compareIdentities(job, identity) === 0 ? job : undefined;
+  }
+
+  /** Returns the oldest job in the sequence of an ordered job. Only for lists in the order `added`. */
+  firstInSequence(job: SortKey): Job | undefined {
+    const first = this.after({ options: job.options, serial: 0 });
+    return first !== undefined && compareSequences(first, job) === 0 ? first : undefined;
   }
 
   /** Returns the first job of a group whose priority number is at least `priority`. Only for lists sorted by group. */

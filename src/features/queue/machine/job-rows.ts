@@ -34,14 +34,16 @@ const EPOCH_MS = 2 ** 30;
 
 /** Returns the options as JSON with a fixed order of fields, so that jobs with equal options have equal strings. */
 export function toOptionsText(settings: JobSettings, createdAt: number): string {
-  const { name, group, ordered, attempts, backoff, maxRunMs, removeOnComplete, removeOnFail } = settings;
+  const { name, group, orderKey, attempts, backoff, maxRunMs, removeOnComplete, removeOnFail } = settings;
   const { schedule, mayOverlap, metadata, retention, isBegunWork } = settings;
+  const ordered = orderKey !== undefined || settings.ordered;
   const priority = ordered === true ? undefined : settings.priority;
   const epochMs = createdAt - (createdAt % EPOCH_MS);
   return JSON.stringify({
     name,
     group,
     ordered,
+    orderKey,
     priority,
     attempts,
     backoff,

@@ -1,6 +1,7 @@
 /** The index from which `getGroups` reads. It follows from the rows of groups and from the finished jobs. */
 
 import { emptyTree, type Tree } from "../../../base/collections/tree.ts";
+import { namesAfter } from "../../shared/named-page.ts";
 
 /** The groups of each queue that have a `GroupRow` or a finished job. The jobs without a group are left out. */
 export class KnownGroups {
@@ -22,10 +23,13 @@ export class KnownGroups {
     return this.#queues.get(queue)?.size ?? 0;
   }
 
+  /** Returns the number of a group's finished jobs, plus one if the group has a row. */
+  countIn(queue: string, group: string): number {
+    return this.#queues.get(queue)?.get(group) ?? 0;
+  }
+
   /** Yields the ids that start with `prefix` and follow `after`, in order. */
-  *idsOf(queue: string, prefix: string, after: string): Generator<string> {
-    const groups = this.#queues.get(queue);
-    let id = after < prefix ? groups?.getPairOrNextHigher(prefix)?.[0] : groups?.nextHigherKey(after);
-    for (; id?.startsWith(prefix); id = groups?.nextHigherKey(id)) yield id;
+  idsOf(queue: string, prefix: string, after: string): Generator<string> {
+    return namesAfter(this.#queues.get(queue), prefix, after);
   }
 }

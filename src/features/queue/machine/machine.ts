@@ -23,6 +23,7 @@ import { metricsOf } from "./metrics.ts";
 import { operationCommands } from "./operations.ts";
 import { overview } from "./overview.ts";
 import { type PushRequest, producerCommands } from "./producers.ts";
+import { purge } from "./purge.ts";
 import { countsOf, queueQueries } from "./queries.ts";
 import { outboxCommands, refuse } from "./receipts.ts";
 import { scheduleCommands } from "./schedules.ts";
@@ -56,6 +57,7 @@ const BOOKKEEPING = [
   "remove",
   "retry",
   "sweep",
+  "purge",
   "continueOperation",
   "operationDue",
   "operationExpired",
@@ -120,7 +122,7 @@ export const queues = defineMachine({
   checkSizes: checkArgumentSizes,
   args: createQueueArgs(),
   kinds: createQueueKinds(),
-  since: { timeOfDayDue: 2, addChunk: 2 },
+  since: { timeOfDayDue: 2, addChunk: 2, purge: 2 },
   earlier: { 1: queuesVersion1 },
   commands: settling(
     {
@@ -135,6 +137,7 @@ export const queues = defineMachine({
       ...logCommands,
       ...journalCommands,
       ...bullmqCommands,
+      purge,
       waitForChildren,
       addChunk,
       wake,

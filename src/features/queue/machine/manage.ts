@@ -56,6 +56,7 @@ export const manageCommands = {
   changePriority(state: State, request: PriorityChange, context: Context): boolean {
     const job = state.findJob(request);
     if (job?.data === undefined) return false;
+    if (job.options.orderKey !== undefined) throw invalid("A job with an `orderKey` has no priority.");
     if (job.options.ordered)
       throw invalid("An `ordered` job has no priority. Remove it, and add it without `ordered`.");
     const queue = openQueue(state, request.queue);

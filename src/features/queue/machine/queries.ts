@@ -1,8 +1,9 @@
 /** The queries of the queue machine. */
 
 import { MAX_VALUE_BYTES } from "../../../base/limits.ts";
-import type { QueryContext, QuotaReader } from "../../../machine/typed/definition.ts";
+import { type QueryContext, type QuotaReader, Rejection } from "../../../machine/typed/definition.ts";
 import { type PageRequest, pageOf } from "../../shared/named-page.ts";
+import { MAX_WHOLE_LIST } from "../../shared/whole-list.ts";
 import {
   byteLengthOf,
   type Child,
@@ -37,7 +38,7 @@ import type { JobFilter } from "./operation-records.ts";
 import { patternOf } from "./reasons.ts";
 import { hasEnded } from "./schedules.ts";
 import { type Selection, select } from "./selection.ts";
-import { NO_JOBS, nextTimesOf, type Pause, type QueueState, type State } from "./state.ts";
+import { NO_JOBS, nextTimesOf, type Pause, type QueueState, type ScheduleRow, type State } from "./state.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
 
@@ -111,7 +112,7 @@ export interface GroupInfo extends PauseStatus {
   readonly limitedBy: "concurrency" | "rate-limit" | null;
 }
 
-export interface GroupsRequest extends OfQueue, PageRequest {
+export interface PrefixRequest extends OfQueue, PageRequest {
   readonly prefix?: string | undefined;
 }
 
@@ -164,20 +165,23 @@ export const queueQueries = {
   },
 
   /** The groups whose ids start with `prefix` and follow `after`, in order. */
-  groups({ queues, knownGroups }: State, { queue, prefix = "", after, limit }: GroupsRequest): GroupInfo[] {
+  groups({ queues, knownGroups }: State, { queue, prefix = "", after, limit }: PrefixRequest): GroupInfo[] {
     const ids = knownGroups.idsOf(queue, prefix, after).take(limit);
     return Array.from(ids, (id) => groupInfoOf(queues.get(queue), id));
   },
 
-  /** All schedules of a queue, without their data. */
-  schedules: (state: State, { queue }: OfQueue) =>
-    Array.from(state.schedules.valuesOf(queue), (schedule) => {
-      const { id, repetition, endAt, limit, count, owed } = schedule;
-      const { timeMs, isAdded } = nextTimesOf(schedule);
-      const end = { ...(Number.isFinite(endAt) && { endAt }), ...(Number.isFinite(limit) && { limit }) };
-      const isEnded = owed === undefined && hasEnded(schedule);
-      return { id, ...repetition, ...end, count, hasEnded: isEnded, nextAt: isAdded || isEnded ? null : timeMs };
-    }),
+  /** The schedules whose ids start with `prefix` and follow `after`, in order. */
+  schedulePage({ queues, schedules }: State, { queue, prefix = "", after, limit }: PrefixRequest) {
+    const ids = queues.get(queue)?.schedules.idsOf(prefix, after).take(limit) ?? [];
+    return Array.from(ids, (id) => scheduleInfoOf(schedules.get(queue, id) as ScheduleRow));
+  },
+
+  /** All schedules of a queue, for clients of release 0.1.0. @throws Rejection `TOO_LARGE` */
+  schedules({ schedules }: State, { queue }: OfQueue) {
+    if (schedules.countOf(queue) <= MAX_WHOLE_LIST) return Array.from(schedules.valuesOf(queue), scheduleInfoOf);
+    const remedy = "Upgrade Conclave in this process, and read them in pages, with `limit` and `after`.";
+    throw new Rejection("TOO_LARGE", undefined, `The queue has more than ${MAX_WHOLE_LIST} schedules. ${remedy}`);
+  },
 
   /** Returns a page of a job's children with their outcomes, and the counts of all. Null if there is no such parent. */
   children(state: State, request: ChildrenRequest) {
@@ -248,6 +252,15 @@ export const queueQueries = {
   },
 };
 
+/** Converts a schedule for clients, without its data. */
+function scheduleInfoOf(schedule: ScheduleRow) {
+  const { id, repetition, endAt, limit, count, owed } = schedule;
+  const { timeMs, isAdded } = nextTimesOf(schedule);
+  const end = { ...(Number.isFinite(endAt) && { endAt }), ...(Number.isFinite(limit) && { limit }) };
+  const isEnded = owed === undefined && hasEnded(schedule);
+  return { id, ...repetition, ...end, count, hasEnded: isEnded, nextAt: isAdded || isEnded ? null : timeMs };
+}
+
 /** @param queue undefined if the queue has only finished jobs */
 function groupInfoOf(queue: QueueState | undefined, id: string): GroupInfo {
   const { all, behind, ...counts } = queue?.countsOf(id) ?? NO_JOBS;
@@ -279,7 +292,7 @@ function findJob(state: State, request: JobRequest, { revision, quota }: QueryCo
 function viewOf(state: State, queue: string, id: string, job: OpenJob | FinishedJob, quota: QuotaReader) {
   const { serial, data, options, progress, attempts = 0, processedAt, parent, children } = job;
   const { reason, stack, cause } = job.reason === undefined ? (job.journal?.failure ?? job) : job;
-  const { name, group, priority = 0 } = options;
+  const { name, group, orderKey, priority = 0 } = options;
   const { result, resultError, finishedAt } = job as Partial<FinishedJob>;
   const open = isFinished(job) ? undefined : job;
   const createdAt = createdAtOf(job);
@@ -290,6 +303,7 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
     data,
     name,
     group,
+    ...(orderKey !== undefined && { orderKey }),
     priority,
     progress,
     result,
@@ -323,9 +337,9 @@ const withoutLargeData = (job: JobView): JobView => ({
   result: ifBrief(job.result),
 });
 
-const sizeOfView = ({ id, name, group, parent, process, ...job }: JobView): number =>
+const sizeOfView = ({ id, name, group, orderKey, parent, process, ...job }: JobView): number =>
   ITEM_BYTES +
-  sumOfBytes(id, name, group, parent?.queue, parent?.id, process) +
+  sumOfBytes(id, name, group, orderKey, parent?.queue, parent?.id, process) +
   sumOfBytes(job.data, job.progress, job.result, job.resultError, job.reason, job.stack);
 
 export function* namesOf({ queues, history }: State): Generator<string> {

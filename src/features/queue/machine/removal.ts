@@ -81,7 +81,7 @@ export const continuesJobScheduler = ({ queues }: State, queue: string, job: Sto
   !isFinished(job) && queues.get(queue)?.schedulerJobs.has(job.id) === true;
 
 /** Returns undefined if a job may be removed. A schedule or a job scheduler would stop without its next job. */
-function refuseRemoval(state: State, { queue, job }: Visit, context: Context): Refusal | undefined {
+export function refuseRemoval(state: State, { queue, job }: Visit, context: Context): Refusal | undefined {
   if (isFinished(job)) return undefined;
   const schedule = pendingSchedule(state.queues.get(queue) as QueueState, job, context);
   if (schedule !== null || continuesJobScheduler(state, queue, job)) return { reason: "scheduled" };

@@ -35,8 +35,6 @@ import {
 } from "./state.ts";
 import { awaitNextTime, scheduleTimer, transition } from "./transition.ts";
 
-/** The maximum number of schedules of one queue. */
-const MAX_SCHEDULES = 1_000;
 /** The maximum length of `ScheduleRow.owed`. */
 const MAX_OWED = 100;
 const MAX_ITEM_BYTES = 64 * 1024;
@@ -75,12 +73,14 @@ export interface Continuation extends OfJob, Pick<ScheduleRow, "gapMs"> {
  * the schedule has already added a job for `timeMs`, or owes one, because the client's clock is behind.
  *
  * @param findOwed differs in cluster version 1
+ * @param maxCount the maximum number of schedules of one queue, which only cluster version 1 has
  */
 export function putSchedule(
   state: State,
   { queue: name, id, ...request }: ScheduleRequest,
   context: Context,
   findOwed = findOwedTimes,
+  maxCount = Number.POSITIVE_INFINITY,
 ): ScheduleCorrection | null {
   const { cron, timeZone, everyMs, startAt, missed, data, timeMs, gapMs, ...others } = request;
   const { endAt = Number.POSITIVE_INFINITY, limit = Number.POSITIVE_INFINITY, ...options } = others;
@@ -93,8 +93,8 @@ export function putSchedule(
   const doneMs = Math.max(state.lastRuns.doneUntil(joinNames(name, id)), current?.owed?.at(-1)?.endAt ?? -1);
   if (isSame && current.repetition.startAt !== startAt) return { startAt: current.repetition.startAt, doneMs };
   if (!isKept && timeMs <= doneMs) return { startAt, doneMs };
-  if (current === undefined && state.schedules.countOf(name) >= MAX_SCHEDULES) {
-    throw full("schedules", { schedules: MAX_SCHEDULES }, "Delete some with `unschedule`, or use another queue.");
+  if (current === undefined && state.schedules.countOf(name) >= maxCount) {
+    throw full("schedules", { schedules: maxCount }, "Delete some with `unschedule`, or use another queue.");
   }
   const time = isKept
     ? { timeMs: current.timeMs, gapMs: current.gapMs, isAdded: current.isAdded }

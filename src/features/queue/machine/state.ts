@@ -43,6 +43,7 @@ import { JournalTables } from "./journal-tables.ts";
 import { KnownGroups } from "./known-groups.ts";
 import type { Starts } from "./limits.ts";
 import type { QueueOperation } from "./operation-records.ts";
+import { ScheduleIndex } from "./schedule-index.ts";
 import { Statistics } from "./statistics.ts";
 
 export type Context = CommandContext<QueueChange>;
@@ -218,7 +219,9 @@ export class State extends Tables {
     onChange: (name, before, after) => this.#queue(name).indexGroup(before, after),
   });
   readonly deduplications: Table<DeduplicationRow> = this.addTable("deduplications");
-  readonly schedules: Table<ScheduleRow> = this.addTable("schedules");
+  readonly schedules: Table<ScheduleRow> = this.addTable("schedules", {
+    onChange: (name, before, after) => this.#queue(name).schedules.update(before, after),
+  });
   /** The operations that take several commands, see `operations.ts`. */
   readonly operations: Table<QueueOperation> = this.addTable("operations", {
     isExempt: true,
@@ -297,7 +300,7 @@ export class QueueState {
   };
   /** The delayed jobs that wait for a time of day. */
   readonly dated = new JobList<OpenJob>(ORDERS.timeOfDay);
-  /** The ordered jobs, in any state. */
+  /** The ordered jobs, in any state, by sequence. See `compareSequences` in `job-list.ts`. */
   readonly ordered = new JobList<OpenJob>(ORDERS.added);
   /** The jobs that have an identity, in any state. */
   readonly identified = new JobList<OpenJob>(ORDERS.identity);
@@ -316,6 +319,7 @@ export class QueueState {
   /** The number of waiting jobs for each priority above 0, and their sum. */
   readonly priorities = new Map<number, number>();
   prioritized = 0;
+  readonly schedules = new ScheduleIndex();
   /** The job schedulers by their times, and the ids of their most recent jobs. */
   readonly schedulersByTime = emptyTree<JobSchedulerRow, undefined>(
     (a, b) => a.timeMs - b.timeMs || compareStrings(a.id, b.id),
@@ -357,21 +361,21 @@ export class QueueState {
     return this.counts.get(group) ?? NO_JOBS;
   }
 
-  /** Returns the oldest unfinished job of a job's ordered group, and of its identity, if it has them. */
+  /** Returns the oldest unfinished job of an ordered job's sequence, and of its identity, if it has them. */
   firstJobsOf(job: OpenJob): readonly OpenJob[] {
-    const ofGroup = job.options.ordered === true ? this.ordered.firstOf(groupOf(job)) : undefined;
+    const ofSequence = job.options.ordered === true ? this.ordered.firstInSequence(job) : undefined;
     const ofIdentity = hasIdentity(job) ? this.identified.ofIdentity(job, "oldest") : undefined;
-    return [ofGroup, ofIdentity].filter((first) => first !== undefined);
+    return [ofSequence, ofIdentity].filter((first) => first !== undefined);
   }
 
   /**
-   * Returns true if a job has to wait for an earlier job of its ordered group, or of its identity. Both orders follow
+   * Returns true if a job has to wait for an earlier job of its sequence, or of its identity. Both orders follow
    * the serials, so no two jobs can wait for each other.
    */
   hasEarlierJob(job: OpenJob): boolean {
     const { ordered, mayOverlap } = job.options;
     const isEarlier = (first: OpenJob | undefined): boolean => first !== undefined && first.serial < job.serial;
-    if (ordered === true && isEarlier(this.ordered.firstOf(groupOf(job)))) return true;
+    if (ordered === true && isEarlier(this.ordered.firstInSequence(job))) return true;
     return mayOverlap !== true && hasIdentity(job) && isEarlier(this.identified.ofIdentity(job, "oldest"));
   }
 

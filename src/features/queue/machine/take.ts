@@ -97,7 +97,7 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): Jo
 /** Returns the encoded size of a job's strings and bytes in a response. The other fields are small. */
 function bytesOf(job: OpenJob, request: TakeRequest & Start): number {
   const { id, data, options, progress, reason, stack, parent, children } = job;
-  const bytes = sumOfBytes(id, data, options.name, options.group, options.schedule);
+  const bytes = sumOfBytes(id, data, options.name, options.group, options.orderKey, options.schedule);
   if (!request.needsRecords) return bytes;
   const { consumer, label, processedBy = job.processedBy } = request;
   const links = [parent?.queue, parent?.id, children?.abortedBy?.queue, children?.abortedBy?.id];

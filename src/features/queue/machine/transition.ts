@@ -117,7 +117,7 @@ function putOpenJob({ state, name, drains }: QueueState, job: OpenJob): void {
   }
 }
 
-/** Lets the jobs start that have waited for the end of a job: the next of its ordered group, and of its identity. */
+/** Lets the jobs start that have waited for the end of a job: the next of its sequence, and of its identity. */
 function releaseLaterJobs(queue: QueueState, ended: OpenJob, context: Context): void {
   const { name, state } = queue;
   for (const next of queue.firstJobsOf(ended)) {

@@ -10,9 +10,12 @@ import { type Context, nextTimesOf, type State } from "./state.ts";
 import { awaitNextTime } from "./transition.ts";
 import { checkPart, checkStoredCommand } from "./unreleased-data.ts";
 
+/** The maximum number of schedules of one queue. */
+const MAX_SCHEDULES = 1_000;
+
 /** A new interval or cron expression drops the missed times of the old one, also with `missed: "all"`. */
 const schedule = (state: State, request: ScheduleRequest, context: Context) =>
-  putSchedule(state, request, context, () => []);
+  putSchedule(state, request, context, () => [], MAX_SCHEDULES);
 
 /** Lets the timers of the schedules follow the wall clock. The jobs that were added with `at` keep their delays. */
 function upgrade(state: State, context: Context): void {

@@ -54,7 +54,7 @@ export interface JobHost extends OriginJob, StreamHost {
 
 export type JobFields = Pick<
   Job<unknown>,
-  "id" | "name" | "group" | "createdAt" | "attempt" | "maxAttempts" | "fencingToken"
+  "id" | "name" | "group" | "orderKey" | "createdAt" | "attempt" | "maxAttempts" | "fencingToken"
 >;
 
 /** The methods are fields, so that a function can destructure them, as in `({ data, step }) => …`. */
@@ -62,6 +62,7 @@ export class ProgramJob<T> implements Job<T> {
   readonly id: string;
   readonly name: string;
   readonly group: string | null;
+  readonly orderKey: string | null;
   data: T;
   attempt: number;
   readonly maxAttempts: number;
@@ -84,6 +85,7 @@ export class ProgramJob<T> implements Job<T> {
     this.id = fields.id;
     this.name = fields.name;
     this.group = fields.group;
+    this.orderKey = fields.orderKey;
     this.data = data;
     this.attempt = fields.attempt;
     this.maxAttempts = fields.maxAttempts;

@@ -79,7 +79,7 @@ const WAITS_BECAUSE: Readonly<Record<WaitingFor, string>> = {
   sleep: "it sleeps",
   message: "it needs a message",
   children: "not all of its children have finished",
-  "earlier-job": "an earlier job of its ordered group, schedule or deduplication id has not finished",
+  "earlier-job": "an earlier job of its ordered group, order key, schedule or deduplication id has not finished",
   resume: "the queue or its group is paused",
   capacity: "the queue is held back until begun work has finished",
   "group-concurrency": "its group is at its concurrency limit",
@@ -240,6 +240,7 @@ function jobTable(
       { text: id, link: commandOf("job", [queue, id]) },
       textOf(name || NOTHING),
       groupCell(queue, group),
+      textOf(job.orderKey ?? NOTHING),
       attemptsText(job),
       agoText(job[field] ?? job.createdAt, context),
       durationText(job, context) ?? NOTHING,
@@ -257,18 +258,19 @@ function jobTable(
       ? "Jobs that wait for children"
       : `${state.replace(/^./, (first) => first.toUpperCase())} jobs`;
   const details = ["duration", "waits because", "process", "note"];
-  const columns = ["id", "name", "group", "attempts", time, ...details, "data", "cause", last];
+  const columns = ["id", "name", "group", "order key", "attempts", time, ...details, "data", "cause", last];
   const minorColumns = [
     "cause",
     "process",
     "duration",
+    "order key",
     "group",
     state === "failed" ? "data" : last,
     "attempts",
     time,
     "name",
   ];
-  return withoutEmpty(["group", ...details, "cause"], { title, columns, minorColumns, rows });
+  return withoutEmpty(["group", "order key", ...details, "cause"], { title, columns, minorColumns, rows });
 }
 
 function reasonTable(
@@ -410,6 +412,7 @@ const job = listingCommand({
       queueRow(queue),
       row(["name", found.name || NOTHING]),
       ...field("group", group, () => groupCell(queue, group)),
+      ...field("order key", found.orderKey, (key) => textOf(key)),
       row(["state", stateCell(found)]),
       ...field("process", found.process, (name) => textOf(name)),
       ...field("waits because", waitingFor, () => waits[0] ?? waitText(found, summary)),

@@ -7,7 +7,7 @@ import { type JobLimits, namesLimit } from "../../../features/queue/records.ts";
 import type { RateLimit } from "../../../features/rate-limit/machine.ts";
 import { parseInteger, type ReplCommand, type ReplContext, wordAt } from "./command.ts";
 import { completeJob, parseState } from "./job-listings.ts";
-import { timeText } from "./listing.ts";
+import { MAX_COMPLETIONS, timeText } from "./listing.ts";
 import {
   completeQueue,
   GROUP_OPTION,
@@ -224,7 +224,8 @@ const removeSchedule: ReplCommand = {
   words: [2, 2],
   complete: async (words, context) => {
     if (words.length !== 2) return completeQueue(words, context);
-    return (await context.client.queue(words[0] ?? "").getSchedules({ signal: context.signal })).map(({ id }) => id);
+    const request = { prefix: words[1] ?? "", limit: MAX_COMPLETIONS, signal: context.signal };
+    return (await context.client.queue(words[0] ?? "").getSchedules(request)).map(({ id }) => id);
   },
   run: async ({ words: [queue = "", id = ""] }, { client, signal, print }) => {
     if (!(await client.queue(queue).unschedule(id, { signal })))

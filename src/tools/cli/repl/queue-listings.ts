@@ -7,6 +7,7 @@ import { queues } from "../../../features/queue/machine/machine.ts";
 import type { JobFilter } from "../../../features/queue/machine/operation-records.ts";
 import type { GroupInfo, PauseStatus, QueueSummary } from "../../../features/queue/machine/queries.ts";
 import { filterOf, MAX_PATTERN_LENGTH } from "../../../features/queue/machine/reasons.ts";
+import type { GetGroupsOptions } from "../../../features/queue/options.ts";
 import type { JobState, QueueLimits } from "../../../features/queue/records.ts";
 import type { Button, Cell, CommandWords, ViewTable } from "../../../live-page/protocol.ts";
 import type { Arguments, ReplContext } from "./command.ts";
@@ -277,6 +278,31 @@ const list = listingCommand({
   },
 });
 
+/** Reads the page of a queue's groups or schedules that the words `QUEUE [PREFIX]` and `PAGE_OPTIONS` select. */
+async function readPage<Item extends { readonly id: string }>(
+  kind: "group" | "schedule",
+  args: Arguments,
+  { signal }: ReplContext,
+  read: (page: GetGroupsOptions) => Promise<readonly Item[]>,
+) {
+  const { words, options } = args;
+  const [name = "", prefix = ""] = words;
+  const command = `${kind}s`;
+  const limit = limitOf(args);
+  const page = await read({ prefix, after: options.get("--after") ?? "", limit: limit + 1, signal });
+  const listed = page.slice(0, limit);
+  const more = page.length > limit;
+  const rest = { "--limit": options.get("--limit"), "--after": listed.at(-1)?.id };
+  const none = prefix === "" ? `No ${kind}s.` : `No ${kind}s start with "${prefix}".`;
+  return {
+    listed,
+    more,
+    note: page.length === 0 ? none : undefined,
+    next: more ? commandOf(command, words, rest) : undefined,
+    search: { label: `Start of the id of a ${kind}`, text: prefix, command: [command, "--", name, null] },
+  };
+}
+
 const groups = listingCommand({
   name: "groups",
   topic: "queues",
@@ -292,18 +318,12 @@ const groups = listingCommand({
     return (await context.client.queue(queue).getGroups(request)).map(({ id }) => id);
   },
   read: async (args, context) => {
-    const { words, options } = args;
-    const [name = "", prefix = ""] = words;
-    const limit = limitOf(args);
-    const request = { prefix, after: options.get("--after") ?? "", limit: limit + 1, signal: context.signal };
-    const page = await context.client.queue(name).getGroups(request);
-    const listed = page.slice(0, limit);
-    const more = page.length > limit;
-    const rest = { "--limit": options.get("--limit"), "--after": listed.at(-1)?.id };
-    const next = more ? commandOf("groups", words, rest) : undefined;
-    const none = prefix === "" ? "No groups." : `No groups start with "${prefix}".`;
-    const table = { ...groupTable("Groups", name, listed, context), note: page.length === 0 ? none : undefined, next };
-    const search = { label: "Start of the id of a group", text: prefix, command: ["groups", "--", name, null] };
+    const [name = ""] = args.words;
+    const queue = context.client.queue(name);
+    const { listed, more, note, next, search } = await readPage("group", args, context, (page) =>
+      queue.getGroups(page),
+    );
+    const table = { ...groupTable("Groups", name, listed, context), note, next };
     const tables = [queueTable(await readQueue(name, context), context), table];
     return { tables, search, result: { groups: listed, more } };
   },
@@ -312,16 +332,20 @@ const groups = listingCommand({
 const schedules = listingCommand({
   name: "schedules",
   topic: "queues",
-  usage: "schedules QUEUE",
+  usage: "schedules QUEUE [PREFIX]",
   help: "show a queue's schedules",
   details: "It also shows when each schedule adds its next job.",
   example: "schedules mails",
-  words: [1, 1],
+  words: [1, 2],
+  options: PAGE_OPTIONS,
   complete: completeQueue,
-  read: async ({ words: [name = ""] }, context) => {
-    const found = await context.client.queue(name).getSchedules({ signal: context.signal });
-    const sorted = found.toSorted((a, b) => (a.id < b.id ? -1 : 1));
-    const rows = sorted.map(({ id, cron, timeZone, everyMs, nextAt, hasEnded, count, limit }) => {
+  read: async (args, context) => {
+    const [name = ""] = args.words;
+    const queue = context.client.queue(name);
+    const { listed, more, note, next, search } = await readPage("schedule", args, context, (page) =>
+      queue.getSchedules(page),
+    );
+    const rows = listed.map(({ id, cron, timeZone, everyMs, nextAt, hasEnded, count, limit }) => {
       const remove: Button = {
         label: "Remove",
         question: `Remove the schedule ${id} of ${name}?`,
@@ -333,14 +357,15 @@ const schedules = listingCommand({
       const added = limit === undefined ? NOTHING : `${count} of ${limit}`;
       return row([id, times, nextAt === null ? noTime : timeText(nextAt, context), added], [remove]);
     });
-    const note = rows.length === 0 ? "No schedules." : undefined;
     const table = withoutEmpty(["jobs"], {
       title: "Schedules",
       columns: ["schedule", "times", "next job", "jobs"],
       rows,
       note,
+      next,
     });
-    return { tables: [queueTable(await readQueue(name, context), context), table], result: { schedules: sorted } };
+    const tables = [queueTable(await readQueue(name, context), context), table];
+    return { tables, search, result: { schedules: listed, more } };
   },
 });
 

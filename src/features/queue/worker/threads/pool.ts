@@ -50,11 +50,11 @@ function decodeEnding(sent: EncodedResult | SentThrown): ThreadOutcome {
 }
 
 function toThreadStart(taken: TakenJob<unknown>): Omit<ThreadStart, "expiry" | "stage"> {
-  const { id, name, group, createdAt, attempt, maxAttempts, fencingToken } = taken.job;
+  const { id, name, group, orderKey, createdAt, attempt, maxAttempts, fencingToken } = taken.job;
   const { queue, maxRunMs, assigned, limit, journalStart } = taken;
   // Copies the bytes, because a message would otherwise carry the whole buffer in which they have arrived.
   const data = typeof taken.data === "string" ? taken.data : new Uint8Array(taken.data);
-  const fields = { id, name, group, createdAt, attempt, maxAttempts, fencingToken };
+  const fields = { id, name, group, orderKey, createdAt, attempt, maxAttempts, fencingToken };
   return {
     ...fields,
     ...journalStart,
