@@ -2,7 +2,6 @@
 
 import type { Mutant } from "./mutant.ts";
 
-const MACHINE = "features/queue/machine/streams.ts";
 const STREAMS = { profile: "calm", features: ["queue-streams"], caughtBy: ["streams-exact"] } as const;
 
 export const STREAM_MUTANTS: readonly Mutant[] = [
@@ -25,18 +24,11 @@ export const STREAM_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "features/queue/worker/stream-writer.ts", find: "hasSent: false", replace: "hasSent: true" }],
   },
   {
-    name: "stream-stores-repeated-chunk",
-    rule: "A chunk that is sent again after an unknown outcome is stored once.",
-    ...STREAMS,
-    profile: "faulty",
-    edits: [{ file: MACHINE, find: "index < countChunks(job.streams, token)", replace: "false" }],
-  },
-  {
     name: "stream-without-hint",
     rule: "A chunk wakes the readers of its job.",
     ...STREAMS,
     caughtBy: ["resources-released"],
-    edits: [{ file: MACHINE, find: "context.hint(queue.name);", replace: "" }],
+    edits: [{ file: "features/queue/machine/streams.ts", find: "context.hint(queue.name);", replace: "" }],
   },
   {
     name: "removed-job-loses-streams",

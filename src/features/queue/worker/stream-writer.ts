@@ -52,7 +52,7 @@ export class StreamWriter {
     this.#plan(stream); // Readers get the reset even if the source is silent at first.
     try {
       for await (const item of source) {
-        this.#check(stream);
+        if (stream.failure !== null) throw stream.failure.error;
         const encoded = limitData(limit, encodeJobData(item, subject), subject);
         const bytes = byteLengthOf(encoded);
         // The source is not read further while a full chunk waits for the cluster.
@@ -77,7 +77,7 @@ export class StreamWriter {
 
   #plan(stream: Stream): void {
     const { clock } = this.#host;
-    // `#check` throws the error of such a chunk.
+    // The error of such a chunk is thrown at the next item, or at the end of the source.
     const send = (): void => void this.#send(stream).catch(() => {});
     stream.timer ??= clock.setTimer(Math.ceil(INTERVAL_MS - (clock.nowMs() % INTERVAL_MS)), send);
   }
@@ -98,7 +98,7 @@ export class StreamWriter {
     return sent;
   }
 
-  /** Throws if a stream must not continue. A source can end quietly when it is aborted, so the last chunk needs this. */
+  /** Throws if a stream must not continue. So a source that ends quietly when it is aborted does not count as done. */
   #check(stream: Stream): void {
     this.#host.signal.throwIfAborted();
     if (stream.failure !== null) throw stream.failure.error;
