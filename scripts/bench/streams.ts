@@ -67,10 +67,16 @@ async function printRows(queue: Queue<null>): Promise<void> {
     const [startMs, cpuBefore] = [performance.now(), process.cpuUsage()];
     [tokensRead, delaysMs] = [0, new Samples()];
     await sleep((1_000 * seconds) / ROWS);
-    const [elapsedMs, { user, system }, sorted] = [performance.now() - startMs, process.cpuUsage(cpuBefore), delaysMs.sorted()];
+    const [elapsedMs, { user, system }, sorted] = [
+      performance.now() - startMs,
+      process.cpuUsage(cpuBefore),
+      delaysMs.sorted(),
+    ];
     const rates = [(1_000 * tokensRead) / elapsedMs, percentile(sorted, 0.5), percentile(sorted, 0.99)];
     const memory = [(await queue.status()).bytes, process.memoryUsage.rss()].map((bytes) => bytes / 2 ** 20);
-    printRow(...[(row * seconds) / ROWS, ...rates, (user + system) / elapsedMs / 10, ...memory].map((one) => grouped(one)));
+    printRow(
+      ...[(row * seconds) / ROWS, ...rates, (user + system) / elapsedMs / 10, ...memory].map((one) => grouped(one)),
+    );
   }
 }
 
@@ -84,7 +90,9 @@ await runProgram(() =>
     const [{ queue }] = systems as [(typeof systems)[number]];
     queue.work(async (job) => void (await job.stream("answer", askModel(job.id))), { concurrency: streams });
     // The streams start one after the other, so that they do not all end at once.
-    const readers = Array.from({ length: streams }, (_, i) => askForever(queue, (i * tokens * TOKEN_INTERVAL_MS) / streams));
+    const readers = Array.from({ length: streams }, (_, i) =>
+      askForever(queue, (i * tokens * TOKEN_INTERVAL_MS) / streams),
+    );
     await Promise.race([printRows(queue), ...readers]);
   }),
 );

@@ -4,6 +4,8 @@
 
 import * as assert from "uvu/assert";
 import { MAX_STREAM_BYTES } from "../../../src/features/queue/bounds.ts";
+import { State } from "../../../src/features/queue/machine/state.ts";
+import { streamHints } from "../../../src/features/queue/machine/streams.ts";
 import { diskOf, filesOf, fill, start as startNodes } from "../../server/payload-hosts.ts";
 import { codeOf } from "../../support/network.ts";
 import { withNodes } from "../../support/nodes.ts";
@@ -32,6 +34,30 @@ test("a chunk is no change of the queue, so streams push no event out of the his
   const before = machine.query("revision", { queue: "q" });
   for (let index = 0; index < 200; index++) add(index);
   assert.is(machine.query("revision", { queue: "q" }), before);
+});
+
+test("hints come in bounded pages, which skip the jobs of other queues", () => {
+  const state = new State();
+  for (let position = 1; position <= 12_000; position++)
+    state.streaming.set(position, { queue: position % 6_000 === 0 ? "quiet" : "busy", id: `${position}` });
+  const read = (topic: string | null, fromRevision: number) => {
+    const { hints, next } = streamHints(state, { topic, fromRevision, limit: 2 });
+    return [hints.map(({ revision }) => revision), next];
+  };
+  assert.equal(
+    [read("quiet", 1), read("quiet", 10_001)],
+    [
+      [[6_000], 10_001],
+      [[12_000], null],
+    ],
+  );
+  assert.equal(
+    [read(null, 5_999), read("busy", 12_000)],
+    [
+      [[5_999, 6_000], 6_001],
+      [[], null],
+    ],
+  );
 });
 
 test("a repeated chunk is stored once, and an attempt can't continue after a chunk that a backup lacks", () => {

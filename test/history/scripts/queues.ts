@@ -83,6 +83,26 @@ export const QUEUE_SCRIPTS: Scripts = {
     take(10);
   },
 
+  /** Streams that end, fill a pack, and are cut off. Their jobs complete, are removed at once, and are retried. */
+  async streams(log) {
+    const { queue, call, push, take, ack } = openQueue(log, "a");
+    const add = (job: OfTakenJob, index: number, items: (string | Uint8Array)[], isLast = false) =>
+      call("addChunk", { ...job, index, name: "s", items, isFirst: index === 0, isLast });
+    push({ id: "kept" }, { id: "removed", removeOnComplete: { count: 0 } }, { id: "retried", attempts: 1 });
+    const jobs = take(3);
+    for (const job of jobs) {
+      for (const index of [0, 0, 2, 1]) add(job, index, ['"a"', '"b"']);
+      add(job, 2, [new Uint8Array(job.id === "kept" ? 32_000 : 300)], job.id === "removed");
+      add(job, 3, ['"c"']);
+    }
+    await log.snapshot();
+    for (const job of jobs.slice(0, 2)) ack(job);
+    log.tick(1_100);
+    call("retry", { queue, id: "retried", state: "failed" });
+    for (const job of [...jobs, ...take()]) add(job, 0, [], true);
+    log.tick(61_000);
+  },
+
   /** Workers that finish most of their jobs: with limits, with little memory, and with little disk space. */
   async workers(log, prng) {
     const call = log.callerOf(queues);

@@ -139,7 +139,8 @@ export class StreamWorkload implements FeatureWorkload {
         report("streams-exact", `a reader of job ${id} ends after ${page.count} of ${job.chunks.size} chunks`);
     } catch (error) {
       if (!hasCode(error, "JOB_NOT_FOUND")) throw error;
-      if ((job.getFinishedMs?.() ?? 0) < KEPT_MS) report("streams-exact", `the streams of job ${id} are gone too early`);
+      if ((job.getFinishedMs?.() ?? 0) < KEPT_MS)
+        report("streams-exact", `the streams of job ${id} are gone too early`);
     }
     page.hasEnded = true;
   }
