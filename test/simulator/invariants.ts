@@ -101,6 +101,8 @@ export const INVARIANTS = {
     "A job has the attempts, the progress and the result that its clients gave it, and is kept as they asked.",
   "starts-bounded":
     "A function starts at most as often as its attempts, its crashes, the closes of its workers and its own delays allow. Only progress gives a workflow new attempts.",
+  "batches-exact":
+    "A job of a batch is completed only if the function has handled it. Its retries run in smaller batches, and it never fails because of another job.",
   "group-order":
     "An ordered job starts only when the earlier jobs of its group have finished. No job starts before a more urgent job of its group.",
   "queue-limits": "No job starts beyond the concurrency or the rate limit of its group or its queue.",

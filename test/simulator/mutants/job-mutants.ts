@@ -140,6 +140,14 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "final-retry-shares-batch",
+    rule: "The final retry of a job runs alone, so that a bad job can't make it fail.",
+    profile: "calm",
+    features: ["queue-batches"],
+    caughtBy: ["batches-exact"],
+    edits: [{ file: "features/queue/worker/batches/batcher.ts", find: "isFinalRetry ? 1 :", replace: "" }],
+  },
+  {
     name: "on-error-stops-worker",
     rule: "A worker goes on if its onError throws.",
     profile: "calm",

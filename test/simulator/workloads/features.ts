@@ -35,6 +35,7 @@ import { createOnceWorkload } from "./features/once-workload.ts";
 import { createPresenceWorkload } from "./features/presence-workload.ts";
 import { createOldProgram, createProgram, type QueueSizes, REAL_SIZES } from "./features/programs.ts";
 import { createQueueBacklogWorkload } from "./features/queue-backlog-workload.ts";
+import { createQueueBatchWorkload } from "./features/queue-batch-workload.ts";
 import { createQueueCommandWorkload } from "./features/queue-commands/workload.ts";
 import {
   createQueueBurstWorkload,
@@ -87,6 +88,7 @@ const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonl
   "actor-rows": { weight: 4, create: createRowsWorkload },
   actors: { weight: 6, create: createActorWorkload },
   "queue-backlogs": { weight: 4, create: createQueueBacklogWorkload },
+  "queue-batches": { weight: 1, create: createQueueBatchWorkload },
   "queue-bursts": { weight: 1, create: createQueueBurstWorkload },
   "queue-commands": { weight: 1, create: createQueueCommandWorkload },
   "queue-edits": { weight: 2, create: createQueueEditWorkload },

@@ -4,7 +4,15 @@
  */
 
 import { hasCode } from "../../../../src/base/errors.ts";
-import type { Job, Queue, QueueWorker, WorkOptions } from "../../../../src/client.ts";
+import type {
+  BatchFunction,
+  BatchJob,
+  Job,
+  Queue,
+  QueueWorker,
+  WorkBatchOptions,
+  WorkOptions,
+} from "../../../../src/client.ts";
 import { joinNames } from "../../../../src/features/shared/checks.ts";
 import type { Worker } from "../../workload.ts";
 import type { FeatureContext } from "./feature.ts";
@@ -16,6 +24,9 @@ interface Start {
   /** Returns true if the function's worker or client is closing, and is allowed to give the job back. */
   mayBeReleased(): boolean;
 }
+
+/** Counts a start for each job, and calls the function. */
+type Observe = (jobs: readonly BatchJob<unknown>[], call: () => unknown) => Promise<unknown>;
 
 class CountedJob {
   readonly starts: Start[] = [];
@@ -42,21 +53,36 @@ export class StartCounter {
   }
 
   /** Calls `queue.work`, and checks each start of the function. */
-  work<T>({ client }: Worker, queue: Queue<T>, run: (job: Job<T>) => unknown, options: WorkOptions<T>): QueueWorker {
+  work<T>(worker: Worker, queue: Queue<T>, run: (job: Job<T>) => unknown, options: WorkOptions<T>): QueueWorker {
+    return this.#start(worker, queue.name, (observe) => queue.work((job) => observe([job], () => run(job)), options));
+  }
+
+  /** Like `work`, for `queue.workBatch`. */
+  workBatch<T>(worker: Worker, queue: Queue<T>, run: BatchFunction<T>, options: WorkBatchOptions<T>): QueueWorker {
+    return this.#start(worker, queue.name, (observe) =>
+      queue.workBatch((jobs, context) => observe(jobs, () => run(jobs, context)), options),
+    );
+  }
+
+  #start({ client }: Worker, queue: string, startWorker: (observe: Observe) => QueueWorker): QueueWorker {
     let [isClosing, hasTimeLimit] = [false, false];
     const isInterrupting = (): boolean => hasTimeLimit || client["queueContext"].openJobs.isClosing;
-    const running = queue.work(async (job) => {
-      const start: Start = { isDelayed: false, mayBeReleased: isInterrupting };
-      this.#count(queue.name, job, start);
+    const running = startWorker(async (jobs, call) => {
+      let mayBeReleased = isInterrupting;
+      for (const job of jobs) {
+        const start: Start = { isDelayed: false, mayBeReleased: () => mayBeReleased() };
+        this.#count(queue, job, start);
+        observeDelays(job, start);
+      }
       try {
-        const result = await run(observeDelays(job, start));
-        start.mayBeReleased = () => isClosing || client.work.closing.aborted; // The result might wait for capacity.
+        const result = await call();
+        mayBeReleased = () => isClosing || client.work.closing.aborted; // The result might wait for capacity.
         return result;
       } catch (error) {
-        if (!isInterrupting()) start.mayBeReleased = () => false;
+        if (!isInterrupting()) mayBeReleased = () => false;
         throw error;
       }
-    }, options);
+    });
     const close = running.close.bind(running);
     running.close = (given) => {
       [isClosing, hasTimeLimit] = [true, given?.timeoutMs !== undefined];
@@ -65,7 +91,7 @@ export class StartCounter {
     return running;
   }
 
-  #count(queue: string, { id, maxAttempts }: Job<unknown>, start: Start): void {
+  #count(queue: string, { id, maxAttempts }: BatchJob<unknown>, start: Start): void {
     const job = this.#getJob(queue, id);
     job.attempts = Math.max(job.attempts, maxAttempts);
     const { starts, rounds, attempts, failures } = job;
@@ -84,7 +110,7 @@ export class StartCounter {
   }
 }
 
-function observeDelays<T>(job: Job<T>, start: Start): Job<T> {
+function observeDelays(job: BatchJob<unknown>, start: Start): void {
   const observe =
     <Arg>(delay: (arg: Arg) => Promise<void>) =>
     (arg: Arg): Promise<void> => {
@@ -94,7 +120,7 @@ function observeDelays<T>(job: Job<T>, start: Start): Job<T> {
         throw error;
       });
     };
-  return Object.assign(job, {
+  Object.assign(job, {
     moveToDelayed: observe(job.moveToDelayed),
     waitForChildren: observe(job.waitForChildren),
   });
