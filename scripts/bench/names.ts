@@ -8,6 +8,7 @@ export const COMPARISONS: ReadonlyMap<string, string> = new Map([
   ["backlog", "a queue with many jobs, against BullMQ on Redis and on PostgreSQL"],
   ["pg-boss", "jobs on PostgreSQL, against pg-boss and graphile-worker"],
   ["streams", "the memory of one host while 1,000 jobs stream tokens"],
+  ["batches", "jobs that insert rows, with workBatch against work"],
   ["dbos", "jobs with steps, against the workflows of DBOS"],
   ["socket.io", "a chat with many pages, against Socket.IO"],
 ]);
