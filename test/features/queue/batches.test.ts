@@ -145,26 +145,31 @@ test("an `UnrecoverableError` ends the attempts only of a job that is alone in i
     assert.equal([await failedOf(queue, ids), (await queue.getJob(3))?.attemptsMade], [["3 error"], 2]);
   }));
 
-for (const [attempts, concurrency] of [
-  [2, 1],
-  [3, 4],
+// In the last case, jobs wait for their batches for longer than it takes until a worker extends them.
+for (const [attempts, concurrency, runMs] of [
+  [2, 2, 10],
+  [3, 4, 10],
+  [2, 1, 200],
 ] as const) {
-  test(`a job that crashes its process fails alone, with ${attempts} attempts and a concurrency of ${concurrency}`, (host) =>
-    withQueue(host, async ({ queue, connectAs, warnings }) => {
-      const ids = await push(queue, 60, () => ({ attempts }));
-      for (const process of range(attempts + 1)) {
-        const run = async (jobs: BatchJob<number>[]) => {
-          const isPoisoned = jobs.some(({ data }) => data === 7);
-          await sleep(isPoisoned ? 5 : 10);
-          if (isPoisoned) host.network.cut(`${process}`, "host");
-        };
-        const options = { size: 50, concurrency, visibilityTimeoutMs: 3_000 };
-        (await connectAs(`${process}`)).queue<number>("q").workBatch(run, options);
-        await sleep(8_000);
-      }
-      assert.equal(await failedOf(queue, ids), ["7 stalled"]);
-      assert.match(warnings.join(), 'Job "7" gets its last attempt');
-    }));
+  test.virtual.slow(
+    `a job that crashes its process fails alone, with ${attempts} attempts and ${concurrency} batches of ${runMs} ms`,
+    (host) =>
+      withQueue(host, async ({ queue, connectAs, warnings }) => {
+        const ids = await push(queue, 60, () => ({ attempts }));
+        for (const process of range(attempts + 1)) {
+          const run = async (jobs: BatchJob<number>[]) => {
+            const isPoisoned = jobs.some(({ data }) => data === 7);
+            await sleep(isPoisoned ? runMs / 2 : runMs);
+            if (isPoisoned) host.network.cut(`${process}`, "host");
+          };
+          const options = { size: 50, concurrency, visibilityTimeoutMs: 3_000 };
+          (await connectAs(`${process}`)).queue<number>("q").workBatch(run, options);
+          await sleep(8_000);
+        }
+        assert.equal(await failedOf(queue, ids), ["7 stalled"]);
+        assert.match(warnings.join(), 'Job "7" gets its last attempt');
+      }),
+  );
 }
 
 test("a job that makes its batch hang fails alone at `maxRunMs`, which does not count the wait for the batch", (host) =>
@@ -325,7 +330,7 @@ test("a job that has steps is blocked until a worker of `work` starts, and a job
     assert.equal([await queue.result("a"), ran], ["sent", ["one"]]);
   }));
 
-test("a job of a batch has progress, a log, children and a span of its own", (host) =>
+test("a job of a batch has progress, a log, a stream, children and a span of its own", (host) =>
   withQueue(host, async ({ queue }) => {
     const spans: string[] = [];
     const { asyncEnd } = tracingChannel("conclave.job");
@@ -333,7 +338,7 @@ test("a job of a batch has progress, a log, children and a span of its own", (ho
     asyncEnd.subscribe(onEnd);
     using _unsubscribe = { [Symbol.dispose]: () => asyncEnd.unsubscribe(onEnd) };
     const runOne = async (job: BatchJob<number>) => {
-      if (job.data > 0) return job.ack({ result: job.data });
+      if (job.data > 0) return job.ack({ result: (await job.stream("echo", [job.data]))[0] });
       const values = await job.getChildrenValues();
       await Promise.all([job.log(`${values.length}`), job.progress(values.length)]);
       return values.length > 0 ? job.ack({ result: values }) : job.waitForChildren([{ data: 1 }, { data: 2 }]);

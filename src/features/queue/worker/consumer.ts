@@ -30,7 +30,7 @@ const CONFIRMATION_SHARE = 0.8;
  * of a job that might keep crashing its process, because the crash would cost other jobs an attempt too. One crash of a
  * job with `attempts: 2` is not enough evidence.
  */
-export const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => hasStalled && isLast && attempt > 2;
+const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => hasStalled && isLast && attempt > 2;
 
 /** The queue object through which a call of `take` is made. */
 export interface Caller extends DrainState, Taker {

@@ -11,7 +11,6 @@ import type { ClientEnvironment, Timer } from "../../../../base/environment.ts";
 import { invalidArgument } from "../../../../base/errors.ts";
 import { Turns } from "../../../shared/turns.ts";
 import { needsConfirmation } from "../../protocol.ts";
-import { runsAlone } from "../consumer.ts";
 import { toThrown } from "../failures.ts";
 import { warnIfLastAfterStall } from "../take-requests.ts";
 import type { TakenJob } from "../taken-job.ts";
@@ -23,16 +22,22 @@ import type { BatchFunction, WorkBatchOptions } from "./options.ts";
 const DEFAULT_SIZE = 100;
 /** Each further attempt of a job divides the size of its batch by this number. */
 const RETRY_DIVISOR = 10;
+/** A batch with `mayCrash` waits for this share of `visibilityTimeoutMs`, which ends before its job is extended. */
+const MAY_CRASH_WAIT_SHARE = 0.2;
 const HAS_STEPS = "A job with steps can't run in a batch. Start a worker of `queue.work` for it.";
 
 interface Batch<T> {
   /** Is equal for the jobs that can share a batch. */
   readonly key: string;
-  /** True for the final attempt of a job that might keep crashing its process. Two such batches never overlap. */
+  /**
+   * True for the final attempt of a job that has stalled, and so might crash its process. Such batches start first, and
+   * one at a time. They are given back after a short wait, because extending a job would confirm its start.
+   */
   readonly mayCrash: boolean;
   /** Each job has the function that continues its slot. */
   readonly jobs: Map<TakenJob<T>, (outcome: ThreadOutcome | null) => void>;
-  /** Null once the batch is due. */
+  isDue: boolean;
+  /** Limits the wait. */
   timer: Timer | null;
 }
 
@@ -87,10 +92,9 @@ export class Batcher<T> {
     const key = `${size} ${job.maxRunMs}`; // The function can have only one time limit.
     const batch = this.#open.get(key) ?? this.#begin(key, job);
     const outcome = new Promise<ThreadOutcome | null>((resolve) => batch.jobs.set(job, resolve));
-    if (batch.jobs.size === size) {
-      this.#open.delete(key);
-      this.#setDue(batch);
-    } else if (batch.jobs.size === 1) this.#startDueBatches();
+    const isFull = batch.jobs.size === size;
+    if (isFull) this.#seal(batch);
+    if (isFull || job.assigned.attempt > 1 || this.#waitMs === 0) this.#setDue(batch);
     return outcome;
   }
 
@@ -100,25 +104,32 @@ export class Batcher<T> {
     return isFinalRetry ? 1 : Math.max(1, Math.floor(this.size / RETRY_DIVISOR ** (attempt - 1)));
   }
 
-  #begin(key: string, { assigned }: TakenJob<T>): Batch<T> {
-    const batch: Batch<T> = { key, mayCrash: runsAlone(assigned), jobs: new Map(), timer: null };
-    if (this.#waitMs > 0 && assigned.attempt === 1)
-      batch.timer = this.#environment.clock.setTimer(this.#waitMs, () => this.#setDue(batch));
+  #begin(key: string, { assigned, reservation }: TakenJob<T>): Batch<T> {
+    const { clock } = this.#environment;
+    const mayCrash = assigned.hasStalled && assigned.isLast && assigned.attempt > 1;
+    const batch: Batch<T> = { key, mayCrash, jobs: new Map(), isDue: false, timer: null };
+    const limitMs = reservation.delivery.visibilityTimeoutMs * MAY_CRASH_WAIT_SHARE;
+    if (mayCrash) batch.timer = clock.setTimer(limitMs, () => this.#end(batch));
+    else if (this.#waitMs > 0) batch.timer = clock.setTimer(this.#waitMs, () => this.#setDue(batch));
     this.#open.set(key, batch);
     this.#waiting.add(batch);
     return batch;
   }
 
   #setDue(batch: Batch<T>): void {
-    batch.timer?.cancel();
-    batch.timer = null;
+    if (batch.isDue) return;
+    batch.isDue = true;
     this.#startDueBatches();
   }
 
   #startDueBatches(): void {
-    for (const batch of this.#waiting) {
-      if (this.#running.size >= this.#concurrency) return;
-      if (batch.timer !== null || (batch.mayCrash && this.#running.values().some(({ mayCrash }) => mayCrash))) continue;
+    while (this.#running.size < this.#concurrency) {
+      const isCrashPossible = this.#running.values().some(({ mayCrash }) => mayCrash);
+      const batch =
+        (isCrashPossible ? undefined : this.#waiting.values().find(({ mayCrash }) => mayCrash)) ??
+        this.#waiting.values().find(({ isDue, mayCrash }) => isDue && !mayCrash);
+      if (batch === undefined) return;
+      batch.timer?.cancel();
       this.#waiting.delete(batch);
       this.#running.add(batch);
       void this.#start(batch, this.#stopped.signal);
