@@ -1,5 +1,7 @@
 /** Workers of `workBatch`. */
 
+// @heavy
+
 import { tracingChannel } from "node:diagnostics_channel";
 import * as assert from "uvu/assert";
 import type { BatchJob, Client, JobOptions, Queue } from "../../../src/index.ts";
