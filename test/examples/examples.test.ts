@@ -159,24 +159,34 @@ test.slow("game: a race continues after a process was killed", () =>
 
 test.slow("agent: it continues after each kill, and repeats no finished call of a tool", () =>
   withExamples(async (run) => {
-    const killAt = async (text: RegExp): Promise<Running> => {
-      const agent = run("agent.mjs");
+    const [port] = await freePorts(1);
+    const origin = `http://127.0.0.1:${port}`;
+    const start = async (text: RegExp): Promise<Running> => {
+      const agent = run("agent/main.mjs", [], { PORT: String(port) });
       await agent.text(text);
-      await agent.kill("SIGKILL");
       return agent;
     };
+    const first = await start(/http:/);
+    const headers = { cookie: String((await fetch(origin)).headers.get("set-cookie")) };
+    const post = (body: string, headers = {}) => fetch(`${origin}/tickets`, { method: "POST", headers, body });
+    assert.equal([(await post("Why?")).status, (await post("?".repeat(4_001), headers)).status], [403, 413]);
+    const id = await (await post("Why?", headers)).text();
     // A step starts only when the step before it is stored. The killed step may have finished, and may run again.
-    const first = await killAt(/calling trackParcel/);
-    const second = await killAt(/may I call refund/);
-    const person = run("agent.mjs", ["approve", "call-3"]);
+    await first.text(/calling trackParcel/);
+    await first.kill("SIGKILL");
+    const second = await start(/may I call refund/);
+    await second.kill("SIGKILL");
+    const person = run("agent/main.mjs", ["approve", id, "call-3"]);
     assert.is((await person.exited).code, 0, person.errors);
-    const third = run("agent.mjs");
+    const third = await start(/http:/);
+    const events = await (await fetch(`${origin}/streams?ticket=${id}`, { headers })).text();
+    await third.kill("SIGINT");
     assert.is((await third.exited).code, 0, third.errors);
     const callsOf = ({ output }: Running): string => output.match(/(?<=^calling )\w+/gm)?.join() ?? "";
     assert.is(callsOf(first), "findOrder,trackParcel");
     assert.match(callsOf(second), /^(trackParcel)?$/);
     assert.is(callsOf(third), "refund");
-    assert.match(third.output, "your refund was paid");
+    assert.match(events, /" paid\.".*event: end\ndata: completed\n\n$/s);
   }),
 );
 

@@ -75,6 +75,22 @@ const BROWSER_GUIDE = "src/guides/how-to/connect-a-browser.md";
 /** The first line of a block that continues the script of a guide's page. */
 const IN_PAGE = "// In the page\n";
 
+const STREAM_GUIDE = "src/guides/how-to/stream-from-a-job.md";
+
+/** Lets the script of the guide follow a job of its user, and a job of another user. */
+async function followStreams(url: string): Promise<void> {
+  if (NO_BROWSER !== null) return;
+  await withBrowser(async (browser) => {
+    const page = await browser.newPage();
+    await page.goto(url);
+    await page.addScriptTag({ content: String(programsOf(STREAM_GUIDE).find((code) => code.startsWith(IN_PAGE))) });
+    const follow = (id: string) =>
+      page.evaluate(`new Promise((end) => follow("${id}", (how) => end([how, ...texts])))`);
+    assert.equal(await follow("of-bob"), ["missing"]);
+    assert.equal(await follow("of-ann"), ["completed", ["answer", "Hello, ann"]]);
+  });
+}
+
 /** The program with `createGateway`. */
 const GATEWAY = "gateway.mjs";
 
@@ -105,6 +121,36 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
     {
       begin: 'import { defineActor, join } from "conclave";',
       check: (_url, running) => running.text(/^heard hello$/m),
+    },
+  ],
+  [STREAM_GUIDE]: [
+    {
+      begin: "const tokens",
+      before: `${CLIENT}
+        const [turn, messages, askModel] = [1, ["a", "b"], (messages) => messages];
+        await client.queue("questions").push(null);
+        client.queue("questions").work(async (job) => {`,
+      after: `console.log(tokens.join("")); });`,
+      check: (_url, running) => running.text(/^ab$/m),
+    },
+    {
+      begin: 'import { once } from "node:events"',
+      before: `
+        import { createServer } from "node:http";
+        import { join } from "conclave";
+        const questions = (await join()).client.queue("questions");
+        questions.work((job) => job.stream("answer", ["Hello, ", job.data.user]));
+        for (const user of ["ann", "bob"]) await questions.push({ user }, { id: "of-" + user });`,
+      after: `
+        let requests = 0;
+        const server = createServer(({ url }, response) => {
+          const { id, after } = Object.fromEntries(new URLSearchParams(url.split("?")[1]));
+          if (id === undefined) response.end();
+          else if (++requests === 1) response.writeHead(502).end();
+          else sendStreams(response, "ann", id, after);
+        }).listen(3000, "127.0.0.1");
+        ${UNTIL_LISTENING}`,
+      check: followStreams,
     },
   ],
   "src/guides/how-to/run-a-singleton.md": [{ begin: "// singleton.mjs", ready: /^process \d+ polls$/m }],
