@@ -5,6 +5,7 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
+import { PassThrough } from "node:stream";
 import type { Page } from "playwright-core";
 import * as assert from "uvu/assert";
 import { type Client, join } from "../../src/index.ts";
@@ -13,7 +14,7 @@ import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("end-to-end: overview of the live page");
-const NAME = "the page of a one-host program opens with its failing jobs, and retries and cancels jobs";
+const NAME = "the page of a one-host program opens with its failing jobs, retries and cancels jobs, and shows streams";
 
 const heading = (page: Page, name: RegExp | string) => page.getByRole("heading", { level: 1, name }).waitFor();
 
@@ -75,6 +76,16 @@ async function watchProgram(page: Page, client: Client, url: string): Promise<vo
   await confirm("Cancel job");
   await Promise.allSettled(["hangs", "next"].map((id) => reports.result(id)));
   assert.is((await reports.getJob("hangs"))?.failureCause, "cancelled");
+
+  const agents = client.queue("agents");
+  const model = new PassThrough({ objectMode: true });
+  await using _agent = agents.work((job) => job.stream("answer", model));
+  await page.goto(`${page.url().split("#")[0]}#job/agents/${await agents.push(null)}`);
+  const streams = page.locator("#tables section", { has: page.getByRole("heading", { name: "Streams" }) });
+  model.write("<b>Hello");
+  await streams.filter({ hasText: /answer \(not done\)\s*<b>Hello/ }).waitFor();
+  model.end(", \u202eworld");
+  await streams.filter({ hasText: /answer \(done\)\s*<b>Hello, \\u202eworld/ }).waitFor();
 
   await page.getByRole("link", { name: "Cluster", exact: true }).click();
   await page.locator("#ring").waitFor();

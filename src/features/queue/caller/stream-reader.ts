@@ -63,7 +63,7 @@ export async function* readStreams<Item>(
 }
 
 /** Returns the chunks that a page was asked for. @throws ConclaveError `DATA_CORRUPT` if no node has an intact pack */
-function chunksOf({ packs, unpacked, after }: ChunksPage, id: string): StoredChunk[] {
+export function chunksOf({ packs, unpacked, after }: ChunksPage, id: string): StoredChunk[] {
   const packed = packs.flatMap((pack) => {
     if (pack instanceof Uint8Array) return decodeChunks(pack);
     throw damagedError(`stream of job "${id}"`);

@@ -41,6 +41,7 @@ import {
   withReason,
 } from "./queue-listings.ts";
 import { describeWaits, readSteps, stepTable } from "./step-listings.ts";
+import { readShownStreams, streamTables } from "./stream-listings.ts";
 
 /** The number of jobs that a list of all states shows for each state. */
 const OVERVIEW_LIMIT = 10;
@@ -384,7 +385,7 @@ const job = listingCommand({
   topic: "jobs",
   usage: "job QUEUE ID",
   help: "show a job, and why it waits or failed",
-  details: "It shows the job's data, progress, log, result and steps. --limit and --after select the steps.",
+  details: "It shows the job's data, progress, log, result, streams and steps. --limit and --after select the steps.",
   example: "job mails order-7",
   words: [2, 2],
   options: PAGE_OPTIONS,
@@ -398,6 +399,7 @@ const job = listingCommand({
     const summary = await readQueue(queue, context);
     const logs = (await context.client.queue(queue).getJobLogs(id, { signal: context.signal })) ?? [];
     const [steps, stepsProblem] = await readSteps(queue, id, context);
+    const shown = await readShownStreams({ queue, id }, context);
     const waits = isSuspended(found) ? describeWaits(steps, context) : [];
     const field = <T>(name: string, value: T | null, toCell: (value: T) => Cell | string): ViewRow[] =>
       value === null ? [] : [row([name, toCell(value)])];
@@ -437,8 +439,8 @@ const job = listingCommand({
       row(["data", dataText(found.data, MAX_DATA_LENGTH)]),
     ];
     const table = { title: `Job ${id}`, columns: [], rows, buttons: jobButtons(queue, found) };
-    const tables = steps.length === 0 ? [table] : [table, stepTable(steps, args, context)];
-    return { tables, result: { ...found, logs, steps } };
+    const tables = [table, ...streamTables(shown), ...(steps.length === 0 ? [] : [stepTable(steps, args, context)])];
+    return { tables, result: { ...found, logs, steps, streams: shown.streams, streamsNote: shown.note } };
   },
 });
 
