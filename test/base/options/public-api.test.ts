@@ -171,6 +171,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
   const throwing: Calls = {
     "postgres(options)": (o) => postgres("postgres://db/shop", o),
     "defineActor(options)": conclave.defineActor,
+    "defineQueue(options)": conclave.defineQueue,
     "Client.watch(options)": (o) => client.watch("a", o),
     "Client.watchPrefix(options)": (o) => client.watchPrefix("a", o),
     "Client.watchElection(options)": (o) => client.watchElection("a", o),
@@ -204,6 +205,8 @@ const NOT_OPTIONS = [
   /^(Client|BrowserClient|ClusterAdmin|etcd\.EtcdClient|KeyvStore|ConclaveError)\(/,
   // Other packages call these functions, or define them.
   /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|Transaction\.set|StoreClient\.|recordSpans)/,
+  // Other names of `Queue` and `Job`.
+  /^(QueueOf|JobOf)\./,
   // A time, and no options.
   /^Job\.sleep\(duration\)$/,
   // Implementations of interfaces, results of other functions.
