@@ -202,7 +202,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
 const NOT_OPTIONS = [
   // Conclave calls these functions, or uses them only internally.
   /^(\w+Options|Authenticator|Verifier|Security|Network|Timers|\w*Machines?)\./,
-  /^(Client|BrowserClient|ClusterAdmin|etcd\.EtcdClient|KeyvStore|ConclaveError)\(/,
+  /^(BatchFunction|Client|BrowserClient|ClusterAdmin|etcd\.EtcdClient|KeyvStore|ConclaveError)\(/,
   // Other packages call these functions, or define them.
   /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|Transaction\.set|StoreClient\.|recordSpans)/,
   // Other names of `Queue` and `Job`.
