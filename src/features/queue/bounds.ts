@@ -45,6 +45,6 @@ export const MAX_STEPS_PER_COMMAND = 100;
 export const MAX_STREAM_BYTES = 64 * 1024 * 1024;
 /** The maximum number of items in a chunk of a stream, and their maximum size unless the chunk has only one. */
 export const MAX_CHUNK_ITEMS = 4_096;
-export const MAX_CHUNK_BYTES = 64 * 1024;
+export const MAX_STREAM_CHUNK_BYTES = 64 * 1024;
 /** The longest error message that a step keeps in memory, for its timeline. */
 export const MAX_STEP_REASON_LENGTH = 200;

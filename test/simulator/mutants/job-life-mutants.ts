@@ -191,7 +191,7 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     ...JOBS,
     caughtBy: ["waiting-bounded"],
     edits: [
-      { file: "features/queue/caller/job-watches.ts", find: "this.#watches.get(topic) ?? new", replace: "new" },
+      { file: "features/queue/caller/shared-watch.ts", find: "this.#watches.get(topic) ?? {", replace: "{" },
       { file: "client/watches.ts", find: "this.#pending.set(key, pending);", replace: "" },
     ],
   },

@@ -8,17 +8,17 @@ import type { OfJob } from "../records.ts";
 const MAX_WATCHES = 16;
 
 /** The news about jobs at a revision. Null stands for a gap, which ends at that revision. */
-export type News<Event> = readonly [revision: number, events: readonly (readonly [OfJob, Event])[] | null];
+type News<Event> = readonly [revision: number, events: readonly (readonly [OfJob, Event])[] | null];
 
 /** @param request `topic` is null for all queues */
-export type Follow<Event> = (request: {
+type Follow<Event> = (request: {
   readonly queue: string;
   readonly topic: string | null;
   readonly afterRevision: number;
   readonly signal: AbortSignal;
 }) => AsyncIterable<News<Event>>;
 
-export interface Listening<Event> {
+interface Listening<Event> {
   /**
    * Returns the most recent event after the revision at which the caller has read the job, or null if events might have
    * been missed. Returns undefined if the caller has to wait for `wake`.

@@ -3,7 +3,7 @@
 import type { Clock, Timer } from "../../../base/environment.ts";
 import { invalidArgument } from "../../../base/errors.ts";
 import { isName, NAME_RULE } from "../../shared/checks.ts";
-import { MAX_CHUNK_BYTES, MAX_CHUNK_ITEMS } from "../bounds.ts";
+import { MAX_STREAM_CHUNK_BYTES, MAX_CHUNK_ITEMS } from "../bounds.ts";
 import { encodeJobData, limitData, type SizeLimit } from "../data.ts";
 import { byteLengthOf, type JobData } from "../records.ts";
 import type { SentChunk } from "../streams.ts";
@@ -56,7 +56,7 @@ export class StreamWriter {
         const encoded = limitData(limit, encodeJobData(item, subject), subject);
         const bytes = byteLengthOf(encoded);
         // The source is not read further while a full chunk waits for the cluster.
-        const isFull = stream.unsent.length === MAX_CHUNK_ITEMS || stream.unsentBytes + bytes > MAX_CHUNK_BYTES;
+        const isFull = stream.unsent.length === MAX_CHUNK_ITEMS || stream.unsentBytes + bytes > MAX_STREAM_CHUNK_BYTES;
         if (isFull && stream.unsent.length > 0) await this.#send(stream);
         items.push(item);
         stream.unsent.push(encoded);

@@ -1,6 +1,5 @@
 /** Jobs that write streams, and pages that read them with one cursor through any client, a little at a time. */
 
-import { isDeepStrictEqual } from "node:util";
 import { hasCode } from "../../../../src/base/errors.ts";
 import type { Job, Queue, QueueWorker, StreamChunk } from "../../../../src/client.ts";
 import { decodeData } from "../../../../src/features/queue/data.ts";
@@ -132,7 +131,7 @@ export class StreamWorkload implements FeatureWorkload {
         const stored = [...job.chunks.values()][page.count++];
         page.cursor = cursor;
         count("chunksRead");
-        if (!isDeepStrictEqual(chunk, stored)) report("streams-exact", `chunk ${page.count} of job ${id} is wrong`);
+        if (JSON.stringify(chunk) !== JSON.stringify(stored)) report("streams-exact", `chunk ${page.count} of job ${id} is wrong`);
       }
       if (page.reader !== worker) return;
       if (job.getFinishedMs === null || page.count !== job.chunks.size)
@@ -153,7 +152,7 @@ export class StreamWorkload implements FeatureWorkload {
     const { chunks } = this.#getJob(id);
     if (chunks.has(`${token} ${index}`)) return;
     const texts = items.map((item) => decodeData<string>("item", item));
-    chunks.set(`${token} ${index}`, { name, items: texts, reset: isFirst, done: isLast });
+    chunks.set(`${token} ${index}`, { name, reset: isFirst, items: texts, done: isLast });
     const ofName = [...chunks.values()].filter((chunk) => chunk.name === name);
     const shown = ofName.slice(ofName.findLastIndex(({ reset }) => reset)).flatMap((chunk) => chunk.items);
     const call = Number.parseInt(shown[0] ?? "", 10);
