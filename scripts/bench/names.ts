@@ -1,4 +1,4 @@
-/** The names of `npm run bench -- NAME`, with their descriptions. Each comparison is the file of that name. */
+/** The names of `npm run bench -- NAME`, with their descriptions. Each benchmark is the file of that name. */
 export const COMPARISONS: ReadonlyMap<string, string> = new Map([
   ["etcd", "puts, gets and locks, against etcd"],
   ["redis", "locks and jobs, against redlock and BullMQ on Redis"],

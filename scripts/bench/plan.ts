@@ -38,7 +38,7 @@ Other workloads:
 All workloads take about four minutes, and two more with --ceiling. The exit code is 1 if a result was wrong.`;
 
 const COMPARISONS_HELP = `
-With a NAME, the command compares Conclave with another system instead. "NAME --help" lists the options.
+With a NAME, the command runs that benchmark instead. "NAME --help" lists the options.
 ${[...COMPARISONS].map(([name, about]) => `  ${name.padEnd(20)}${about}`).join("\n")}`;
 
 export const define = (command: Command) =>

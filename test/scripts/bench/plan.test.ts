@@ -65,7 +65,7 @@ test("`bench --help` lists every workload and every comparison", () => {
     .configureOutput({ writeOut: (text) => (help += text) })
     .outputHelp();
   for (const name of WORKLOADS) assert.match(help, new RegExp(`\\b${name}\\b`));
-  for (const name of COMPARISONS.keys()) assert.match(help, new RegExp(`^  ${name} .* against `, "m"));
+  for (const name of COMPARISONS.keys()) assert.match(help, new RegExp(`^  ${name} +\\w`, "m"));
 });
 
 for (const [script, args, message] of [

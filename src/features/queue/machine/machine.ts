@@ -29,7 +29,7 @@ import { outboxCommands, refuse } from "./receipts.ts";
 import { scheduleCommands } from "./schedules.ts";
 import { settling } from "./settle.ts";
 import { type Context, State } from "./state.ts";
-import { addChunk, chunks, streamHints } from "./streams.ts";
+import { addStreamChunk, chunks, streamHints } from "./streams.ts";
 import { take } from "./take.ts";
 import { queuesVersion1 } from "./version-1.ts";
 
@@ -139,7 +139,7 @@ export const queues = defineMachine({
       ...bullmqCommands,
       purge,
       waitForChildren,
-      addChunk,
+      addChunk: addStreamChunk,
       wake,
       timeOfDayDue,
 

@@ -44,7 +44,7 @@ export interface ChunksPage extends Pick<JobStreams, "packs" | "unpacked">, Pick
 }
 
 /** Adds a chunk once, however often it is sent. Returns false if the attempt can't continue its streams. */
-export function addChunk(state: State, request: ChunkRequest, context: Context): boolean {
+export function addStreamChunk(state: State, request: ChunkRequest, context: Context): boolean {
   const { index, token } = request;
   const [queue, job] = findReported(state, request.queue, request, context);
   // A backup that was restored can still have the attempt, but lack some of its chunks.

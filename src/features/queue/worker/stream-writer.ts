@@ -3,7 +3,7 @@
 import type { Clock, Timer } from "../../../base/environment.ts";
 import { invalidArgument } from "../../../base/errors.ts";
 import { isName, NAME_RULE } from "../../shared/checks.ts";
-import { MAX_STREAM_CHUNK_BYTES, MAX_CHUNK_ITEMS } from "../bounds.ts";
+import { MAX_CHUNK_ITEMS, MAX_STREAM_CHUNK_BYTES } from "../bounds.ts";
 import { encodeJobData, limitData, type SizeLimit } from "../data.ts";
 import { byteLengthOf, type JobData } from "../records.ts";
 import type { SentChunk } from "../streams.ts";
