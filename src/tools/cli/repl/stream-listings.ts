@@ -6,7 +6,6 @@
 import { rejectOnAbort, withTimeout } from "../../../base/async/wait.ts";
 import { onOneLine } from "../../../base/codec/escape.ts";
 import { hasCode } from "../../../base/errors.ts";
-import { SHORT_TIMEOUT_MS } from "../../../client/call.ts";
 import type { Client } from "../../../client.ts";
 import { chunksOf } from "../../../features/queue/caller/stream-reader.ts";
 import { readData } from "../../../features/queue/data.ts";
@@ -115,13 +114,13 @@ function summaryOf(client: Client, { queue, id }: OfJob): Summary {
 /** Adds the chunks that were stored since the previous listing. Returns why it has stopped early, or null. */
 async function update(summary: Summary, job: OfJob, { client, clock, signal }: ReplContext): Promise<string | null> {
   const { environment, machine, version } = client["queueContext"];
-  const options = { signal, timeoutMs: SHORT_TIMEOUT_MS };
-  const readPage = () => machine().chunks({ ...job, first: summary.first, after: summary.after }, options);
+  const readPage = () => machine().chunks({ ...job, first: summary.first, after: summary.after }, { signal });
   const hasStreams = (ended = signal) => rejectOnAbort(version.hasVersion2(), ended);
   try {
-    if (!(await withTimeout(clock, options, "the cluster's version", hasStreams, "Try again."))) return null;
+    const limit = { signal, timeoutMs: MAX_READ_MS };
+    if (!(await withTimeout(clock, limit, "the cluster's version", hasStreams, "Try again."))) return null;
     for (const endMs = clock.nowMs() + MAX_READ_MS; clock.nowMs() < endMs;) {
-      const page = await waitForPayloads(environment, readPage, options);
+      const page = await waitForPayloads(environment, readPage, { signal });
       if (page !== null) summary.add(page, job.id);
       if (!page?.hasMore) return null;
     }
