@@ -100,6 +100,11 @@ const FLOODS: Readonly<Record<string, (i: number) => Uint8Array>> = {
       : call(queues, "cancel", { queue: `queue ${i - 1}`, id: jobOf(`${i - 1}`).id }),
   "delayed jobs": (i) => push(i, { delayMs: 1e9 }),
   "ordered jobs": (i) => push(i, { ordered: true }),
+  "jobs with order keys of their own": (i) => push(i, { orderKey: `https://example.com/hooks/${i}` }),
+  "schedules of tenants": (i) => {
+    const times = { cron: "0 3 * * *", timeZone: "UTC", timeMs: 2 ** 42 + i, gapMs: 86_400_000, missed: "last" };
+    return call(queues, "schedule", { queue: "mail", id: `tenant ${i}`, group: `tenant ${i}`, data: "0", ...times });
+  },
   "deduplicated jobs": (i) => push(i, { deduplication: { id: `user ${i}` } }),
   "groups of jobs": (i) => push(i, { group: `tenant ${i}` }),
   "flows of jobs": (i) => push(i, { descendants: [childOf(`${i} a`), childOf(`${i} b`)] }),

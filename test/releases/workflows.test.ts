@@ -74,11 +74,12 @@ test.slow(
   { timeoutMs: 400_000 },
 );
 
-test.slow("a node of 0.1.0 gets a delay in place of a time of day, and no value of Temporal", async () => {
+test.slow("a node of 0.1.0 gets a delay in place of a time of day, and no Temporal, order key or purge", async () => {
   const [project, otherProject, [port]] = [await projectOf(FIRST), await projectOf(), await freePorts(1)];
   const settings = JSON.stringify({ dataDir: mkdtempSync(path.join(project, "data-")), port, otherProject });
   const outcomes = JSON.parse(await run(process.execPath, ["versions.mjs", settings], project));
-  assert.equal(outcomes, { state: "delayed", isOnTime: true, put: "NOT_SUPPORTED", stored: null });
+  const tenants = { push: "NOT_SUPPORTED", purge: "MACHINE_INACTIVE", waiting: 1, schedules: ["b"] };
+  assert.equal(outcomes, { state: "delayed", isOnTime: true, put: "NOT_SUPPORTED", stored: null, tenants });
 });
 
 test.run();

@@ -105,6 +105,7 @@ export const INVARIANTS = {
     "A job of a batch is completed only if the function has handled it. Its retries run in smaller batches, and it never fails because of another job.",
   "group-order":
     "An ordered job starts only when the earlier jobs of its group have finished. No job starts before a more urgent job of its group.",
+  "key-order": "A job with an order key starts only when the earlier jobs of its group with that key have finished.",
   "queue-limits": "No job starts beyond the concurrency or the rate limit of its group or its queue.",
   "groups-fair":
     "A group with a job that may start waits for at most one turn of each other group, unless its queue is held back.",

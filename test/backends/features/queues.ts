@@ -417,6 +417,20 @@ export const queueGroups: Feature = {
       assert.ok(await queue.retry("a1"));
       assert.equal(await completeJobs(queue, 3), ["a2", "a3", "a1"]);
     });
+
+    test("a key keeps its order through a change of leader, and a purge erases only its group", async ([a, b], {
+      killLeader,
+    }) => {
+      const queue = a.queue<string>("work");
+      await queue.pushBulk(["ax1", "ax2", "ay1", "bx1"].map((id) => ({ ...inGroup(id), orderKey: id.slice(1, 2) })));
+      await queue.schedule("a", "report", { everyMs: HOUR_MS, startAt: Date.now() + HOUR_MS, group: "a" });
+      await (await queue.take()).nack({ delayMs: HOUR_MS });
+      await killLeader();
+      assert.equal(await completeJobs(b.queue("work"), 2), ["bx1", "ay1"]);
+      assert.is(await waitingFor(queue, "ax2"), "earlier-job");
+      assert.is(await queue.purge({ group: "a" }), 3);
+      assert.equal([await queue.getJobCounts(), await queue.getSchedules()], [{ ...NO_JOBS, completed: 1 }, []]);
+    });
   },
 };
 

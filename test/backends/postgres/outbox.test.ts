@@ -685,6 +685,32 @@ for (const encoding of ["SQL_ASCII", "WIN1252"]) {
   });
 }
 
+slow(
+  "a transaction and plain SQL keep the order of a key, and no key is stored that no node has confirmed",
+  async () => {
+    const { client, storage, sql, transact } = await start();
+    const hooks = client.queue("hooks");
+    const jobs = ["x", "x", "y"].map((orderKey, data) => ({ data, group: "acme", orderKey }));
+    await transact((transaction) => hooks.pushBulk(jobs, { transaction }));
+    await sql(
+      `INSERT INTO conclave.outbox (queue, data, options) VALUES ('hooks', '3', '{"group": "acme", "orderKey": "y"}')`,
+    );
+    const waiting = await hooks.getJobs({ state: "waiting" });
+    assert.equal(
+      waiting.map(({ data, orderKey, waitingFor }) => `${data} ${orderKey} ${waitingFor}`),
+      ["0 x worker", "2 y worker", "1 x earlier-job", "3 y earlier-job"],
+    );
+    await transact((transaction) => hooks.push(4, { transaction, group: "acme" }));
+    assert.is(await hooks.purge({ group: "acme" }), 5);
+    await client.close();
+    await using script = await connect({ storage });
+    assert.is(
+      await codeOf(transact((transaction) => script.queue("hooks").pushBulk(jobs, { transaction }))),
+      "NO_LEADER",
+    );
+  },
+);
+
 slow("a transaction stores Temporal, and does not wait for long while no node can confirm that", async () => {
   const { client, storage, transact, whenLeft } = await start();
   const due = Temporal.Now.instant().add({ hours: 1 });

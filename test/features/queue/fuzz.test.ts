@@ -90,6 +90,8 @@ function createMachine() {
 
 const range = <T>(length: number, create: (i: number) => T): T[] => Array.from({ length }, (_, i) => create(i));
 
+const FLOW_GROUP = "flows";
+
 /** Returns the options for all jobs of a flow. */
 function pickOptions(prng: Prng) {
   const keep = prng.chance(0.3) ? undefined : prng.pick([{}, {}, { count: 100 }, { ageMs: 500 }]);
@@ -99,7 +101,7 @@ function pickOptions(prng: Prng) {
 
 /** Adds a flow of `client.queue` that is as deep or as wide as one call allows, or both. */
 async function addFlow(prng: Prng, send: Send): Promise<void> {
-  const job = { ...pickOptions(prng), retention: DEFAULT_RETENTION, ordered: prng.chance(0.2) };
+  const job = { ...pickOptions(prng), retention: DEFAULT_RETENTION, ordered: prng.chance(0.2), group: FLOW_GROUP };
   const [depth, prefix] = [prng.pick([1, bounds.MAX_FLOW_DEPTH - 1]), prng.below(4)];
   const descendants = range(prng.pick([bounds.MAX_FLOW_DEPTH, bounds.MAX_FLOW_SIZE]) - 1, (i) => ({
     ...job,
@@ -133,6 +135,14 @@ async function addDependencies(prng: Prng, send: Send): Promise<void> {
     const jobs = [{ ...job, id: root, awaitsChildren: true }, ...children];
     await send("push", { queue: parent.queue, ...bounds.LARGEST_QUEUE, isFromBullmq: true, jobs });
   }
+}
+
+/** Makes one pass of a purge through the group of the flows. */
+async function purgeFlows(prng: Prng, send: Send): Promise<void> {
+  const of = { queue: prng.pick(QUEUES), group: FLOW_GROUP };
+  let response = await send("purge", { ...of, after: null });
+  while (response.next !== null) response = await send("purge", { ...of, after: response.next });
+  await send("resume", of);
 }
 
 /** Takes hundreds of jobs, and completes them, or lets them fail or stall. */
@@ -279,7 +289,18 @@ async function fuzz(seed: number): Promise<void> {
     const large = prng.pick(
       step < 2
         ? [addFlow, addDependencies]
-        : [addFlow, addDependencies, runJobs, runJobs, runJobs, fillJournals, runWorkflow, runWorkflow, readPages],
+        : [
+            addFlow,
+            addDependencies,
+            runJobs,
+            runJobs,
+            runJobs,
+            fillJournals,
+            runWorkflow,
+            runWorkflow,
+            readPages,
+            purgeFlows,
+          ],
     );
     await (isLarge ? large(prng, send) : commands.sendOne(prng, send, machine.timeMs)).catch((error: unknown) => {
       if (!(error instanceof RejectedCall && REJECTIONS.includes(error.message))) throw error;

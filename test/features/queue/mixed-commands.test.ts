@@ -8,6 +8,8 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { decodeValue } from "../../../src/base/codec/value-codec.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
+import type { PushEntry } from "../../../src/features/queue/machine/producers.ts";
+import type { PurgePosition } from "../../../src/features/queue/machine/purge.ts";
 import { State } from "../../../src/features/queue/machine/state.ts";
 import { JOB_STATES } from "../../../src/features/queue/records.ts";
 import { decodeTypedChanges } from "../../../src/transport/protocol/machine-calls.ts";
@@ -17,6 +19,8 @@ import type { QueueSizes } from "../../simulator/workloads/features/programs.ts"
 import { CommandChecker } from "../../simulator/workloads/features/queue-commands/checker.ts";
 import { runJobs, stopAdding } from "../../simulator/workloads/features/queue-commands/last-commands.ts";
 import {
+  type ArgsOf,
+  GROUPS,
   QUEUES,
   RandomCommands,
   type Send,
@@ -118,21 +122,58 @@ class States {
   }
 }
 
+function ignoreRejection(error: Error): void {
+  if (!REJECTIONS.includes(error.message)) throw error;
+}
+
+/** Adds order keys and purges to half of the mixes. */
+class Tenants {
+  readonly #prng: Prng;
+  readonly #send: Send;
+  readonly #share: number;
+  #after: PurgePosition | null = null;
+
+  constructor(mix: number, send: Send) {
+    this.#prng = new Prng(mix).fork();
+    this.#send = send;
+    this.#share = this.#prng.pick([0, 1]);
+  }
+
+  readonly send: Send = (name, args) => {
+    if (name !== "push") return this.#send(name, args);
+    const { jobs } = args as ArgsOf<"push">;
+    const withKey = (job: PushEntry) =>
+      job.ordered && this.#prng.chance(0.7 * this.#share) ? { ...job, orderKey: this.#prng.pick(["k", "l"]) } : job;
+    return this.#send(name, { ...args, jobs: jobs.map(withKey) });
+  };
+
+  async purgeSometimes(): Promise<void> {
+    if (!this.#prng.chance(this.#share * (this.#after === null ? 0.05 : 0.7))) return;
+    const of = { queue: QUEUES[0], group: GROUPS[0] as string };
+    const { next, isDone } = await this.#send("purge", { ...of, after: this.#after });
+    this.#after = next;
+    if (next === null && !isDone) await this.#send("resume", of);
+    if (isDone)
+      assert.equal(await this.#send("groups", { queue: of.queue, prefix: of.group, after: "", limit: 1 }), []);
+  }
+}
+
 /** @param seeds one for each step, so that fast-check can remove steps from a sequence that fails */
 async function runSteps(states: States, mix: number, seeds: readonly number[]): Promise<void> {
   const { checked, restarted, send } = states;
   const commands = new RandomCommands(new Prng(mix));
+  const tenants = new Tenants(mix, send);
   for (const prng of seeds.map((seed) => new Prng(seed))) {
     if (prng.chance(0.1)) await restarted.restart();
     if (prng.chance(0.07)) states.advance(prng.below(700), 1 + prng.below(5));
     else {
-      await commands.sendOne(prng, send, checked.timeMs).catch((error: Error) => {
-        if (!REJECTIONS.includes(error.message)) throw error;
-      });
+      await commands.sendOne(prng, tenants.send, checked.timeMs).catch(ignoreRejection);
+      await tenants.purgeSometimes().catch(ignoreRejection);
     }
   }
   assert.equal(viewOf(restarted, QUEUES[0]), viewOf(checked, QUEUES[0]));
   await stopAdding(send);
+  for (const group of GROUPS) await send("resume", { queue: QUEUES[0], group });
   let unfinished = await runJobs(send);
   for (let round = 0; round < 10 && unfinished !== null; round++) {
     states.advance(1_000, 100);

@@ -174,6 +174,36 @@ export const QUEUE_SCRIPTS: Scripts = {
     for (const ms of [3_600_000, DAY_MS, 7 * DAY_MS, 30 * DAY_MS]) log.tick(ms);
   },
 
+  /** Jobs with order keys, and the purge of their group, with each kind of job that a purge treats differently. */
+  async tenants(log) {
+    const { queue, call, push, take, ack } = openQueue(log, "a");
+    const group = "acme";
+    const purge = (): void => {
+      let after = call("purge", { queue, group, after: null })?.next;
+      while (after) after = call("purge", { queue, group, after })?.next;
+    };
+    const withKey = (orderKey: string, id: string, more: Entry = {}): Entry => ({ id, group, orderKey, ...more });
+    push(withKey("x", "kept"), withKey("y", "removed", { removeOnComplete: { count: 0 } }), withKey("z", "failed"));
+    push(withKey("x", "undone"), withKey("y", "active"), withKey("y", "behind", { priority: 1 }));
+    for (const job of take(5)) {
+      if (job.id === "failed") call("nack", { ...job, delayMs: 0, isUnrecoverable: true });
+      else ack(job);
+    }
+    const [undone, active] = take(5) as [OfTakenJob, OfTakenJob];
+    call("recordSteps", { ...undone, steps: [{ ...STEP, index: 0, order: 1, hasUndo: true }] });
+    call("giveBack", { queue, consumer: undone.consumer, hasStarted: true, delayMs: DAY_MS });
+    push(withKey("z", "parent", { descendants: [{ ...CHILD, queue, id: "child", group: "other" }] }));
+    for (const orderKey of ["y", "w"]) push(withKey(orderKey, orderKey, { deduplication: { id: "d", replace: true } }));
+    call("setGroupLimits", { queue, group, limits: { concurrency: 0 } });
+    const daily = { everyMs: DAY_MS, timeMs: log.timeMs, gapMs: DAY_MS };
+    call("schedule", { queue, id: "daily", group, data: "0", missed: "last", ...daily });
+    await log.snapshot();
+    times(2, purge);
+    call("resume", { queue, group });
+    for (const { consumer } of [active, ...take(5)]) call("giveBack", { queue, consumer, isUndone: true });
+    purge();
+  },
+
   async workflows(log) {
     suspendJobs(log);
     await log.snapshot();

@@ -16,4 +16,16 @@ const [id, put] = await Promise.all([
   client.put("due", Temporal.Now.instant()).catch(({ code }) => code),
 ]);
 const { state, dueAt } = await queue.getJob(id);
-console.log(JSON.stringify({ state, isOnTime: Math.abs(dueAt - at) < 600_000, put, stored: await client.get("due") }));
+
+const hooks = client.queue("hooks");
+await hooks.push(0, { group: "acme" });
+for (const id of ["c", "a", "b"]) await hooks.schedule(id, 0, { everyMs: 3_600_000, startAt: at });
+const tenants = {
+  push: await hooks.push(0, { group: "acme", orderKey: "k" }).catch(({ code }) => code),
+  purge: await hooks.purge({ group: "acme" }).catch(({ code }) => code),
+  waiting: (await hooks.getJobCounts()).waiting,
+  schedules: (await hooks.getSchedules({ after: "a", limit: 1 })).map(({ id }) => id),
+};
+
+const isOnTime = Math.abs(dueAt - at) < 600_000;
+console.log(JSON.stringify({ state, isOnTime, put, stored: await client.get("due"), tenants }));

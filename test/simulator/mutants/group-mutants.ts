@@ -3,6 +3,7 @@
 import type { Mutant } from "./mutant.ts";
 
 const GROUPS = { profile: "calm", features: ["queue-groups"] } as const;
+const KEYS = { profile: "calm", features: ["queue-keys"] } as const;
 
 export const GROUP_MUTANTS: readonly Mutant[] = [
   {
@@ -28,6 +29,32 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
         file: "features/queue/machine/transition.ts",
         find: "if (next.isBehind === undefined ||",
         replace: "if (ended.taken === undefined || next.isBehind === undefined ||",
+      },
+    ],
+  },
+  {
+    name: "order-key-only-of-first-key",
+    rule: "A job waits for the earlier jobs with its own key, whichever other keys its group has.",
+    ...KEYS,
+    caughtBy: ["key-order"],
+    edits: [
+      {
+        file: "features/queue/machine/job-list.ts",
+        find: "this.after({ options: job.options, serial: 0 })",
+        replace: "this.after({ options: { group: job.options.group }, serial: 0 })",
+      },
+    ],
+  },
+  {
+    name: "order-key-blocks-group",
+    rule: "A job does not wait for the jobs of its group that have another key.",
+    ...KEYS,
+    caughtBy: ["jobs-start", "order-kept", "groups-fair", "group-order", "flows-first"],
+    edits: [
+      {
+        file: "features/queue/machine/job-list.ts",
+        find: ' || compareStrings(a.options.orderKey ?? "", b.options.orderKey ?? "")',
+        replace: "",
       },
     ],
   },

@@ -42,6 +42,7 @@ import {
   createQueueEditWorkload,
   createQueueFlowWorkload,
   createQueueGroupWorkload,
+  createQueueKeyWorkload,
 } from "./features/queue-group-workload.ts";
 import { createQueueJobWorkload } from "./features/queue-job-workload.ts";
 import { JournalWorkload } from "./features/queue-journal-workload.ts";
@@ -96,6 +97,7 @@ const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonl
   "queue-groups": { weight: 2, create: createQueueGroupWorkload },
   "queue-jobs": { weight: 2, create: createQueueJobWorkload },
   "queue-journals": { weight: 2, create: (context) => new JournalWorkload(context) },
+  "queue-keys": { weight: 1, create: createQueueKeyWorkload },
   "queue-schedules": { weight: 1, create: createQueueScheduleWorkload },
   "queue-streams": { weight: 1, create: (context) => new StreamWorkload(context) },
   "queue-waits": { weight: 2, create: createQueueWaitWorkload },
@@ -256,7 +258,7 @@ function pickQueueSizes({ prng }: WorkloadContext, features: readonly string[]):
   if (!features.some(isQueueFeature)) return REAL_SIZES;
   const canLackMemory =
     features.length === 1 &&
-    ["queue-commands", "queue-edits", "queue-flows", "queue-groups"].includes(features[0] ?? "");
+    ["queue-commands", "queue-edits", "queue-flows", "queue-groups", "queue-keys"].includes(features[0] ?? "");
   const batchSize = prng.pick(BATCH_SIZES);
   // The model of the other workloads expects a small flow to change in one command.
   const canSplitFlows = features.filter(isQueueFeature).every((name) => name === "queue-commands");

@@ -25,6 +25,7 @@ import { StartCounter } from "./start-counter.ts";
 
 const OPTIONS = { visibilityTimeoutMs: 600 };
 const GROUPS = ["a", "b", "c"];
+const ORDER_KEYS = ["x", "y"];
 /** Small enough that all open jobs finish soon after the recovery, even at the lowest rate limit. */
 const MAX_OPEN_JOBS = 24;
 const MAX_BULK_JOBS = 8;
@@ -74,6 +75,8 @@ interface Mix {
   readonly hasBursts?: true;
   /** If true, running jobs log lines and add jobs, and operators change priorities and free deduplication ids. */
   readonly hasEdits?: true;
+  /** If true, most ordered jobs that are pushed have an `orderKey` instead. */
+  readonly hasOrderKeys?: true;
 }
 
 export const createQueueGroupWorkload: CreateFeatureWorkload = (context) =>
@@ -104,6 +107,15 @@ export const createQueueEditWorkload: CreateFeatureWorkload = (context) =>
     limitShare: 0.2,
     failureShare: 0.25,
     hasEdits: true,
+  });
+
+export const createQueueKeyWorkload: CreateFeatureWorkload = (context) =>
+  new GroupWorkload(context, {
+    queues: ["keys"],
+    flowShare: 0.2,
+    limitShare: 0.3,
+    failureShare: 0.25,
+    hasOrderKeys: true,
   });
 
 const getQueue = ({ client }: Worker, name: string): Queue<unknown> => client.queue(name);
@@ -144,7 +156,7 @@ class GroupWorkload implements FeatureWorkload {
     this.#model = new QueueModel(context, mix.queues, this.#shortage);
     this.#subscribers = new Subscribers(context, this.#model);
     this.#starts = new StartCounter(context);
-    this.#orderedShare = context.prng.pick([0.1, 0.1, 0.5, 0.9]);
+    this.#orderedShare = context.prng.pick(mix.hasOrderKeys ? [0.5, 0.9] : [0.1, 0.1, 0.5, 0.9]);
     this.#payloadShare = context.prng.pick([0, 0.3]);
     this.#resultPrefix = `result in ${mix.queues[0]} of job `;
   }
@@ -314,6 +326,13 @@ class GroupWorkload implements FeatureWorkload {
     return prng.chance(this.#payloadShare) ? `${number}`.padEnd(MIN_PAYLOAD_BYTES) : number;
   }
 
+  /** Returns a job that has no parent, and so can have an `orderKey`. */
+  #createRoot(prng: Prng, depth: number): BulkJob<unknown> {
+    const job = this.#createJob(prng, depth);
+    const hasKey = this.#mix.hasOrderKeys && job.ordered && prng.chance(0.8);
+    return hasKey ? { ...job, ordered: false, orderKey: prng.pick(ORDER_KEYS) } : job;
+  }
+
   #createJob(prng: Prng, depth: number): ChildJob & { readonly id: string } {
     const hasChildren = prng.chance(this.#mix.flowShare * ([1, 0.4][depth] ?? 0));
     const createChild = (): ChildJob => this.#createChild(prng, depth + 1);
@@ -351,8 +370,8 @@ class GroupWorkload implements FeatureWorkload {
     }
     const length = 1 + prng.below(Math.ceil(MAX_BULK_JOBS * (1 - this.#mix.flowShare) ** 2));
     // Equal jobs with a delay become due together.
-    const same = prng.chance(0.4) ? { ...this.#createJob(prng, 2), delayMs: pickDelay(prng, 0.6) } : null;
-    const createJob = () => (same === null ? this.#createJob(prng, 0) : { ...same, id: `${++this.#created}` });
+    const same = prng.chance(0.4) ? { ...this.#createRoot(prng, 2), delayMs: pickDelay(prng, 0.6) } : null;
+    const createJob = () => (same === null ? this.#createRoot(prng, 0) : { ...same, id: `${++this.#created}` });
     await queue.pushBulk(Array.from({ length }, createJob));
   }
 
@@ -365,7 +384,7 @@ class GroupWorkload implements FeatureWorkload {
         id: _,
         data,
         ...job
-      }: BulkJob<unknown> = this.#createJob(prng, "replace" in identity.deduplication ? 2 : 1);
+      }: BulkJob<unknown> = this.#createRoot(prng, "replace" in identity.deduplication ? 2 : 1);
       await getQueue(worker, this.#mix.queues[0]).push(data, { ...job, ...identity });
       await sleep(prng.between(0, MAX_RUN_MS / 3));
     }

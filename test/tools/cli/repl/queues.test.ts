@@ -405,6 +405,23 @@ test("schedules lists the schedules of a queue, and remove-schedule deletes one"
     assert.equal(await run("remove-schedule mails news"), ['INVALID_ARGUMENT "mails" has no schedule "news".']);
   }));
 
+test("schedules shows one page, and the command for the next page", () =>
+  withRepl(async ({ client, run }) => {
+    for (const id of ["b3", "a", "b1", "b2"]) await client.queue("mails").schedule(id, "", { cron: "0 9 1 1 *" });
+    const idsOf = (lines: string[]) => lines.filter((line) => line.includes("(UTC)")).map((line) => line.split(" ")[0]);
+    const first = await run("schedules mails b --limit 2");
+    assert.equal(idsOf(first), ["b1", "b2"]);
+    assert.match(first.join(), "--after b2");
+    assert.equal(idsOf(await run("schedules mails b --after b2")), ["b3"]);
+  }));
+
+test("jobs and job show the order key", () =>
+  withRepl(async ({ client, run }) => {
+    await client.queue("hooks").push("", { id: "1", group: "acme", orderKey: "billing" });
+    assert.match((await run("jobs hooks")).join("\n"), /\| group \| order key \|.*\n.*\| acme \| billing \|/);
+    assert.ok((await run("job hooks 1")).includes("order key | billing"));
+  }));
+
 test("flow shows the whole tree from any of its jobs", () =>
   withRepl(async ({ client, run }) => {
     const photos = [
@@ -470,7 +487,11 @@ test("retry-jobs goes on after a parent whose child was removed, and can be limi
 test("the ids of groups, schedules and the jobs of a flow never control the terminal", () =>
   withRepl(async ({ client, run }) => {
     const queue = client.queue(ESCAPES);
-    await queue.push("", { group: ESCAPES, children: [{ data: "", id: ESCAPES, name: ESCAPES, group: ESCAPES }] });
+    await queue.push("", {
+      group: ESCAPES,
+      orderKey: ESCAPES,
+      children: [{ data: "", id: ESCAPES, name: ESCAPES, group: ESCAPES }],
+    });
     await queue.schedule(ESCAPES, "", { everyMs: 60_000 });
     for (const line of [
       "groups X",

@@ -12,7 +12,8 @@ import { type ArgsOf, QUEUES, REPEATED } from "./random-commands.ts";
 import type { BrokenRule } from "./state-rules.ts";
 
 /** The commands that may remove jobs. `push` may do so for `deduplication`, and a timer continues an operation. */
-const REMOVING = /^(remove|removeJobScheduler|sweep|obliterate|operation|continueOperation|push|addSchedulerJob)( |$)/;
+const REMOVING =
+  /^(remove|removeJobScheduler|sweep|purge|obliterate|operation|continueOperation|push|addSchedulerJob)( |$)/;
 
 const isOwn = (queue: string | undefined): boolean => QUEUES.some((name) => name === queue);
 const recordOf = (job: OfJob, machine: MachineReader) => machine.query("record", job) as JobRecordView | null;

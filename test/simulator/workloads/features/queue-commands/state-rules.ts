@@ -165,7 +165,7 @@ function* findWrongBegunJobs(queue: QueueState, jobs: readonly OpenJob[]): Gener
   for (const one of state.queues.values()) {
     for (const job of jobsOf(one.ordered))
       if (job.isBehind && (hasSteps(job) || job.streams || job.children?.outcomeBytes || job.options.isBegunWork))
-        flows.add(flowOf(one.ordered.firstOf(groupOf(job)) as OpenJob));
+        flows.add(flowOf(one.ordered.firstInSequence(job) as OpenJob));
   }
   const hasBegun = (job: OpenJob) =>
     hasSteps(job) ||
@@ -188,7 +188,8 @@ const identityOf = ({ deduplicationId, options }: OpenJob): string | undefined =
 
 function waitsFor(job: OpenJob, earlier: OpenJob): boolean {
   if (earlier.serial >= job.serial) return false;
-  if (job.options.ordered && earlier.options.ordered && groupOf(job) === groupOf(earlier)) return true;
+  const hasSameKey = groupOf(job) === groupOf(earlier) && job.options.orderKey === earlier.options.orderKey;
+  if (job.options.ordered && earlier.options.ordered && hasSameKey) return true;
   return !job.options.mayOverlap && identityOf(job) !== undefined && identityOf(job) === identityOf(earlier);
 }
 

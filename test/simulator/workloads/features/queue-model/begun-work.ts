@@ -3,7 +3,7 @@
  * nothing new, and runs that work oldest first.
  */
 
-import { groupOf, isOpen, type ModelJob, queuesAbove } from "./model-job.ts";
+import { isInSameSequence, isOpen, isOrdered, type ModelJob, queuesAbove } from "./model-job.ts";
 
 const rootOf = (job: ModelJob): ModelJob => (job.parent === null ? job : rootOf(job.parent));
 const ageOf = (job: ModelJob): number => rootOf(job).flowOrder ?? job.order;
@@ -19,7 +19,7 @@ export const compareAges = (a: ModelJob, b: ModelJob): number =>
 export class BegunWork {
   /** The queues whose begun work takes more than is free. */
   readonly full: ReadonlySet<string>;
-  /** The roots of the first jobs of the ordered groups in which begun work waits. */
+  /** The roots of the first jobs of the sequences in which begun work waits. */
   readonly #awaited = new Set<ModelJob>();
   /** The children for which a parent in another queue waits, and which are ready to start or have children themselves. */
   readonly #foreignChildren: readonly ModelJob[];
@@ -27,9 +27,9 @@ export class BegunWork {
   /** @param jobs the unfinished jobs */
   constructor(jobs: readonly ModelJob[], isBehind: (job: ModelJob) => boolean) {
     this.full = new Set(jobs.flatMap(ownersOf));
-    const ordered = jobs.filter(({ options }) => options.ordered).sort((a, b) => a.order - b.order);
+    const ordered = jobs.filter(({ options }) => isOrdered(options)).sort((a, b) => a.order - b.order);
     for (const job of ordered.filter((one) => ownersOf(one).length > 0 && isBehind(one)))
-      this.#awaited.add(rootOf(ordered.find((one) => one.queue === job.queue && groupOf(one) === groupOf(job)) ?? job));
+      this.#awaited.add(rootOf(ordered.find((one) => isInSameSequence(one, job)) ?? job));
     const isReady = (job: ModelJob): boolean => job.state === "waiting" && !isBehind(job) && this.isBegun(job);
     this.#foreignChildren = jobs.filter(
       (job) => job.parent !== null && !job.above.includes(job.queue) && (job.children.length > 0 || isReady(job)),

@@ -11,6 +11,7 @@ import {
   failedChildrenOf,
   isInFlow,
   isOpen,
+  isOrdered,
   type ModelJob,
   type Outcome,
   openDescendantsOf,
@@ -79,15 +80,16 @@ export class ModelJobs {
 
   /** Gives a job the data and the options of a newer job. Its place among other jobs does not depend on the new options. */
   replace(job: ModelJob, newer: NewJob): void {
-    const { id, group, ordered, mayOverlap, priority } = job.options;
-    const before = ordered ? undefined : priority;
+    const { id, group, ordered, orderKey, mayOverlap, priority } = job.options;
+    const before = isOrdered(job.options) ? undefined : priority;
     job.options = {
       ...newer,
       id,
       group,
       ordered,
+      orderKey,
       mayOverlap,
-      ...((ordered || newer.ordered) && { priority: undefined }),
+      ...((isOrdered(job.options) || isOrdered(newer)) && { priority: undefined }),
     };
     [job.starts, job.isOutdated] = [0, false];
     if (job.state === "waiting" && before === job.options.priority) this.move(job, "replaced", "waiting");

@@ -51,6 +51,15 @@ export const OPEN_STATES: readonly JobState[] = ["waiting", "delayed", "waiting-
 export const isOpen = ({ state }: ModelJob): boolean => OPEN_STATES.includes(state as JobState);
 export const isInFlow = ({ parent, children }: ModelJob): boolean => parent !== null || children.length > 0;
 export const groupOf = ({ options }: ModelJob): string => options.group ?? "";
+export const isOrdered = ({ ordered, orderKey }: ModelJob["options"]): boolean =>
+  ordered === true || orderKey !== undefined;
+/** Returns true if two jobs have to run in the order in which they were added. */
+export const isInSameSequence = (a: ModelJob, b: ModelJob): boolean =>
+  isOrdered(a.options) &&
+  isOrdered(b.options) &&
+  a.queue === b.queue &&
+  groupOf(a) === groupOf(b) &&
+  a.options.orderKey === b.options.orderKey;
 export const identityOf = ({ options }: ModelJob): string | undefined => options.deduplication?.id;
 
 /** Returns the queues of a job's ancestors, as far as the cluster still has these jobs. */

@@ -7,7 +7,7 @@ import type { TakeResponse } from "../../../../../src/features/queue/machine/tak
 import type { JobLimits, QueueLimits } from "../../../../../src/features/queue/records.ts";
 import type { FeatureContext } from "../feature.ts";
 import { type BegunWork, compareAges, hasAncestorIn } from "./begun-work.ts";
-import { groupOf, identityOf, isInFlow, type ModelJob } from "./model-job.ts";
+import { groupOf, identityOf, isInFlow, isInSameSequence, isOrdered, type ModelJob } from "./model-job.ts";
 
 /** The longest `windowMs` of a rate limit that this can check. */
 export const MAX_DURATION_MS = 600;
@@ -96,7 +96,8 @@ export class StartChecker {
     const similar = this.#findSimilar(job);
     if (similar !== undefined) report("identity-exclusive", `${what}, although job ${similar.id} is ${similar.state}`);
     const earlier = this.#findEarlier(job);
-    if (earlier !== undefined) report("group-order", `${what}, although job ${earlier.id} is ${earlier.state}`);
+    const order = job.options.orderKey === undefined ? "group-order" : "key-order";
+    if (earlier !== undefined) report(order, `${what}, although job ${earlier.id} is ${earlier.state}`);
     this.#updateTurns();
     this.#passedBy.delete(group);
     if (!this.#checkBegunWork(job, what)) this.#checkTurn(job, what);
@@ -210,10 +211,10 @@ export class StartChecker {
     return this.#hasCapacity(scope, starts.filter(({ atMs }) => atMs >= sinceMs).length);
   }
 
-  /** Returns an earlier ordered job of the same group, for which `job` has to wait. */
+  /** Returns an earlier job of the same sequence, for which `job` has to wait. */
   #findEarlier(job: ModelJob): ModelJob | undefined {
-    if (job.options.ordered !== true) return undefined;
-    return [...this.jobs].find((one) => one.options.ordered && groupOf(one) === groupOf(job) && one.order < job.order);
+    if (!isOrdered(job.options)) return undefined;
+    return [...this.jobs].find((one) => isInSameSequence(one, job) && one.order < job.order);
   }
 
   /** Returns an earlier job with the same deduplication id, for which `job` has to wait. */
@@ -246,4 +247,4 @@ export class StartChecker {
   }
 }
 
-const priorityOf = ({ options }: ModelJob): number => (options.ordered === true ? 0 : (options.priority ?? 0));
+const priorityOf = ({ options }: ModelJob): number => (isOrdered(options) ? 0 : (options.priority ?? 0));
