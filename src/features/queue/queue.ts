@@ -313,9 +313,9 @@ export interface Queue<T, D extends QueueDefinition = QueueDefinition> {
    */
   drain(options: DrainOptions): Promise<number>;
   /**
-   * Erases a group from this queue: its jobs in all states with their logs and steps, its schedules, its limits and its
-   * pause. Cancels the jobs that have started, and waits until they have ended and are undone, which needs a worker.
-   * Returns the number of erased jobs. Other groups keep running.
+   * Erases a group from this queue: its jobs in all states with their logs, steps and streams, its schedules, its limits
+   * and its pause. Cancels the jobs that have started, and waits until they have ended and are undone. An undo needs a
+   * worker. Returns the number of erased jobs. Other groups keep running.
    *
    * Stop the group's producers first. If the call fails, the group can stay paused and partly erased, so repeat the call.
    *
