@@ -38,11 +38,11 @@ export function withChunk(streams: JobStreams | undefined, sent: SentChunk, toke
     unpackedBytes: before.unpackedBytes + ENTRY_BYTES + sizeOf(chunk),
   };
   if (after.unpackedBytes >= MAX_UNPACKED_BYTES) return withPack(after, context);
-  return isLast ? packed(after, context) : after;
+  return isLast ? packChunks(after, context) : after;
 }
 
 /** Moves the newest chunks to the disk, because no further chunk is expected soon. */
-export const packed = (streams: JobStreams, context: Context): JobStreams =>
+export const packChunks = (streams: JobStreams, context: Context): JobStreams =>
   streams.unpacked.length > 0 && streams.packs.length < MAX_SMALL_PACKS ? withPack(streams, context) : streams;
 
 function withPack(streams: JobStreams, context: Context): JobStreams {

@@ -6,7 +6,7 @@ import { isAllowed, MAX_EVENT_VALUE_BYTES, type TransitionDetails, type Transiti
 import { countStart, groupRow, updateGroup } from "./groups.ts";
 import { matches } from "./selection.ts";
 import { type Context, nextTimesOf, type QueueState, type ScheduleRow } from "./state.ts";
-import { packed } from "./stream-records.ts";
+import { packChunks } from "./stream-records.ts";
 
 export const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
 export const scheduleTimer = (queue: string, id: string): string => `schedule ${joinNames(queue, id)}`;
@@ -49,7 +49,7 @@ export function transition(
     queue.durationsMs.push(Math.max(0, job.finishedAt - (job.processedAt ?? job.finishedAt)));
   }
   const isResting = after?.streams !== undefined && to !== "active";
-  store(queue, before, isResting ? { ...after, streams: packed(after.streams, context) } : after, context);
+  store(queue, before, isResting ? { ...after, streams: packChunks(after.streams, context) } : after, context);
   const group = groupRow(queue, groupOf(job));
   updateGroup(queue, type === "started" ? countStart(queue, group, context) : group, context);
 }

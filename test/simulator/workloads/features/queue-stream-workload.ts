@@ -131,7 +131,8 @@ export class StreamWorkload implements FeatureWorkload {
         const stored = [...job.chunks.values()][page.count++];
         page.cursor = cursor;
         count("chunksRead");
-        if (JSON.stringify(chunk) !== JSON.stringify(stored)) report("streams-exact", `chunk ${page.count} of job ${id} is wrong`);
+        if (JSON.stringify(chunk) !== JSON.stringify(stored))
+          report("streams-exact", `chunk ${page.count} of job ${id} is wrong`);
       }
       if (page.reader !== worker) return;
       if (job.getFinishedMs === null || page.count !== job.chunks.size)
