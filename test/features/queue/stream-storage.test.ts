@@ -132,6 +132,16 @@ test.virtual.slow("a queue that is full of waiting jobs drains, although each jo
   }, 2 ** 22),
 );
 
+test.virtual.slow("streams whose newest chunks fill the memory quota move them to the disk, and finish", () =>
+  withWorkflow(async ({ queue, deploy }) => {
+    const tokens = tokensOf(20, "x".repeat(2_000));
+    const ids = await queue.pushBulk(Array(200).fill({ data: null }));
+    await deploy(async (job) => void (await job.stream("answer", slowly(tokens, 100))), { concurrency: 200 });
+    await Promise.all(ids.map((id) => queue.result(id, { timeoutMs: 30_000 })));
+    assert.equal(shown(await readAll(queue, ids[0])), { answer: tokens });
+  }, 2 ** 22),
+);
+
 test.virtual.slow("streams survive a restart, and a damaged one fails only its own readers", () =>
   withNodes({}, async (hosts) => {
     collectWarningsStartingWith("");

@@ -2,9 +2,10 @@
 
 import { sizeOf } from "../../../machine/size.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
+import type { OfTakenJob } from "../protocol.ts";
 import { encodeChunks, type JobStreams, type SentChunk } from "../streams.ts";
 
-type Context = Pick<CommandContext, "fencingToken" | "toPayload">;
+type Context = Pick<CommandContext, "fencingToken" | "findShortage" | "toPayload">;
 
 /** The memory of empty streams with their entry in `State.streaming`, of a pack, and of a chunk's entry in its list. */
 const STREAMS_BYTES = 480;
@@ -23,11 +24,11 @@ export const sizeOfStreams = ({ packs, unpackedBytes }: JobStreams): number =>
 export const countChunks = (streams: JobStreams | undefined, token: number): number =>
   streams?.token === token ? streams.count : 0;
 
-/** @param token the fencing token of the attempt */
-export function withChunk(streams: JobStreams | undefined, sent: SentChunk, token: number, context: Context) {
-  const { name, items, isFirst, isLast } = sent;
+export function withChunk(streams: JobStreams | undefined, sent: SentChunk & OfTakenJob, context: Context) {
+  const { queue, token, name, items, isFirst, isLast } = sent;
   const position = context.fencingToken();
   const chunk = { position, name, items, isFirst, isLast };
+  const bytes = ENTRY_BYTES + sizeOf(chunk);
   const before = streams ?? { first: position, packs: [], packEnds: [], payloadBytes: 0, ...NO_CHUNKS };
   const after: JobStreams = {
     ...before,
@@ -35,9 +36,11 @@ export function withChunk(streams: JobStreams | undefined, sent: SentChunk, toke
     token,
     count: countChunks(streams, token) + 1,
     unpacked: [...before.unpacked, chunk],
-    unpackedBytes: before.unpackedBytes + ENTRY_BYTES + sizeOf(chunk),
+    unpackedBytes: before.unpackedBytes + bytes,
   };
-  if (after.unpackedBytes >= MAX_UNPACKED_BYTES) return withPack(after, context);
+  // A pack frees memory. Streams that only waited for memory would wait for each other forever.
+  const lacksMemory = context.findShortage("accepted", queue, { bytes, payloadBytes: 0 }) !== null;
+  if (after.unpackedBytes >= MAX_UNPACKED_BYTES || lacksMemory) return withPack(after, context);
   return isLast ? packChunks(after, context) : after;
 }
 

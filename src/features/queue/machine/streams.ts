@@ -50,7 +50,7 @@ export function addStreamChunk(state: State, request: ChunkRequest, context: Con
   // A backup that was restored can still have the attempt, but lack some of its chunks.
   if (job === undefined || index > countChunks(job.streams, token)) return false;
   if (index < countChunks(job.streams, token)) return true;
-  const streams = withChunk(job.streams, request, token, context);
+  const streams = withChunk(job.streams, request, context);
   if (streams.payloadBytes > MAX_STREAM_BYTES) {
     const limit = `The streams of all attempts of a job can have at most ${MAX_STREAM_BYTES} bytes.`;
     const text = `The stream "${request.name}" does not fit into job "${job.id}". ${limit}`;
