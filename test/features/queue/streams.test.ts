@@ -3,8 +3,9 @@
 import * as assert from "uvu/assert";
 import { DEFAULT_LIMITS } from "../../../src/base/limits.ts";
 import { connect } from "../../../src/client.ts";
+import type { StepContext } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { codeOf } from "../../support/network.ts";
+import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { collectWarnings } from "../../support/warnings.ts";
@@ -129,6 +130,41 @@ test("a cancelled stream is not done, even if its source ends quietly, and `retr
     await queue.retry("a");
     assert.equal(shown(await readAll(queue, "a", chunks.at(-1)?.cursor)), { answer: ["run 2"] });
     assert.equal((await readAll(queue)).length, chunks.length + 1);
+  }));
+
+test("a step that has timed out neither continues its stream, nor ends it, nor starts one", () =>
+  withWorkflow(async ({ queue, start }) => {
+    await start(async (job) => {
+      const timeOut = (run: (context: StepContext) => unknown) =>
+        job.step("model", run, { attempts: 1, maxRunMs: 1_000 }).catch(() => {});
+      await timeOut(() => job.stream("endless", slowly(TOKENS, 400)));
+      await timeOut(({ signal }) => job.stream("quiet", [whenAborted(signal).catch(() => "late")]));
+      await timeOut(() => sleep(1_500).then(() => job.stream("answer", ["late"])));
+      await job.step("other model", () => job.stream("answer", slowly(TOKENS)));
+    });
+    const chunks = await readAll(queue);
+    assert.equal(shown(chunks), { endless: TOKENS.slice(0, 2), quiet: [], answer: TOKENS });
+    assert.equal([chunks.filter(({ done }) => done).length, await failureOf(queue)], [1, "completed"]);
+  }));
+
+test("a stream that its job does not await causes a warning, and no unhandled rejection", () =>
+  withWorkflow(async ({ queue, start, warnings }) => {
+    await start((job) => void job.stream("answer", slowly(TOKENS)));
+    assert.is(await failureOf(queue), "completed");
+    await sleep(1_000);
+    assert.match(warnings.join(), 'Job "a" has not stored all of its stream "answer". Put `await` before');
+  }));
+
+test("an interruption ends a stream with the reason of the signal, even if the function awaits the stream only later", () =>
+  withWorkflow(async ({ start, ran, warnings }) => {
+    const worker = await start(async (job) => {
+      const streamed = job.stream("answer", tokensOf(100_000));
+      await worker.close({ timeoutMs: 0 });
+      await sleep(500);
+      ran.push(await codeOf(streamed));
+    });
+    await eventually("the end of the function", () => ran.length > 0);
+    assert.equal([ran, warnings], [["RELEASED"], []]);
   }));
 
 test("an attempt that has lost its job adds no chunk", () =>

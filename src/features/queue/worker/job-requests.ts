@@ -122,14 +122,15 @@ export class JobRequests<T> implements RequestCalls {
     return recorded;
   }
 
-  /** Waits like `recordSteps`, and for cluster version 2. @throws the reason of `ended`; ConclaveError `TOO_LARGE` */
+  /** Waits like `recordSteps`, and for cluster version 2. @throws the job's interruption; ConclaveError `TOO_LARGE` */
   async addChunk(chunk: SentChunk): Promise<void> {
     const { environment, machine } = this.#client;
     const { ended, ends, reservation } = this.#taken;
     await this.#waitForVersion2();
     const request = { ...reservation.job, ...chunk, index: this.#chunkCount };
     const send = () => machine().addChunk(request, { ...OWN_REQUEST, signal: ended });
-    if (await ends.sendResult(() => retryUntilAvailable(environment, send, ended), true)) this.#chunkCount++;
+    const sent = ends.sendResult(() => retryUntilAvailable(environment, send, ended), true);
+    if (await sent.catch((error) => Promise.reject(this.#taken.interruption ?? error))) this.#chunkCount++;
     else {
       // A stream that the function has not awaited must not turn a completed job into a lost one.
       if (ends.isOpen) reservation.stop("lost");

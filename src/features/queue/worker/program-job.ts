@@ -3,9 +3,9 @@
  * the arguments of each call, lets the job's steps see the call, and passes it to its host.
  */
 
-import { withAsyncStack } from "../../../base/api/async-stacks.ts";
+import { reportUnlessAwaited, withAsyncStack } from "../../../base/api/async-stacks.ts";
 import { checkOptions } from "../../../base/api/options.ts";
-import { invalidArgument } from "../../../base/errors.ts";
+import { invalidArgument, messageOf } from "../../../base/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import { ORIGIN, type OriginJob } from "../capacity.ts";
 import { encodeData, encodeJobData, limitData, limitProgress, type SizeLimit } from "../data.ts";
@@ -50,6 +50,7 @@ export interface JobHost extends OriginJob, StreamHost {
   readonly hasEnded: boolean;
   /** Null unless the function of a worker was called in this thread. */
   readonly functionRun: FunctionRun | null;
+  warn(kind: string, text: string, detail?: string): void;
 }
 
 export type JobFields = Pick<
@@ -135,8 +136,14 @@ export class ProgramJob<T> implements Job<T> {
   };
 
   readonly stream: Job<T>["stream"] = (name, source) => {
-    this.#streams ??= new StreamWriter(this.#host);
-    return this.#host.jobSignal.guard(this.#streams.write(name, source));
+    const host = this.#host;
+    this.#streams ??= new StreamWriter(host);
+    const written = this.#streams.write(name, source, host.functionRun?.steps?.signal ?? host.signal);
+    return reportUnlessAwaited(written, (error) => {
+      if (host.jobSignal.check() !== null) return;
+      const text = `Job "${this.id}" has not stored all of its stream "${String(name)}". Put \`await\` before \`job.stream\`.`;
+      host.warn("job-stream-unused", text, messageOf(error));
+    });
   };
 
   readonly getChildrenValues = async <R>() =>

@@ -14,7 +14,6 @@ const INTERVAL_MS = 100;
 export interface StreamHost {
   readonly clock: Pick<Clock, "nowMs" | "setTimer">;
   readonly limit: SizeLimit;
-  readonly signal: AbortSignal;
   /** `addChunk` resolves when the chunk is stored. It is called only after the previous call has settled. */
   readonly requests: { addChunk(chunk: SentChunk): Promise<void> };
 }
@@ -22,6 +21,8 @@ export interface StreamHost {
 /** One call of `job.stream`. */
 interface Stream {
   readonly name: string;
+  /** The signal of the step that has made the call, or else that of the job. */
+  readonly signal: AbortSignal;
   unsent: JobData[];
   unsentBytes: number;
   hasSent: boolean;
@@ -33,7 +34,7 @@ interface Stream {
 
 export class StreamWriter {
   readonly #host: StreamHost;
-  /** The latest call for each name. A step that has timed out might still read its source. */
+  /** The latest call for each name. */
   readonly #open = new Map<string, Stream>();
   /** Settles after the latest chunk. Chunks are stored one at a time, so that the cluster recognizes a repeated one. */
   #stored: Promise<void> = Promise.resolve();
@@ -42,13 +43,14 @@ export class StreamWriter {
     this.#host = host;
   }
 
-  async write<Item>(name: string, source: AsyncIterable<Item> | Iterable<Item>): Promise<Item[]> {
+  async write<Item>(name: string, source: AsyncIterable<Item> | Iterable<Item>, signal: AbortSignal): Promise<Item[]> {
     checkArguments(name, source);
-    const { limit, signal } = this.#host;
-    const stream: Stream = { name, unsent: [], unsentBytes: 0, hasSent: false, timer: null, failure: null };
+    const { limit } = this.#host;
+    const stream: Stream = { name, signal, unsent: [], unsentBytes: 0, hasSent: false, timer: null, failure: null };
     const subject = `item of the stream "${name}"`;
     const items: Item[] = [];
-    this.#open.set(name, stream);
+    // A step that has timed out must not replace the stream of a later step.
+    if (!signal.aborted) this.#open.set(name, stream);
     this.#plan(stream); // Readers get the reset even if the source is silent at first.
     try {
       for await (const item of source) {
@@ -100,7 +102,7 @@ export class StreamWriter {
 
   /** Throws if a stream must not continue. So a source that ends quietly when it is aborted does not count as done. */
   #check(stream: Stream): void {
-    this.#host.signal.throwIfAborted();
+    stream.signal.throwIfAborted();
     if (stream.failure !== null) throw stream.failure.error;
     if (this.#open.get(stream.name) === stream) return;
     throw invalidArgument(`A later call of job.stream has replaced "${stream.name}". Give parallel streams own names.`);

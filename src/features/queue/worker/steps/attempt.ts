@@ -26,13 +26,13 @@ export function runAttempt(
   host: StepsHost,
   step: Step,
   { run, inContext, maxRunMs = Number.POSITIVE_INFINITY }: RunRequest,
-  around: (run: () => unknown) => unknown,
+  around: (run: () => unknown, signal: AbortSignal) => unknown,
 ): Promise<Attempted> {
   const { job, clock } = host;
   const call = async (signal: AbortSignal): Promise<Attempted> => {
     const context = { idempotencyKey: toIdempotencyKey(host, step), attempt: step.attempts ?? 1, signal };
     try {
-      return { value: await inContext(() => around(() => run(context))) };
+      return { value: await inContext(() => around(() => run(context), signal)) };
     } catch (error) {
       return { error };
     }

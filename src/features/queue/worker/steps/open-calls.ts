@@ -36,6 +36,8 @@ export interface StepCall {
   timeOfDay?: number;
   /** The error of a call that has failed, and the misuse that the function of a busy call has committed. */
   error?: unknown;
+  /** The signal that the function of the call has got. */
+  signal?: AbortSignal;
   readonly outcome: PromiseWithResolvers<unknown> & { readonly promise: CountedPromise<unknown> };
 }
 
@@ -233,7 +235,10 @@ export class OpenStepCalls {
     // The cluster has to know of an undo before its step has any effect.
     const mayRun =
       !hasUndo || (await this.#write(call, "busy", { step: { ...step, isInDoubt: true }, isRunning: true }));
-    const around = (run: () => unknown) => currentCall.run([this, call], () => traced(run));
+    const around = (run: () => unknown, signal: AbortSignal) => {
+      call.signal = signal;
+      return currentCall.run([this, call], () => traced(run));
+    };
     const attempted = mayRun && !this.#owner.isOver ? await runAttempt(this.#host, step, request, around) : null;
     this.#running.delete(call);
     if (attempted === null || this.#owner.isOver) return this.#owner.requestAdvance();

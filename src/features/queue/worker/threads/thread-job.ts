@@ -34,6 +34,7 @@ export class ThreadJob implements JobHost {
   readonly limit: SizeLimit;
   readonly definition: QueueDefinition;
   readonly clock = clock;
+  readonly warn = warn;
   readonly jobSignal: JobSignal;
   readonly stops: Stops;
   readonly ends = this.#createEnds();
