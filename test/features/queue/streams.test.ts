@@ -29,7 +29,8 @@ test("a reader gets each chunk once, from any cursor, and ten chunks a second", 
     assert.equal([marked("reset"), marked("done")], [[0], [chunks.length - 1]]);
     for (const [i, { cursor }] of chunks.entries())
       assert.equal(await readAll(queue, "a", cursor), chunks.slice(i + 1));
-    for (const after of ["", null, "nonsense", "1_999999"]) assert.equal(await readAll(queue, "a", after), chunks);
+    for (const after of ["", null, "nonsense", "1_999999", "1_9999999999999999"])
+      assert.equal(await readAll(queue, "a", after), chunks);
   }));
 
 test("a reader gets an item within a tenth of a second, also after a long silence", () =>

@@ -209,6 +209,18 @@ test("a delayed job of a backup is ready at its time", () =>
     assert.ok(Date.now() >= dueMs && Date.now() < dueMs + 1_000, `${Date.now() - dueMs} ms late`);
   }));
 
+test("a reader of a stream continues from its cursor, although positions are large after a restore", () =>
+  withNodes({}, async (hosts) => {
+    const { client, backup } = await prepare(hosts);
+    await restore(hosts, backup);
+    await eventually("the restored cluster", async () => (await valueAt(client)) === "saved");
+    const queue = client.queue("answers");
+    await using _worker = queue.work(async (job) => [await job.stream("a", [1]), await job.stream("b", [2])]);
+    const id = await queue.push(null);
+    const [first, ...rest] = await Array.fromAsync(queue.readStreams(id));
+    assert.equal(await Array.fromAsync(queue.readStreams(id, { after: first?.cursor })), rest);
+  }));
+
 test("a secret that was revoked before the backup stays revoked on all nodes", () =>
   withNodes({}, async (hosts) => {
     await hosts.found(["a"], { peers: peersOf("a"), secret: [SECRET] });

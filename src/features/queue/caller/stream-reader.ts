@@ -73,6 +73,6 @@ export function chunksOf({ packs, unpacked, after }: ChunksPage, id: string): St
 
 /** A cursor can come straight from a header. An invalid one does no harm, because the first chunk is a reset. */
 function parseCursor(cursor: string): Pick<ChunksRequest, "first" | "after"> {
-  const [, first = 0, after = 0] = /^(\d{1,15})_(\d{1,15})$/.exec(cursor)?.map(Number) ?? [];
-  return { first, after };
+  const [, first = 0, after = 0] = /^(\d+)_(\d+)$/.exec(cursor)?.map(Number) ?? [];
+  return [first, after].every(Number.isSafeInteger) ? { first, after } : { first: 0, after: 0 };
 }
