@@ -7,7 +7,9 @@ import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { outcomeOf } from "../../support/secrets.ts";
 import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
 import { startRelease } from "../one-node.ts";
+import { readAll, slowly, tokensOf } from "./stream-sources.ts";
 import { TestQueues } from "./test-queues.ts";
 
 const test = virtualSuite("queue: purge");
@@ -106,6 +108,40 @@ test("a purge undoes the steps of a paused group, and without a worker it times 
   const purging = queue.purge(ACME);
   queue.work(booking(events), { onError() {} });
   assert.equal([await purging, events, await groupsOf(queue)], [1, ["book 1", "undo 1"], []]);
+});
+
+test("a purge that waits for an undo ends the pause that an aborted purge has left", async () => {
+  await using scene = await start();
+  const { queue } = scene;
+  const events: string[] = [];
+  const worker = queue.work(booking(events));
+  await whenSuspended(queue, await queue.push(0, { id: "1", ...ACME }));
+  await worker.close();
+  const purging = queue.purge(ACME);
+  await eventually("the wait for the undo", async () => (await queue.getJob("1"))?.waitingFor === "worker");
+  const second = new AbortController();
+  const aborted = queue.purge({ ...ACME, signal: second.signal }).catch(() => {});
+  await sleep(0);
+  second.abort();
+  await aborted;
+  assert.is((await queue.getJob("1"))?.waitingFor, "resume");
+  queue.work(booking(events), { onError() {} });
+  assert.equal([await purging, events, await groupsOf(queue)], [1, ["book 1", "undo 1"], []]);
+});
+
+test("a purge erases the streams of active, finished and removed jobs, and ends their readers", async () => {
+  await using scene = await start();
+  const { queue } = scene;
+  const run = async (job: Job<unknown>) => void (await job.stream("answer", slowly(tokensOf(job.data as number))));
+  queue.work(run, { onError() {} });
+  await queue.result(await queue.push(3, { id: "finished", ...ACME }));
+  await queue.result(await queue.push(3, { id: "removed", removeOnComplete: true, ...ACME }));
+  const reader = queue.readStreams(await queue.push(10_000, { id: "active", removeOnFail: true, ...ACME }));
+  await reader.next();
+  const reading = Array.fromAsync(reader).catch(() => {});
+  await queue.purge(ACME);
+  await reading;
+  for (const id of ["finished", "removed", "active"]) assert.is(await codeOf(readAll(queue, id)), "JOB_NOT_FOUND");
 });
 
 test("a purge undoes a job that is cancelled in the middle of a step, and a child of `job.child`", async () => {

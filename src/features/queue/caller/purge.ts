@@ -1,6 +1,7 @@
 /** Erases a group. `machine/purge.ts` has the command, and explains its passes. */
 
-import { withTimeout } from "../../../base/async/wait.ts";
+import { retryUntilAvailable } from "../../../base/async/retry.ts";
+import { waitAtMost, withTimeout } from "../../../base/async/wait.ts";
 import { invalidArgument } from "../../../base/errors.ts";
 import type { SignalOptions } from "../../../client/options.ts";
 import { translateRejections } from "../../shared/rejections.ts";
@@ -16,6 +17,7 @@ type Pass = Pick<PurgeResponse, "isDone" | "deleted" | "cancelled" | "ending">;
 type Reader = Pick<JobReader<unknown>, "waitWhile">;
 
 const UNFINISHED = ["active", "waiting", "delayed", "waiting-children"] as const;
+const RESUME_INTERVAL_MS = 10_000;
 const NOT_ERASED =
   "The group is only partly erased, and may be paused. Its started jobs have to end first, and their undos need a " +
   "worker and a queue that is not paused. `getJobs` shows the jobs that are left. Call `purge` again.";
@@ -48,9 +50,28 @@ async function runPasses(
     if (deleted + cancelled > 0) continue;
     // A job that is not active has to start again, to be undone. Otherwise the pause stays, for jobs that come late.
     const mustResume = ending.some(({ isActive }) => !isActive);
-    if (mustResume) await client.machine().resume(of, options);
-    for (const { id, serial } of ending)
-      await reader.waitWhile(mustResume ? UNFINISHED : ["active"], id, serial, options.signal);
+    const waitForEnds = async (): Promise<void> => {
+      for (const { id, serial } of ending)
+        await reader.waitWhile(mustResume ? UNFINISHED : ["active"], id, serial, options.signal);
+    };
+    await (mustResume ? resumeUntil(client, of, waitForEnds, options) : waitForEnds());
+  }
+}
+
+/** Ends the group's pause again and again during a wait, because another purge can pause the group, and then fail. */
+async function resumeUntil(client: QueueClientOptions, of: OfGroup, wait: () => Promise<void>, options: SignalOptions) {
+  const { environment, machine } = client;
+  const resume = () => retryUntilAvailable(environment, () => machine().resume(of, options), options.signal);
+  await resume();
+  let isOver = false;
+  const waiting = wait();
+  const settled = Promise.allSettled([waiting]).then(() => {
+    isOver = true;
+  });
+  for (;;) {
+    await waitAtMost(environment.clock, RESUME_INTERVAL_MS, settled);
+    if (isOver) return waiting;
+    await resume();
   }
 }
 
