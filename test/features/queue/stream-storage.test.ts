@@ -1,4 +1,4 @@
-/** What the streams of jobs take of the memory, the disk and the history of changes. */
+/** The space that the streams of jobs take in memory, on the disk and in the history of changes. */
 
 // @heavy
 
@@ -29,7 +29,7 @@ function startStream() {
   return { machine, job, add, read, getBytes };
 }
 
-test("a chunk is no change of the queue, so streams push no event out of the history", () => {
+test("a chunk is not a change of the queue, so streams push no event out of the history", () => {
   const { machine, add } = startStream();
   const before = machine.query("revision", { queue: "q" });
   for (let index = 0; index < 200; index++) add(index);

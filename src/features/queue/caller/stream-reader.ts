@@ -15,7 +15,7 @@ import { notFound, waitForPushes } from "./reader.ts";
 export interface StreamChunk<Item = unknown> {
   /** The name of the stream. */
   readonly name: string;
-  /** True if the stream starts, or starts anew. Forget the earlier items with this name, and then add those here. */
+  /** True if the stream starts, or starts again. Forget the earlier items with this name, and then add those here. */
   readonly reset: boolean;
   /** The next items. There can be none. */
   readonly items: readonly Item[];

@@ -1,5 +1,5 @@
 /**
- * The command and the queries for the streams of jobs. A chunk is no change of the queue, because a few streams would
+ * The command and the queries for the streams of jobs. A chunk is not a change of the queue, because a few streams would
  * fill the history of changes. Readers wait for a *hint* instead, which says that a job has a new chunk.
  */
 
