@@ -15,7 +15,7 @@ const { streams, tokens, seconds } = createCommand("npm run bench -- streams")
   .description("Runs jobs that each stream 50 tokens a second to a reader, in one process with its node.")
   .option("--streams <n>", "the number of streams at the same time", integerOption(1, 1_000), 1_000)
   .option("--tokens <n>", "the number of tokens in each stream", integerOption(1, 1_000_000), 1_000)
-  .option("--seconds <n>", "the duration of the whole run", integerOption(1, 86_400), 400)
+  .option("--seconds <n>", "the duration of the whole run", integerOption(1, 86_400), 600)
   .parse()
   .opts();
 
@@ -81,8 +81,9 @@ async function printRows(queue: Queue<null>): Promise<void> {
 }
 
 async function start() {
-  const node = await join({ oneHost: true, dataDir: nextFolder(), maxCloseMs: 0 });
-  return { queue: node.client.queue<null>("answers"), stop: () => node.close() };
+  const node = await join({ oneHost: true, dataDir: nextFolder() });
+  // The process exits without `close`, which would wait for the streams.
+  return { queue: node.client.queue<null>("answers"), stop: async () => {} };
 }
 
 await runProgram(() =>
