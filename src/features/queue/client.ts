@@ -318,7 +318,7 @@ export class WorkQueue<T> implements Queue<T> {
   }
 
   async purge(options: PurgeOptions): Promise<number> {
-    checkOptions("queue.purge", options ?? {}, PURGE_OPTIONS);
+    checkOptions("queue.purge", options, PURGE_OPTIONS);
     return purgeGroup(this.#client, this.#reader, this.name, options);
   }
 

@@ -29,10 +29,9 @@ export function findParameters(): PublicParameters {
       isOwn(member) &&
       !/^#|^__/.test(member.name) &&
       !member.getJsDocTags(checker).some(({ name }) => name === "internal");
-    const nameOf = (type: Type): string | null => {
-      const name = (type.getAliasSymbol() ?? type.getSymbol())?.name;
-      return name === undefined || name.startsWith("__") ? null : name;
-    };
+    /** Prefers the name of an interface, such as `Queue`, to that of an alias, such as `QueueOf`. */
+    const nameOf = (type: Type): string | null =>
+      [type.getSymbol(), type.getAliasSymbol()].find((one) => one && !one.name.startsWith("__"))?.name ?? null;
     const partsOf = (type: Type): readonly Type[] => (type.isUnionType() ? type.getTypes() : [type]);
     const isPlainObject = (type: Type): boolean =>
       ((type.getSymbol()?.flags ?? 0) & SymbolFlags.Class) === 0 && checker.getPropertiesOfType(type).some(isOwn);

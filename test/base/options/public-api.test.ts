@@ -133,6 +133,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Queue.getFlow(options)": (o) => queue.getFlow("a", o),
     "Queue.getGroups(options)": (o) => queue.getGroups(o),
     "Queue.drain(options)": (o) => queue.drain(o),
+    "Queue.purge(options)": (o) => queue.purge(o),
     "Queue.setLimits(limits)": (o) => queue.setLimits(o),
     "Queue.setLimits(options)": (o) => queue.setLimits({ concurrency: 1 }, o),
     "Queue.setGroupLimits(limits)": (o) => queue.setGroupLimits("a", o ?? 1), // Null is valid here.
@@ -205,8 +206,6 @@ const NOT_OPTIONS = [
   /^(BatchFunction|Client|BrowserClient|ClusterAdmin|etcd\.EtcdClient|KeyvStore|ConclaveError)\(/,
   // Other packages call these functions, or define them.
   /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|Transaction\.set|StoreClient\.|recordSpans)/,
-  // Other names of `Queue` and `Job`.
-  /^(QueueOf|JobOf)\./,
   // A time, and no options.
   /^Job\.sleep\(duration\)$/,
   // Implementations of interfaces, results of other functions.
@@ -293,6 +292,7 @@ const REQUIRED: Readonly<Record<string, object>> = {
   "Queue.schedule(options)": { everyMs: 1_000 },
   "Queue.getJobs(options)": { state: "waiting" },
   "Queue.drain(options)": { states: ["waiting"] },
+  "Queue.purge(options)": { group: "a" },
   "Queue.changeDelay(when)": { delayMs: 1 },
   "Job.moveToDelayed(when)": { delayMs: 1 },
 };
@@ -355,7 +355,7 @@ if (!("Deno" in globalThis || "Bun" in globalThis)) {
       const isCalled = (name: string, returnsPromise: boolean): boolean =>
         name in rejecting || (!returnsPromise && name in throwing);
       assert.equal(
-        parameters.filter((parameter) => !isCalled(...parameter)),
+        parameters.filter((parameter) => !isCalled(...parameter)).map(([name]) => name),
         [],
       );
       const notFound = Object.keys({ ...rejecting, ...throwing }).filter((name) => !names.includes(name));
