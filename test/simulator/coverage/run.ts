@@ -43,6 +43,8 @@ const RARE_RUNS: readonly Run[] = [
   ...Array<Run>(2).fill({ features: ["browser-users"] }),
   // About one seed in fifteen floods a rate limiter with keys that have to be merged. This is one of them.
   { features: ["quota"], profile: "calm", seed: 8 },
+  // A seed uses only some kinds of locks.
+  ...Array<Run>(3).fill({ features: ["locks"] }),
 ];
 
 type Run = Partial<Pick<SimulationOptions, "profile" | "features" | "faultKinds" | "relays" | "seed">>;
