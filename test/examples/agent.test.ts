@@ -111,9 +111,9 @@ async function stop(running: Running): Promise<void> {
 
 const seeStatus = (page: Page, hasText: string): Promise<void> => page.locator("output", { hasText }).waitFor();
 
-async function seeTexts(page: Page, texts: readonly string[]): Promise<void> {
+async function seeReplies(page: Page, replies: readonly string[]): Promise<void> {
   const shown = `JSON.stringify([...document.querySelectorAll("article p")].map((p) => p.textContent))`;
-  await page.waitForFunction(`${shown} === ${JSON.stringify(JSON.stringify(texts))}`);
+  await page.waitForFunction(`${shown} === ${JSON.stringify(JSON.stringify(replies))}`);
 }
 
 /** Returns the id of the new ticket. */
@@ -133,7 +133,7 @@ async function useAgent(browser: Browser, cluster: Cluster): Promise<void> {
   const [page, otherPage] = [await browser.newPage(), await browser.newPage()];
   const say = (text: string): Promise<void> => {
     model.say(text);
-    return seeTexts(page, model.replies);
+    return seeReplies(page, model.replies);
   };
   balancer.target = await originOf(oldWeb);
   await page.clock.install();
@@ -149,7 +149,7 @@ async function useAgent(browser: Browser, cluster: Cluster): Promise<void> {
   balancer.stall();
   model.say("stalled ");
   await page.clock.fastForward(60_000);
-  await seeTexts(page, model.replies);
+  await seeReplies(page, model.replies);
 
   // Another user, and a request without a cookie, get the same response as for an unknown ticket.
   await otherPage.goto(page.url());
@@ -186,25 +186,25 @@ async function useAgent(browser: Browser, cluster: Cluster): Promise<void> {
   model.say("during an election, ");
   await killed;
   await say("and after it.");
-  const texts = [...model.replies];
+  const replies = [...model.replies];
   model.endReply();
   await seeStatus(page, "Done.");
-  await seeTexts(page, texts);
+  await seeReplies(page, replies);
   await page.reload();
   await seeStatus(page, "Done.");
-  await seeTexts(page, texts);
+  await seeReplies(page, replies);
   await checkAccessibility(page);
 
   const failing = await ask(otherPage);
   model.say("Half a");
-  await seeTexts(otherPage, ["Half a"]);
+  await seeReplies(otherPage, ["Half a"]);
   await tickets.cancel(failing);
   await seeStatus(otherPage, "The agent has failed.");
 
   model.replies[2] = "";
   const removed = await ask(otherPage);
   model.say("A question for a person");
-  await seeTexts(otherPage, ["A question for a person"]);
+  await seeReplies(otherPage, ["A question for a person"]);
   model.endReply();
   for await (const { state } of tickets.watchJob(removed)) if (state === "delayed") break;
   await tickets.remove(removed);

@@ -85,7 +85,7 @@ async function followStreams(url: string): Promise<void> {
     await page.goto(url);
     await page.addScriptTag({ content: String(programsOf(STREAM_GUIDE).find((code) => code.startsWith(IN_PAGE))) });
     const follow = (id: string) =>
-      page.evaluate(`new Promise((end) => follow("${id}", (how) => end([how, ...texts])))`);
+      page.evaluate(`new Promise((end) => follow("${id}", (how) => end([how, ...answers])))`);
     assert.equal(await follow("of-bob"), ["missing"]);
     assert.equal(await follow("of-ann"), ["completed", ["answer", "Hello, ann"]]);
   });

@@ -1,4 +1,4 @@
-/** The space that the streams of jobs take in memory, on the disk and in the history of changes. */
+/** Streams use little memory, move to the disk, and add nothing to the history of changes. */
 
 // @heavy
 
