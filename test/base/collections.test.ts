@@ -6,6 +6,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { MAX_UNSEEDED_KEYS, SeededMap } from "../../src/base/collections/seeded-map.ts";
 import { List, type ListNode, ShortLivedMap } from "../../src/base/collections/short-lived.ts";
+import { countLowerKeys, emptyTree, keyAt } from "../../src/base/collections/tree.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("base: collections");
@@ -96,6 +97,22 @@ test("a seeded map keeps keys with equal hashes apart", () => {
   assert.ok(keys.every((key, i) => i % 2 === 1 || map.delete(key)));
   assert.ok(keys.every((key, i) => map.get(key) === (i % 2 === 1 ? i : undefined)));
   assert.is(map.size, keys.length / 2);
+});
+
+test("a tree finds the index of a key and the key at an index, also after deletions and in a clone", () => {
+  const tree = emptyTree<number, undefined>();
+  for (let i = 0; i < 5_000; i++) tree.set((i * 7_919) % 5_000, undefined);
+  const clone = tree.clone();
+  for (let key = 0; key < 5_000; key++) if (key % 3 === 0 || (key > 1_000 && key < 3_000)) tree.delete(key);
+  for (const one of [tree, clone, emptyTree<number, undefined>()]) {
+    for (const [index, key] of one.keysArray().entries()) {
+      assert.equal(
+        [keyAt(one, index), countLowerKeys(one, key), countLowerKeys(one, key + 0.5)],
+        [key, index, index + 1],
+      );
+    }
+    assert.equal([keyAt(one, one.size), countLowerKeys(one, -1), countLowerKeys(one, 5_000)], [undefined, 0, one.size]);
+  }
 });
 
 test.run();

@@ -2,7 +2,7 @@
  * The sorted lists of a queue's jobs. They are only indexes, and are rebuilt from the jobs when a snapshot is loaded.
  */
 
-import { emptyTree, type Tree } from "../../../base/collections/tree.ts";
+import { countLowerKeys, emptyTree, keyAt, type Tree } from "../../../base/collections/tree.ts";
 import { MAX_PRIORITY } from "../bounds.ts";
 import { flowOf, groupOf, type OpenJob, type StoredOptions } from "../records.ts";
 
@@ -117,6 +117,15 @@ export class JobList<Job extends SortKey> {
   /** Returns the last job that sorts before a key. */
   before(place: SortKey): Job | undefined {
     return this.#tree.nextLowerKey(place) as Job | undefined;
+  }
+
+  /** Returns the number of jobs that sort before a key, which is the index of a job of the list. */
+  countBefore(place: SortKey): number {
+    return countLowerKeys(this.#tree, place);
+  }
+
+  at(index: number): Job | undefined {
+    return keyAt(this.#tree, index) as Job | undefined;
   }
 
   /** Returns the number of jobs that sort after a job of the list, or Infinity if that exceeds `max`. */

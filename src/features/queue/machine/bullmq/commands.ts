@@ -26,7 +26,7 @@ import { manageCommands } from "../manage.ts";
 import { countsOf, MAX_PAGE_VISITS } from "../queries.ts";
 import { clearAway } from "../removal.ts";
 import { scheduleCommands } from "../schedules.ts";
-import { type Selection, select } from "../selection.ts";
+import { findRun, type Selection, select } from "../selection.ts";
 import { notify, openQueue } from "../settle.ts";
 import type { Context, QueueState, State } from "../state.ts";
 import { seriesOf, totalsOf } from "../statistics.ts";
@@ -122,12 +122,16 @@ export const bullmqQueries = {
     const ids: string[] = [];
     const page = (next: JobCursor | null) => ({ ids, skipped, next });
     let skipped = 0;
-    let visits = 0;
-    for (const [job, isSelected] of select(state, request)) {
-      if (isSelected && skipped < request.skip) skipped++;
-      else if (isSelected) ids.push(job.id);
-      if (ids.length === Math.min(request.limit, MAX_PAGE_IDS) || ++visits === MAX_PAGE_VISITS)
-        return page(cursorOf(job));
+    let jobs = select(state, request);
+    for (let visits = 1, next = jobs.next(); !next.done; visits++, next = jobs.next()) {
+      const [job, isSelected] = next.value;
+      const maxPassed = isSelected ? request.skip - skipped : Number.POSITIVE_INFINITY;
+      const { count, last } = maxPassed > 0 ? findRun(state, request, job, maxPassed) : { count: 0, last: job };
+      if (count === 0) ids.push(job.id);
+      if (isSelected) skipped += count;
+      if (ids.length === Math.min(request.limit, MAX_PAGE_IDS) || visits === MAX_PAGE_VISITS)
+        return page(cursorOf(last));
+      if (last !== job) jobs = select(state, { ...request, cursor: cursorOf(last) });
     }
     return page(null);
   },
