@@ -104,7 +104,21 @@ for (const [hasPooler, maxPerSecond] of [
   });
 }
 
-test("calls take effect once, although any row of their links is lost", async (host) => {
+test("a read from another replica takes three statements, or four if the value needs a row", async (host) => {
+  const countStatements = async (size: number): Promise<number> => {
+    const { database, start } = createCluster(host);
+    const [[holder], [node]] = [await start(), await start()];
+    await node.client.put("key", "x".repeat(size));
+    const before = database.statementCount;
+    for (let i = 0; i < 100; i++) await node.client.get("key");
+    const count = Math.round((database.statementCount - before) / 100);
+    await Promise.all([node.close(), holder.close()]);
+    return count;
+  };
+  assert.equal([await countStatements(1_000), await countStatements(7_000)], [3, 4]);
+});
+
+test("calls take effect once, although any packet of their links is lost", async (host) => {
   for (let lost = 0, hasLost = true; hasLost; lost++) {
     const { database, start } = createCluster(host);
     const [holder] = await start();

@@ -3,7 +3,7 @@
 import type { DriverClient } from "../../../src/backends/postgres/driver.ts";
 import { standardClock } from "../../../src/base/async/clock.ts";
 import type { Clock, Disk, DiskFile } from "../../../src/base/environment.ts";
-import { kindOf } from "../../backends/postgres/simulation/database.ts";
+import { kindOf, textOf } from "../../backends/postgres/simulation/database.ts";
 
 const forever = (): Promise<never> => new Promise(() => {});
 
@@ -59,9 +59,10 @@ export class KillableProcess {
     const [connect, query] = [client.connect.bind(client), client.query.bind(client)];
     client.end = this.#hold(client.end.bind(client));
     client.connect = () => this.#run(null, connect);
-    client.query = (text, values) => {
+    client.query = (statement, values) => {
+      const text = textOf(statement);
       const kind = kindOf(text) ?? /CREATE TABLE|settings VALUES/.exec(text)?.[0] ?? "renew";
-      return this.#run(kind === "renew" ? null : `${kind} ${values?.slice(4, 6)}`, () => query(text, values));
+      return this.#run(kind === "renew" ? null : `${kind} ${values?.slice(4, 6)}`, () => query(statement, values));
     };
   }
 

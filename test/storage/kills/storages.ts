@@ -5,7 +5,7 @@ import { mkdtempSync } from "node:fs";
 import pg from "pg";
 import * as assert from "uvu/assert";
 import { TableDisk } from "../../../src/backends/postgres/disk.ts";
-import { type DriverClient, openDriver } from "../../../src/backends/postgres/driver.ts";
+import { type DriverClient, openDriver, type Statement } from "../../../src/backends/postgres/driver.ts";
 import { Epoch } from "../../../src/backends/postgres/epoch.ts";
 import { postgres } from "../../../src/backends/postgres/index.ts";
 import { PostgresTables } from "../../../src/backends/postgres/tables.ts";
@@ -13,7 +13,7 @@ import type { Disk } from "../../../src/base/environment.ts";
 import type { StorageOptions } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { MemoryDisk } from "../../../src/tools/testing/memory-disk.ts";
-import { MemoryDatabase } from "../../backends/postgres/simulation/database.ts";
+import { MemoryDatabase, textOf } from "../../backends/postgres/simulation/database.ts";
 import type { PostgresServer } from "../../support/postgres.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import type { KillableProcess } from "./process.ts";
@@ -75,9 +75,9 @@ export function inMemoryTables(database = new MemoryDatabase()): TestStorage {
     readonly processID = ++lastId;
     connect = async () => database.sessions.set(this.processID, () => {});
     end = async () => database.sessions.delete(this.processID);
-    query = async (text: string, values: unknown[] = []) => {
+    query = async (statement: Statement, values: unknown[] = []) => {
       await sleep(1);
-      return { rows: await database.execute(text, values, this.processID) };
+      return { rows: await database.execute(textOf(statement), values, this.processID) };
     };
   }
   return inTables({ Client, options: {}, totalCount: 0 }, "conclave", () => database.recover());

@@ -101,6 +101,7 @@ export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
   };
   const heal = (): void => {
     lose(members, 0);
+    database.isLost = () => false;
     host.network.heal();
   };
   const replace = (member: Member, isKilled: boolean): void => {
@@ -117,6 +118,11 @@ export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
     () => pick().replica.freeze(prng.between(1_000, MAX_FREEZE_MS)),
     () => host.network.cut(pick().replica.name, pick().replica.name),
     () => database.messages.splice(0),
+    () => (database.isLost = () => prng.chance(0.1)),
+    () => (database.hasRoom = !database.hasRoom),
+    () => {
+      for (const { channel, payload } of database.overheard) database.notify(channel, payload);
+    },
     () => replace(pick(), prng.chance(0.6)),
     () => {
       for (const member of [...members]) replace(member, true);
