@@ -47,6 +47,8 @@ export const NO_COVERAGE = {
   linesReplayed: 0,
   /** Functions that have ended after their job was suspended. */
   lateEnds: 0,
+  /** Functions that have continued after a wait, without a replay. */
+  runsContinued: 0,
   /** Times that the subscriber of a queue was told that it has missed events. */
   eventGaps: 0,
   /** Operations that clients have started with features other than actors and queues. */

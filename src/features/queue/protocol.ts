@@ -33,7 +33,7 @@ export interface AssignedJob extends StallRisk {
   /** Set if results of its children are on the disk, and are small enough to be read once more before the job starts. */
   readonly needsProbe?: true;
   /** Set if the job has a journal. */
-  readonly journal?: JournalStatus & JournalStart;
+  readonly journal?: JournalSummary;
   /** The job's option `attempts`, if it has that option. */
   readonly attempts?: number;
   readonly maxRunMs?: number;
@@ -77,6 +77,11 @@ export interface JournalStatus {
   /** The leader's time of day at `elapsedMs`. Only `recordSteps` has it, from cluster version 2. */
   readonly loggedAt?: number;
   readonly messageCount: number;
+}
+
+export interface JournalSummary extends JournalStart, JournalStatus {
+  /** The fencing token of the most recent attempt that has stored steps. It is sent from cluster version 2. */
+  readonly token?: number;
 }
 
 /** The waits with which a worker gives a job back. */

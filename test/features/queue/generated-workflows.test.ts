@@ -22,12 +22,14 @@ import {
   type Task,
   toOutcome,
 } from "./generated-workflows.ts";
+import { replayingEachWait } from "./workflows.ts";
 
 const test = suite("queue: generated workflows");
 
 const COUNT = Number(process.env["SEEDS"] ?? (IS_QUICK_RUN ? 20 : 200));
 const LIMIT_MS = 2 * DEADLINE_MS;
 const WORK_OPTIONS = { backoff: 1, visibilityTimeoutMs: 1_000 };
+const CHILD_OPTIONS = { ...WORK_OPTIONS, concurrency: 4, onError() {} };
 
 /** An interruption comes some turns of the event loop after a number of events. An event is a step or an outcome. */
 const interruptions = fc.record(
@@ -44,6 +46,7 @@ const guardForms = fc.constantFrom(...GUARD_FORMS);
 const scenarios = fc.record(
   {
     program: programs,
+    isAlwaysReplayed: fc.boolean(),
     interruptions: fc.array(interruptions, { maxLength: 3 }),
     /** A wrapper awaits a flush after the program, as a tracing library does. The runs take these durations in turn. */
     flushesMs: fc.array(fc.constantFrom(0, 1, 20), { maxLength: 2 }),
@@ -171,9 +174,11 @@ class Workflow {
 }
 
 /** Runs a worker, and replaces it as the interruptions require. */
-async function work(cluster: TestCluster, workflow: Workflow, { interruptions }: Scenario): Promise<void> {
+async function work(cluster: TestCluster, workflow: Workflow, scenario: Scenario): Promise<void> {
+  const { interruptions, isAlwaysReplayed } = scenario;
+  const run = isAlwaysReplayed ? replayingEachWait(workflow.run) : workflow.run;
   let client = await cluster.connect();
-  const startWorker = () => client.queue("work").work(workflow.run, { ...WORK_OPTIONS, onError: workflow.onError });
+  const startWorker = () => client.queue("work").work(run, { ...WORK_OPTIONS, onError: workflow.onError });
   let worker = startWorker();
   for (const { type, events, turns } of interruptions) {
     await workflow.afterEvents(events);
@@ -199,8 +204,7 @@ async function check(scenario: Scenario): Promise<void> {
   await using cluster = await testCluster({ nodes: 1 });
   const queue = cluster.client.queue("work");
   const workflow = new Workflow(scenario, queue, expected);
-  const childOptions = { ...WORK_OPTIONS, concurrency: 4, onError() {} };
-  cluster.client.queue<Task>("children").work(({ data, attempt }) => runTask(data, attempt), childOptions);
+  cluster.client.queue<Task>("children").work(({ data, attempt }) => runTask(data, attempt), CHILD_OPTIONS);
   const progress: unknown[] = [];
   await queue.subscribe((event) => event.type === "progress" && progress.push(event.progress));
   await queue.push(null, { id: "a", attempts: 100 });
@@ -232,6 +236,59 @@ test(
     collectWarningsStartingWith("Queue ");
     // Each scenario has its own virtual time, so that a counterexample also fails alone, as one of `examples`.
     const property = fc.property(scenarios, (scenario) => inVirtualTime(() => check(scenario), 3 * LIMIT_MS));
+    return fc.assert(property, { numRuns: COUNT, plugins: [fc.unbiased()] });
+  },
+  { timeoutMs: COUNT * 1_000 },
+);
+
+/**
+ * Runs a program with functions that continue after their waits, and then replays its whole journal. Returns what each
+ * run that has reached the end of the program has seen, in order.
+ */
+async function continueAndReplay(program: Program): Promise<string[][]> {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue("work");
+  const [runs, sent, reached] = [[] as string[][], new Set<string>(), Promise.withResolvers<void>()];
+  const sendOnce = async (name: string, delayMs: number): Promise<void> => {
+    if (sent.size === sent.add(name).size) return;
+    await sleep(delayMs);
+    await queue.send("a", name, name).catch(() => {}); // The job might have ended.
+  };
+  const run = async (job: Job<unknown>): Promise<void> => {
+    const events: string[] = [];
+    await job.sleep("the first wait, after which every function is replayed", 10);
+    await toOutcome(
+      interpret(program, job, {
+        onOutcome: (path, outcome) => events.push(`${path} ${outcome}`),
+        onData: (place, data) => events.push(`${data} at ${place}`),
+        onGuard: (place, answer) => events.push(`${answer} at ${place}`),
+        sendLater: (name, delayMs) => void sendOnce(name, delayMs),
+      }),
+    );
+    runs.push([...events]); // The losers of races add further events.
+    reached.resolve();
+    await job.receive("the end");
+  };
+  cluster.client.queue<Task>("children").work(({ data, attempt }) => runTask(data, attempt), CHILD_OPTIONS);
+  await queue.push(null, { id: "a", attempts: 100 });
+  const worker = queue.work(run, { ...WORK_OPTIONS, onError() {} });
+  await reached.promise;
+  await worker.close();
+  queue.work(replayingEachWait(run), { ...WORK_OPTIONS, onError() {} });
+  await queue.send("a", "the end", true);
+  await queue.result("a", { timeoutMs: LIMIT_MS });
+  return runs;
+}
+
+test(
+  "a function that continues after its waits sees the same outcomes, data and guards as a full replay, in the same order",
+  () => {
+    collectWarningsStartingWith("Queue ");
+    const property = fc.property(programs, async (program) => {
+      const [continued, ...replays] = await inVirtualTime(() => continueAndReplay(program), 3 * LIMIT_MS);
+      assert.ok(replays.length > 0);
+      for (const replayed of replays) assert.equal(replayed, continued);
+    });
     return fc.assert(property, { numRuns: COUNT, plugins: [fc.unbiased()] });
   },
   { timeoutMs: COUNT * 1_000 },

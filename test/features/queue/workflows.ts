@@ -16,7 +16,7 @@ interface Tools {
   readonly warnings: string[];
   /** Runs a step that returns its name, after an optional delay. */
   step(job: Job<unknown>, name: string, delayMs?: number): Promise<string>;
-  /** Adds the job "a", and starts a worker without back-off. */
+  /** Adds the job "a", and starts a worker without back-off, which replays the function after each wait. */
   start(run: (job: Job<unknown>) => unknown, options?: WorkOptions<unknown>): Promise<QueueWorker>;
   /** Resolves when the job "a" is suspended in a wait with this name. */
   waitsIn(name: string): Promise<unknown>;
@@ -28,6 +28,14 @@ interface Tools {
   timeline(): Promise<string[]>;
 }
 
+/** Makes a function start again after each wait. A function that has read its token never continues instead. */
+export const replayingEachWait =
+  (run: (job: Job<unknown>) => unknown) =>
+  (job: Job<unknown>): unknown => {
+    void job.fencingToken;
+    return run(job);
+  };
+
 let queueCount = 0;
 
 export async function withWorkflow(body: (tools: Tools) => Promise<void>, quotaBytes = 16 * 2 ** 20): Promise<void> {
@@ -38,8 +46,8 @@ export async function withWorkflow(body: (tools: Tools) => Promise<void>, quotaB
   const readSteps = async () => ((await queue.getJobSteps("a")) ?? []).filter(({ type }) => type !== "message");
   const timeline = async () => (await readSteps()).map(({ name, state }) => `${name} ${state}`);
   let worker: QueueWorker | undefined;
-  const work: Queue<unknown>["work"] = (run, options) => {
-    worker = queue.work(run, { backoff: 0, onError() {}, ...options });
+  const work = (run: (job: Job<unknown>) => unknown, options?: WorkOptions<unknown>): QueueWorker => {
+    worker = queue.work(replayingEachWait(run), { backoff: 0, onError() {}, ...options });
     return worker;
   };
   await body({

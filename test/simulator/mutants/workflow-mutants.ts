@@ -222,6 +222,11 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     find: "if (step.isHeld) this",
     replace: "if (false) this",
   }),
+  define("stale-run-continues", "A suspended run continues only if no other run has stored steps.", "replays-equal", {
+    file: "features/queue/worker/suspended-runs.ts",
+    find: " || journal.token !== earlier.journal?.token",
+    replace: "",
+  }),
   define("drain-removes-workflow", "`drain` keeps the jobs that have steps.", "jobs-exact", {
     file: "features/queue/machine/removal.ts",
     find: "!isInWorkflow(state, visit.job) && ",

@@ -42,10 +42,15 @@ export class JobSignal {
   get signal(): AbortSignal {
     if (this.#controller === null) {
       this.#controller = new AbortController();
-      if (this.#reason !== null) this.#controller.abort(this.#reason);
-      exposeSignal(this.#controller, () => this.check());
+      this.#connect(this.#controller);
     }
     return this.#controller.signal;
+  }
+
+  /** Takes over the signal of an earlier attempt, whose function continues in this attempt. */
+  adopt(earlier: JobSignal): void {
+    this.#controller = earlier.#controller;
+    if (this.#controller !== null) this.#connect(this.#controller);
   }
 
   /** Aborts the signal if there is a reason. Returns the reason of the signal, or null if it is not aborted. */
@@ -77,5 +82,10 @@ export class JobSignal {
   /** Names the caller in a call's error. If the job is interrupted, the call can't cause an unhandled rejection. */
   guard<R>(call: Promise<R>): Promise<R> {
     return this.#reason === null ? withAsyncStack(call) : withAsyncStackIfAwaited(call);
+  }
+
+  #connect(controller: AbortController): void {
+    exposeSignal(controller, () => this.check());
+    if (this.#reason !== null) controller.abort(this.#reason);
   }
 }

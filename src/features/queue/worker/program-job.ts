@@ -69,10 +69,19 @@ export class ProgramJob<T> implements Job<T> {
   readonly maxAttempts: number;
   readonly createdAt: number;
   readonly scheduledAt: number | null;
-  readonly fencingToken: number;
+  declare readonly fencingToken: number;
   declare readonly signal: AbortSignal;
-  readonly #host: JobHost;
+  #host: JobHost;
   #streams: StreamWriter | null = null;
+  #hasExposedToken = false;
+
+  static readonly #FENCING_TOKEN: PropertyDescriptor = {
+    enumerable: true,
+    get(this: ProgramJob<unknown>) {
+      this.#hasExposedToken ||= this.#host.functionRun?.steps?.isInStep !== true;
+      return this.#host.fencingToken;
+    },
+  };
 
   /** A getter, because signals are costly. It is an own property, so that `{ ...job }` has it. */
   static readonly #SIGNAL: PropertyDescriptor = {
@@ -92,9 +101,20 @@ export class ProgramJob<T> implements Job<T> {
     this.maxAttempts = fields.maxAttempts;
     this.createdAt = fields.createdAt;
     this.scheduledAt = scheduledAtOf(fields.id);
-    this.fencingToken = fields.fencingToken;
     this.#host = host;
+    Object.defineProperty(this, "fencingToken", ProgramJob.#FENCING_TOKEN);
     Object.defineProperty(this, "signal", ProgramJob.#SIGNAL);
+  }
+
+  /** Returns true if the program has read `fencingToken` outside of a step, and so might still have it in a variable. */
+  static hasExposedToken<T>(job: ProgramJob<T>): boolean {
+    return job.#hasExposedToken;
+  }
+
+  /** Lets the job of a function that continues belong to a new attempt. */
+  static moveTo<T>(job: ProgramJob<T>, host: JobHost): void {
+    job.#host = host;
+    job.#streams = null;
   }
 
   get [ORIGIN](): OriginJob {

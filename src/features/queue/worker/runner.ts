@@ -12,7 +12,8 @@ import { type Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import type { Job } from "./job.ts";
 import { MAX_JOB_STOP_MS } from "./job-signal.ts";
 import type { Ending } from "./steps/outcomes.ts";
-import type { TakenJob } from "./taken-job.ts";
+import { SuspendedRuns } from "./suspended-runs.ts";
+import type { EndListeners, TakenJob } from "./taken-job.ts";
 import { type OnLateEnd, type ThreadOutcome, ThreadPool } from "./threads/pool.ts";
 
 /** The function of a worker, or the URL of its module. */
@@ -34,6 +35,7 @@ export class Runner<T> {
   readonly threads: ThreadPool | null = null;
   /** Waits until a thread has loaded the module. Null unless the function runs in threads. */
   readonly loadThread: ThreadPool["ready"] | null = null;
+  readonly #suspended = new SuspendedRuns<T>();
   readonly #environment: ClientEnvironment;
   readonly #sendAck: SendAck;
   readonly #failures: Failures<T>;
@@ -52,7 +54,8 @@ export class Runner<T> {
     this.#failures = failures;
     const { wrapHandler = (handler) => handler } = environment;
     if (typeof run === "function") {
-      this.#call = wrapHandler(bindContext((taken: TakenJob<T>) => callFunction(taken, run, onLateEnd)));
+      const call = (taken: TakenJob<T>) => callFunction(taken, this.#suspended.take(taken) ?? run, onLateEnd);
+      this.#call = wrapHandler(bindContext(call));
     } else if (run !== null) {
       const threads = new ThreadPool(environment, run, onLateEnd);
       this.threads = threads;
@@ -76,8 +79,10 @@ export class Runner<T> {
     const journalClosed = taken.journal?.close();
     if (journalClosed !== undefined) await journalClosed;
     const thrown = "error" in outcome ? outcome : null;
+    if (interruption === null && thrown === null) this.#suspended.add(taken);
     if (interruption !== null) await this.#endInterrupted(taken, interruption, thrown);
     else if (taken.hasEnded) await this.#endAfterOwnCall(taken, thrown);
+    else if (thrown?.needsReplay) await taken.ends.giveBack({ hasStarted: true });
     else if (thrown !== null) await taken.ends.fail(thrown);
     else return outcome as EncodedResult;
     void this.#reportCompleted(taken); // The function might have called `ack`.
@@ -96,6 +101,12 @@ export class Runner<T> {
       if (!taken.hasEnded) await taken.ends.fail(toThrown(error));
       else if (!taken.isCancelled) this.#reportGone(taken.job, error, taken.ended);
     }
+  }
+
+  /** Drops the suspended runs, and stops the threads. */
+  close(): Promise<void> | undefined {
+    this.#suspended.clear();
+    return this.threads?.close();
   }
 
   async #acknowledge(taken: TakenJob<T>, returned: EncodedResult): Promise<void> {
@@ -194,16 +205,23 @@ function toOutcome(ending: Ending): Returned | Thrown {
   return encoded.resultError === undefined ? encoded : { ...encoded, unencodable: ending.value };
 }
 
-function callFunction<T>(taken: TakenJob<T>, run: (job: Job<T>) => unknown, report: OnLateEnd): Promise<ThreadOutcome> {
+/** @param run the function, or the earlier attempt in which it waits */
+function callFunction<T>(
+  taken: TakenJob<T>,
+  run: ((job: Job<T>) => unknown) | TakenJob<T>,
+  report: OnLateEnd,
+): Promise<ThreadOutcome> {
   return new Promise((resolve) => {
     const { id, serial, token } = taken.assigned;
     taken.start({ onAbandon: () => resolve({}) });
-    taken.callFunction(run, {
+    const listeners: EndListeners = {
       onEnd(ending) {
         taken.finish(); // Before the encoding, which can take long.
         resolve(toOutcome(ending));
       },
       onLateEnd: (ending) => report({ id, serial, token }, toOutcome(ending)),
-    });
+    };
+    if (typeof run === "function") taken.callFunction(run, listeners);
+    else taken.continueFunction(run, listeners);
   });
 }

@@ -126,7 +126,7 @@ export class FunctionWorker<T> implements QueueWorker {
       work.add(`jobs of the queue "${queue}"`),
       onAbort(work.closing, () => this.#stop()),
       // A function might hang after it has ended its attempt.
-      environment.closed && onAbort(environment.closed, () => void this.#runner.threads?.close()),
+      environment.closed && onAbort(environment.closed, () => void this.#runner.close()),
       reloads?.addWorker(queue, () => void this.close()),
     ];
     if (work.closing.aborted) this.#stop();
@@ -173,7 +173,7 @@ export class FunctionWorker<T> implements QueueWorker {
     if (timeoutMs === undefined) return this.#ended.promise;
     await new Promise<void>((resolve, reject) => {
       const timer = this.#client.environment.clock.setTimer(timeoutMs, () => {
-        void this.#releaseJobs().then(() => resolve(this.#runner.threads?.close()));
+        void this.#releaseJobs().then(() => resolve(this.#runner.close()));
       });
       this.#ended.promise.then(resolve, reject).finally(() => timer.cancel());
     });
@@ -217,7 +217,7 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#pause?.resolve();
     if (!this.#closing.signal.aborted) return;
     for (const remove of this.#registrations) remove?.();
-    this.#ended.resolve(this.#runner.threads?.close());
+    this.#ended.resolve(this.#runner.close());
   }
 
   /** Runs one job after the other, until the slot is no longer needed. */

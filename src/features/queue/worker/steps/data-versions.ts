@@ -12,8 +12,7 @@
  * `updateData` has no such marks.
  */
 
-import { isSameBytes } from "../../../../base/codec/bytes.ts";
-import { decodeData } from "../../data.ts";
+import { decodeData, isSameData } from "../../data.ts";
 import { isMark, type Step, toMarkName } from "../../journal.ts";
 import type { JobData } from "../../records.ts";
 import { parseData } from "../../schemas.ts";
@@ -27,9 +26,6 @@ export interface DataVersion {
 
 /** The `receivedOrder` of an update between steps, and the number of such updates with that order, including this one. */
 type Position = readonly [order: number, count: number];
-
-const isSame = (a: JobData, b: JobData): boolean =>
-  a === b || (a instanceof Uint8Array && b instanceof Uint8Array && isSameBytes(a, b));
 
 export class DataVersions {
   readonly #host: StepsHost;
@@ -97,7 +93,7 @@ export class DataVersions {
     const isNew = !this.#wasSent(position);
     if (isNew) await this.#send(send, hasSteps);
     this.#seen = version;
-    if (isNew || isSame(version.encoded, this.#stored.encoded)) this.#stored = version;
+    if (isNew || isSameData(version.encoded, this.#stored.encoded)) this.#stored = version;
     if (!isNew) return;
     this.#sent = position;
     if (hasSteps) await this.#write(this.#toUpdatedMark());
@@ -120,7 +116,7 @@ export class DataVersions {
   /** Returns the marks that have to be stored before a call that finishes now. */
   takeChange(): Step[] {
     const expected = (this.#changes.at(-1)?.value as JobData | undefined) ?? this.#seen.encoded;
-    if (isSame(expected, this.#stored.encoded)) return [];
+    if (isSameData(expected, this.#stored.encoded)) return [];
     const marks = [...this.takeFirstMarks(), this.#toMark(this.#stored.encoded)];
     this.#changes.push(marks.at(-1) as Step);
     return marks;
@@ -158,7 +154,7 @@ export class DataVersions {
     const encoded = mark.value as JobData;
     const subject = `earlier data of job "${this.#host.job.id}"`;
     this.#seen = { encoded, value: parseData(this.#host.definition, decodeData(subject, encoded), subject) };
-    if (isSame(encoded, this.#stored.encoded)) this.#stored = this.#seen;
+    if (isSameData(encoded, this.#stored.encoded)) this.#stored = this.#seen;
   }
 
   #show(version: DataVersion): void {

@@ -8,22 +8,26 @@ import type { JournalAccess } from "./journal-client.ts";
 import type { Ending } from "./outcomes.ts";
 
 /** The surroundings of one run. `taken-job.ts` provides them, or `threads/thread-job.ts` in a thread. */
-export interface StepsHost extends JournalStart {
+export interface StepsHost extends JournalStart, AttemptHost {
   readonly queue: string;
   readonly job: Pick<Job<unknown>, "id" | "createdAt" | "attempt" | "maxAttempts" | "signal"> & { data: unknown };
   /** The stored form of `job.data`, at the start of the run. */
   readonly data: JobData;
   readonly definition: QueueDefinition;
-  readonly journal: JournalAccess;
   readonly clock: Pick<Clock, "defer" | "setTimer">;
   /** Aborted when the worker begins to close. */
   readonly closing: AbortSignal | undefined;
   beginMoment(): Moment;
+  warn(kind: string, text: string): void;
+}
+
+/** The part of the surroundings that is replaced when a suspended run continues in a new attempt. */
+export interface AttemptHost {
+  readonly journal: JournalAccess;
   /** Returns true if a call such as `ack` has ended the attempt. */
   hasEnded(): boolean;
-  /** Ends the run as if the function had ended in this way. It is called once. */
+  /** Ends the run as if the function had ended in this way. It is called once in each attempt. */
   onEnd(ending: Ending): void;
   /** Is called after `onEnd`, if the function has ended or has misused the job after the job was given back. */
   onLateEnd(ending: Ending): void;
-  warn(kind: string, text: string): void;
 }

@@ -15,7 +15,7 @@ import type { ReturnRequest } from "../../machine/attempts.ts";
 import type { RecordedSteps, SentStep } from "../../machine/journal.ts";
 import type { Descendant } from "../../machine/new-jobs.ts";
 import type { CalledChild } from "../../options.ts";
-import type { JournalStatus, OfTakenJob } from "../../protocol.ts";
+import type { JournalStatus, JournalSummary, OfTakenJob } from "../../protocol.ts";
 import { type JobData, sumOfBytes, withoutUndefined } from "../../records.ts";
 import { readWhenAvailable } from "../../unavailable.ts";
 
@@ -80,11 +80,13 @@ interface RunningStep {
 export class JournalClient implements JournalAccess {
   /** The attempts of the step that has most recently failed permanently in this run. */
   failedAttempts: number | undefined;
+  /** The `JournalSummary.token` of the journal as this run knows it. */
+  token: number | undefined;
   readonly #client: QueueAccess;
   readonly #job: OfTakenJob;
   readonly #owner: JournalOwner;
   /** The positions of the stored steps. By `keyOfStep`, as in the next map. */
-  readonly #indexes = new Map<string, number>();
+  #indexes = new Map<string, number>();
   readonly #running = new Map<string, RunningStep>();
   /** The writes without a response. */
   readonly #writes: Write[] = [];
@@ -95,10 +97,11 @@ export class JournalClient implements JournalAccess {
   #status: JournalStatus | null;
   #statusMs: number;
 
-  constructor(client: QueueAccess, job: OfTakenJob, status: JournalStatus | undefined, owner: JournalOwner) {
+  constructor(client: QueueAccess, job: OfTakenJob, status: JournalSummary | undefined, owner: JournalOwner) {
     this.#client = client;
     this.#job = job;
     this.#owner = owner;
+    this.token = status?.token;
     this.#status = status ?? null;
     this.#statusMs = this.#clock.nowMs();
   }
@@ -111,6 +114,12 @@ export class JournalClient implements JournalAccess {
   /** True while steps run that a cancellation must not interrupt, because an undo could otherwise overtake them. */
   get defersCancellation(): boolean {
     return this.#hasUndo && this.#running.size + this.#writes.length > 0;
+  }
+
+  /** Takes over the knowledge of an earlier attempt, whose function continues in this attempt. */
+  adopt(earlier: JournalClient): void {
+    this.#indexes = earlier.#indexes;
+    this.#hasUndo = earlier.#hasUndo;
   }
 
   async read(firstMessage: number): ReturnType<JournalAccess["read"]> {
@@ -222,6 +231,7 @@ export class JournalClient implements JournalAccess {
     const steps = sent.filter((step) => step !== null);
     try {
       const { dueMs, ...status } = await this.#owner.requests.recordSteps(steps);
+      if (steps.length > 0) this.token = this.#job.token;
       this.#status = status;
       this.#statusMs = this.#clock.nowMs();
       for (const [i, { response }] of batch.entries())

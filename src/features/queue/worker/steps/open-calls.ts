@@ -74,6 +74,8 @@ export class OpenStepCalls {
   readonly #undoable = new Map<string, RunRequest>();
   #writeCount = 0;
   #isPolling = false;
+  /** True once a step has timed out. Its function might still run, and must not reach a later attempt. */
+  #hasTimedOut = false;
   /** Resolves when no step runs or is being stored. */
   #idle: PromiseWithResolvers<void> | null = null;
   readonly #host: StepsHost;
@@ -98,6 +100,13 @@ export class OpenStepCalls {
   /** True once the job has started a call, in any run. */
   get hasStarted(): boolean {
     return this.hasStoredSteps || this.isWorking;
+  }
+
+  /** False if the calls can't go into a new attempt. Only a replay reads the new `dueMs` of a wait for a time of day. */
+  get canContinue(): boolean {
+    return (
+      !this.#isPolling && !this.#hasTimedOut && this.pending.values().every((call) => call.timeOfDay === undefined)
+    );
   }
 
   /** The call whose function has caused the current code to run. */
@@ -246,6 +255,7 @@ export class OpenStepCalls {
     if ("value" in attempted) return this.#storeResult(call, step, attempted.value);
     const failed = toFailedStep(this.#host, step, request, attempted);
     call.error = attempted.error;
+    this.#hasTimedOut ||= attempted.hasTimedOut === true;
     await this.#write(call, failed.hasFailed ? "finished" : "failed", { step: failed });
   }
 
