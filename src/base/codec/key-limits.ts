@@ -17,7 +17,7 @@ export interface KeyLimit {
 }
 
 /** Colliding numbers take about a second at this limit. */
-const MAX_NUMERIC_KEYS = 16_384;
+export const MAX_NUMERIC_KEYS = 16_384;
 /** Colliding keys take a few milliseconds at this limit. */
 const MAX_USER_KEYS = 1_024;
 /** V8 hashes only the length of very long text, and keeps the names of properties in one table for the whole process. */
@@ -29,11 +29,15 @@ export const MIN_REJECTED_BYTES = MAX_NUMERIC_KEYS / KEYS_PER_BIGINT;
 
 const weightOf = (key: unknown): number => (typeof key === "bigint" ? KEYS_PER_BIGINT : 1);
 
+/** Returns how much a key counts toward `MAX_NUMERIC_KEYS`. */
+export const numericWeightOf = (key: unknown): number =>
+  typeof key === "number" || typeof key === "bigint" ? weightOf(key) : 0;
+
 class ProgramKeyLimit implements KeyLimit {
   #count = 0;
 
   addKey(key: unknown): void {
-    if (typeof key === "number" || typeof key === "bigint") this.#count += weightOf(key);
+    this.#count += numericWeightOf(key);
     if (this.#count <= MAX_NUMERIC_KEYS) return;
     throw new RangeError(
       `Maps and Sets in a message can have at most ${MAX_NUMERIC_KEYS} numbers as keys, and a bigint counts as ${KEYS_PER_BIGINT}: use text as keys, or an array`,

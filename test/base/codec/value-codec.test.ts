@@ -16,6 +16,7 @@ import {
   decodeFromUser,
   decodeUntrusted,
   decodeValue,
+  encodeDecodable,
   encodeValue,
   readState,
   writeValue,
@@ -190,6 +191,51 @@ test("an object with empty prototypes, a subclass of Array and a hidden symbol a
 test("the error for too many objects has the limit and a remedy", () => {
   const points = Array.from({ length: 150_000 }, () => [1, 2]);
   assert.throws(() => encodeProgramValue("value", points), /100000 objects.*each 16 bytes.*typed array/);
+});
+
+test.random("encodeDecodable rejects the same values as the decoder, on both sides of each limit", (runs) => {
+  const near = (limit: number) => fc.integer({ min: limit - 3, max: limit + 3 });
+  const numbers = (count: number): number[] => Array.from({ length: count }, (_, i) => i);
+  const keys = fc.tuple(fc.nat(1_024), near(16_384), fc.boolean()).map(([bigints, total, isMap]) => {
+    const members = numbers(Math.max(0, total - 16 * bigints));
+    return [new Set(numbers(bigints).map(BigInt)), isMap ? new Map(members.map((i) => [i, i])) : new Set(members)];
+  });
+  // Each of these objects takes two bytes, so the limit of 100,000 + bytes / 16 is reached at 114,285 of them.
+  const objects = fc
+    .tuple(fc.oneof(near(100_000), near(114_284)), fc.constantFrom([], {}, new Set(), new ArrayBuffer(0)))
+    .map(([count, object]) => new Array(count).fill(object));
+  const outcomeOf = (run: () => unknown): string => {
+    try {
+      run();
+      return "accepted";
+    } catch (error) {
+      return String(error);
+    }
+  };
+  const property = fc.property(fc.oneof(keys, objects, plainValue), (value) => {
+    const expected = outcomeOf(() => decodeUntrusted(encodeValue(value)));
+    assert.is(
+      outcomeOf(() => assert.ok(Buffer.from(encodeDecodable(value)).equals(encodeValue(value)))),
+      expected,
+    );
+  });
+  fc.assert(property, { numRuns: runs(40) });
+});
+
+test("encoded bytes stay as they are when further values are encoded, even by a proxy inside a value", () => {
+  const proxy = new Proxy({ a: 1 }, { ownKeys: (target) => decodeValue(encodeValue(Object.keys(target))) as string[] });
+  const values = [1, 100, 10_000, 600_000, 2].map((length) => ["x".repeat(length), proxy]);
+  const encoded = values.map((value) => encodeValue(value));
+  assert.equal(encoded.map(decodeValue), values);
+});
+
+test("an object with many keys is decoded and copied as an ordinary object", () => {
+  const entries = [["__proto__", {}], ["7", 1], ...Array.from({ length: 200 }, (_, i) => [`key ${i}`, [i]])];
+  const wide = Object.fromEntries(entries);
+  for (const copy of [decodeValue(encodeValue(wide)), copyOfPlain(wide)]) {
+    assert.ok(isDeepStrictEqual(copy, wide));
+    assert.is(formatValue(copy), formatValue(wide));
+  }
 });
 
 test("objects without a prototype are decoded as ordinary ones", () => {

@@ -4,7 +4,7 @@ import * as v from "valibot";
 import { checkOptions } from "../../../base/api/options.ts";
 import { requireDelay, type TimeObject, WHEN, type When } from "../../../base/api/when.ts";
 import { isSameBytes, utf8Length } from "../../../base/codec/bytes.ts";
-import { checkDecodable } from "../../../base/codec/program-values.ts";
+import { encodeDecodable } from "../../../base/codec/value-codec.ts";
 import type { Clock } from "../../../base/environment.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../../base/errors.ts";
 import { MAX_RESPONSE_BYTES, MAX_TIME_MS } from "../../../base/limits.ts";
@@ -174,7 +174,7 @@ export class CallContext implements ActorContext<object> {
     if (to?.some((user) => !user.isWellFormed())) throw invalidArgument("A subject must not contain a lone surrogate.");
     const maxBytes = Math.min(MAX_MESSAGE_BYTES, this.#bytesLeft);
     const toBytes = to ? encodeWithinLimit("list of users", to, maxBytes).byteLength : 0;
-    const bytes = checkDecodable(encodeWithinLimit("broadcast", message, maxBytes - toBytes));
+    const bytes = encodeWithinLimit("broadcast", message, maxBytes - toBytes, { encode: encodeDecodable });
     this.#bytesLeft -= toBytes + bytes.byteLength;
     this.#broadcasts.push(to ? [bytes, to] : [bytes]);
   };

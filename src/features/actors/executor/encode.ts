@@ -4,10 +4,21 @@ import { describeInvalidValue } from "../../../base/codec/program-values.ts";
 import { encodeValue, TooManyBytes } from "../../../base/codec/value-codec.ts";
 import { ConclaveError } from "../../../base/errors.ts";
 
+interface EncodeOptions {
+  /** The name of the actor, for the error. */
+  readonly actor?: string;
+  readonly encode?: typeof encodeValue;
+}
+
 /** @throws TypeError if the value is not plain; ConclaveError `TOO_LARGE` */
-export function encodeWithinLimit(what: string, value: unknown, maxBytes: number, actor?: string): Uint8Array {
+export function encodeWithinLimit(
+  what: string,
+  value: unknown,
+  maxBytes: number,
+  { actor, encode = encodeValue }: EncodeOptions = {},
+): Uint8Array {
   try {
-    return encodeValue(value, { maxBytes });
+    return encode(value, { maxBytes });
   } catch (error) {
     if (!(error instanceof TooManyBytes)) throw new TypeError(describeInvalidValue(what, error), { cause: error });
     const subject = actor === undefined ? what : `${what} of "${actor}"`;

@@ -99,7 +99,7 @@ const read = <T>({ environment, lease: signal }: LoadOptions, query: (call: Call
 
 /** @throws ConclaveError `TOO_LARGE` */
 export const encodeState = (name: string, state: object): Uint8Array =>
-  encodeWithinLimit("state", state, MAX_STATE_BYTES, name);
+  encodeWithinLimit("state", state, MAX_STATE_BYTES, { actor: name });
 
 /**
  * Returns the state for the version of this process, with the new fields of its `state()`.
