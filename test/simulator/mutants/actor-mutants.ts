@@ -97,9 +97,14 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/executor/actor-store.ts",
-        find: "    this.#state = null;\n    return state;",
-        replace: "    this.#state = state;\n    return state;",
+        file: "features/actors/executor/state-cache.ts",
+        find: "      this.#cached = null;\n      return cached.state;",
+        replace: "      return cached.state;",
+      },
+      {
+        file: "features/actors/executor/state-cache.ts",
+        find: "cached !== null && isSamePlain(",
+        replace: "cached?.wasOnlyRead === true && isSamePlain(",
       },
     ],
   },
@@ -111,9 +116,9 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/executor/actor-store.ts",
-        find: "this.#state = copyOfPlain(state) as object;",
-        replace: "this.#state = state;",
+        file: "features/actors/executor/state-cache.ts",
+        find: "state: copyOfPlain(state) as object, wasOnlyRead };",
+        replace: "state, wasOnlyRead };",
       },
     ],
   },
