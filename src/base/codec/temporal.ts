@@ -4,7 +4,7 @@
  */
 
 import { ConclaveError } from "../errors.ts";
-import type { ByteReader, ByteWriter } from "./bytes.ts";
+import { asNodeBuffer, type ByteReader, type ByteWriter } from "./bytes.ts";
 
 /** The index of a type is used in encoded values. */
 const TYPES = [
@@ -32,10 +32,14 @@ const typeIndexOf = (value: object): number =>
 
 export const isTemporal = (value: object): boolean => typeIndexOf(value) >= 0;
 
+const MAX_SMALL_BYTES = 512;
+
 /** Returns whether encoded bytes contain a value of Temporal. */
 export function containsTemporal(bytes: Uint8Array): boolean {
   const first = SIGNATURE[0] as number;
-  for (let at = bytes.indexOf(first); at >= 0; at = bytes.indexOf(first, at + 1)) {
+  // The `indexOf` of a `Buffer` is many times as fast, but creating one takes as long as searching a small array.
+  const searched = bytes.length > MAX_SMALL_BYTES ? asNodeBuffer(bytes) : bytes;
+  for (let at = searched.indexOf(first); at >= 0; at = searched.indexOf(first, at + 1)) {
     if (SIGNATURE.every((byte, i) => bytes[at + i] === byte)) return true;
   }
   return false;
