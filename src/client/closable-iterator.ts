@@ -13,17 +13,19 @@ const RETURNED = new ConclaveError("ABORTED", "The consumer ended the iteration.
  * @param signal the caller's signal, which ends the iteration with an error. It is not listened to before the first
  * `next`
  * @param generate gets a signal that is aborted when the iteration ends, and the controller of that signal
+ * @param link passes the abort of the caller's signal on to that controller
  */
 export function closableIterator<T>(
   signal: AbortSignal | undefined,
   generate: (signal: AbortSignal, controller: AbortController) => AsyncGenerator<T, void, undefined>,
+  link: (controller: AbortController, signal: AbortSignal | undefined) => void = linkAbort,
 ): AsyncIterableIterator<T> {
   const controller = new AbortController();
   const generator = generate(controller.signal, controller);
   let isStarted = false;
   return {
     next: async () => {
-      if (!isStarted) linkAbort(controller, signal);
+      if (!isStarted) link(controller, signal);
       isStarted = true;
       try {
         const step = await generator.next();

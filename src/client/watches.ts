@@ -10,13 +10,14 @@
  * keep a busy consumer from losing its watch that way, the client goes on polling into a bounded buffer.
  */
 
-import { linkAbort, onAbort } from "../base/async/abort.ts";
+import { isAborted, linkAbort, onAbort } from "../base/async/abort.ts";
+import { Pacer } from "../base/async/pacer.ts";
 import { retryUntilAvailable } from "../base/async/retry.ts";
 import { copyOfBytes } from "../base/codec/bytes.ts";
 import { SeededMap } from "../base/collections/seeded-map.ts";
 import { ShortLivedMap } from "../base/collections/short-lived.ts";
 import type { ClientEnvironment, Timer } from "../base/environment.ts";
-import { abortedError, hasCode } from "../base/errors.ts";
+import { abortedError, ConclaveError, hasCode } from "../base/errors.ts";
 import type { ChangesPage } from "../transport/protocol/changes-page.ts";
 import { closableIterator } from "./closable-iterator.ts";
 import type { Commands } from "./commands.ts";
@@ -64,6 +65,14 @@ const PAGE_BYTES = 300;
  * watches have reached their bound.
  */
 const MAX_UNREAD_BYTES = { watch: 8 * 1024 * 1024, all: 32 * 1024 * 1024, whenFull: 64 * 1024 } as const;
+
+/**
+ * At most this many watches start a poll, get a page or end in one turn of the event loop. Each of these steps takes up to
+ * 0.1 ms, and one change or one signal can concern thousands of watches.
+ */
+const WATCHES_PER_TURN = 200;
+/** The reason for aborting a signal that is no longer needed. The default reason would capture a stack. */
+const UNUSED = new ConclaveError("ABORTED", "The watch has started.");
 
 /** Encodes and decodes the queries of a watch, for the state machine that is watched. */
 export interface WatchSource<Change> {
@@ -142,10 +151,12 @@ export class Watches {
   /** Null unless a watch is open. */
   #readAheadTimer: Timer | null = null;
   #lastId = 0;
+  readonly #pacer: Pacer;
 
   constructor(options: WatchesOptions) {
     this.#options = options;
-    const { closed } = options.environment;
+    const { clock, closed } = options.environment;
+    this.#pacer = new Pacer(clock, WATCHES_PER_TURN);
     if (closed !== undefined) onAbort(closed, () => this.#readAheadTimer?.cancel());
   }
 
@@ -158,7 +169,7 @@ export class Watches {
     { fromRevision, signal: callerSignal, node }: WatchOptions,
   ): AsyncIterableIterator<WithRevision<Change>> {
     let watch!: Watch<Change>;
-    const iterator = closableIterator(callerSignal, (signal, controller) => {
+    const generate = (signal: AbortSignal, controller: AbortController) => {
       const start =
         fromRevision === undefined ? this.#findStart(source, signal, callerSignal) : Promise.resolve(fromRevision);
       start.catch(() => {}); // The first `next` of the iterator reports the error.
@@ -179,7 +190,8 @@ export class Watches {
       };
       onAbort(signal, () => this.#leave(watch));
       return this.#changes(watch, controller);
-    });
+    };
+    const iterator = closableIterator(callerSignal, generate, (controller, signal) => this.#link(controller, signal));
     this.#open.set(watch, new WeakRef(iterator));
     this.#readAheadSoon(watch);
     this.#planReadAhead();
@@ -192,15 +204,39 @@ export class Watches {
     if (pending !== undefined) pending.from = Math.max(pending.from, nextRevision);
   }
 
+  /** Runs a step of a watch, in a later turn if many watches take a step together. */
+  #pace(step: () => void): void {
+    if (this.#open.size > WATCHES_PER_TURN) this.#pacer.run(step);
+    else step();
+  }
+
+  /** Like `linkAbort`, but paced. */
+  #link(controller: AbortController, signal: AbortSignal | undefined): void {
+    if (signal === undefined || controller.signal.aborted) return;
+    const abort = (): void => controller.abort(signal.reason);
+    if (signal.aborted) abort();
+    else
+      onAbort(
+        controller.signal,
+        onAbort(signal, () => this.#pace(abort)),
+      );
+  }
+
   async *#changes<Change>(
     watch: Watch<Change>,
     controller: AbortController,
   ): AsyncGenerator<WithRevision<Change>, void, undefined> {
-    const { signal, unread } = watch;
-    linkAbort(controller, this.#options.environment.closed);
+    const { signal, callerSignal, unread } = watch;
+    const { closed } = this.#options.environment;
+    this.#link(controller, closed);
+    // A paced abort might not have reached `signal` yet.
+    const throwIfEnded = (): void => {
+      for (const cause of [callerSignal, closed]) if (isAborted(cause)) controller.abort(cause.reason);
+      signal.throwIfAborted();
+    };
     try {
       for (;;) {
-        signal.throwIfAborted();
+        throwIfEnded();
         const page = unread.shift();
         watch.isWaiting = page === undefined;
         if (page === undefined) {
@@ -210,7 +246,7 @@ export class Watches {
         this.#addUnreadBytes(watch, -page.bytes);
         this.#readAheadSoon(watch);
         for (const change of page.changes) {
-          signal.throwIfAborted();
+          throwIfEnded();
           yield change;
         }
       }
@@ -223,6 +259,7 @@ export class Watches {
   #fetchNext<Change>(watch: Watch<Change>): Promise<boolean> {
     const fetch = async (): Promise<boolean> => {
       const from = await watch.from;
+      if (watch.last === null && this.#open.size > WATCHES_PER_TURN) await new Promise<void>((go) => this.#pace(go));
       watch.signal.throwIfAborted();
       const { page, bytes } = await this.#page(watch, from);
       if (page.type === "compacted") throw compactedError(from, page.firstRevision);
@@ -297,7 +334,7 @@ export class Watches {
     } catch (error) {
       throw endReason(error, signal);
     } finally {
-      controller.abort();
+      controller.abort(UNUSED);
     }
   }
 
@@ -349,7 +386,7 @@ export class Watches {
         other.pending = null;
         other.last = watch.last;
         other.maxPageSize = watch.maxPageSize;
-        settle(reader, other === watch);
+        this.#pace(() => settle(reader, other === watch));
       }
     };
     const polled = requests.run(
@@ -358,10 +395,12 @@ export class Watches {
     );
     polled.then(
       // Each further watch decodes a copy, because the program can change the values that it gets.
-      ({ page, bytes }) =>
+      ({ page, bytes }) => {
+        const shared = pending.readers.size > 1 || !pending.readers.has(watch) ? bytes && copyOfBytes(bytes) : null;
         finish(({ resolve }, isOwn) =>
-          resolve({ page: isOwn || bytes === null ? page : watch.source.read(copyOfBytes(bytes)), bytes }),
-        ),
+          resolve({ page: isOwn || shared === null ? page : watch.source.read(copyOfBytes(shared)), bytes }),
+        );
+      },
       (error: unknown) => finish(({ reject }) => reject(error)),
     );
     return pending;

@@ -430,6 +430,38 @@ for (const [what, result] of [
     }));
 }
 
+test("one signal ends many watches over several turns, and none of them returns a change after the abort", () =>
+  withFakes(async ({ client }) => {
+    const writer = await client();
+    await putAll(writer, "a1", "a2");
+    const controller = new AbortController();
+    const open = (prefix: string): Watch => writer.watchPrefix(prefix, { fromRevision: 1, signal: controller.signal });
+    const quiet = Array.from({ length: 1_000 }, () => open("b"));
+    let ended = 0;
+    const ends = quiet.map((watch) => codeOf(watch.next()).finally(() => ended++));
+    const busy = open("a");
+    assert.equal(await take(busy, 1), ["+a1=a1 @1"]);
+    controller.abort();
+    assert.is(await codeOf(busy.next()), "ABORTED");
+    await ends[0];
+    assert.ok(ended < 500, `${ended} watches have ended in one turn`);
+    assert.equal([...new Set(await Promise.all(ends))], ["ABORTED"]);
+  }));
+
+test("each of many watches of one key gets its own bytes, even if the earlier watches have changed theirs", () =>
+  withFakes(async ({ client }) => {
+    const writer = await client();
+    const firstBytes = Array.from({ length: 1_000 }, async () => {
+      for await (const change of writer.watch<Uint8Array>("a", { fromRevision: 1 })) {
+        if (change.type === "put") return change.value.fill((change.value[0] ?? 0) + 1)[0];
+      }
+      return null;
+    });
+    await sleep(100);
+    await writer.put("a", new Uint8Array(1));
+    assert.equal([...new Set(await Promise.all(firstBytes))], [1]);
+  }));
+
 test("`watch` throws at once if an argument is invalid", () =>
   withFakes(async ({ client }) => {
     const reader = await client();
