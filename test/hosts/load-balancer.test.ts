@@ -44,8 +44,8 @@ const DEPLOYMENTS: Readonly<Record<string, Deployment>> = {
   "node:cluster": { row: "[one host]", layout: "workers" },
   "fixed hosts": { row: "[fixed hosts]", layout: "hosts" },
   replicas: { layout: "hosts" },
-  PostgreSQL: { row: "[PostgreSQL]", layout: "hosts" },
-  "PostgreSQL with direct links": { row: "PostgreSQL with", layout: "hosts" },
+  PostgreSQL: { row: "PostgreSQL with", layout: "hosts" },
+  "PostgreSQL with direct links": { row: "[PostgreSQL]", layout: "hosts" },
 };
 /** The only combination in the slow tier. On one host, the actors of a killed process move without waiting for a lease. */
 const SHORT = "one host, round-robin";

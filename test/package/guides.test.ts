@@ -233,14 +233,19 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: (_url, running) => running.text(/^start number 1$/m),
     },
     {
-      begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\n\nconst address',
+      begin: 'import { createServer } from "node:http";',
       before: `
         import { connect, createSecret } from "conclave";
         Object.assign(process.env, { CONCLAVE_SECRET: createSecret(), POD_IP: "127.0.0.1" });`,
       after: `
         const other = await connect({ nodes: ["ws://127.0.0.1:7101"] });
         await other.put("from", "outside", { timeoutMs: 60_000 });
-        await other.close();`,
+        await other.close();
+        // This replica would warn if it could not use the direct link.
+        const replica = await join({ storage: postgres(process.env.DATABASE_URL) });
+        await replica.client.put("from", "a replica", { timeoutMs: 60_000 });
+        await replica.close();`,
+      check: countVisits,
     },
   ],
   "src/guides/how-to/add-a-job-in-a-transaction.md": [
@@ -331,7 +336,8 @@ if (SKIP_REASON === null) {
           assert.ok(code, "the guide has this program");
           // Beside the built package, which loads much faster than the sources, and finds the project's packages.
           const cwd = mkdtempSync(path.join(await build(), "..", "program-"));
-          const [port] = await freePorts(1);
+          // A web server whose node has a port too needs two ports.
+          const [port, nodePort = port] = await freePorts(code.includes("3000") && code.includes("7101") ? 2 : 1);
           if (code.includes("cert.pem")) createCertificate(cwd);
           const [page] = codeBlocksOf(readFileSync(path.join(PROJECT, guide), "utf8"), "html");
           const script = blocks.filter((block) => block.startsWith(IN_PAGE)).join("");
@@ -339,7 +345,8 @@ if (SKIP_REASON === null) {
             writeFileSync(path.join(cwd, "index.html"), page.replace("</script>", `${script}</script>`));
           const etcd = code.includes(":2379") ? await startEtcd(code, cwd) : null;
           const program = `${before}\n${code}\n${after}\nconsole.log("ready");`
-            .replaceAll(/\b(?:3000|7101)\b/g, `${port}`)
+            .replaceAll(/\b3000\b/g, `${port}`)
+            .replaceAll(/\b7101\b/g, `${nodePort}`)
             .replaceAll(/https?:\/\/10\.0\.0\.\d:2379/g, `${etcd?.urls[0]}`)
             .replaceAll("await join()", "await join({ oneHost: true })") // Otherwise it warns in a container.
             .replaceAll("await join({ actors", "await join({ oneHost: true, actors")
