@@ -3,6 +3,7 @@ export const COMPARISONS: ReadonlyMap<string, string> = new Map([
   ["etcd", "puts, gets and locks, against etcd"],
   ["redis", "locks and jobs, against redlock and BullMQ on Redis"],
   ["redis-failover", "the locks and jobs that are lost when a server fails, against Redis with Sentinel"],
+  ["features", "each feature, against the tool on Redis or PostgreSQL that it replaces"],
   ["bullmq", "one BullMQ program, against Redis and PostgreSQL"],
   ["quiet", "the CPU time and memory of a quiet BullMQ program, against Redis"],
   ["backlog", "a queue with many jobs, against BullMQ on Redis and on PostgreSQL"],

@@ -82,18 +82,33 @@ export function ratiosText(comparison: Comparison): string {
   return markdown([["work", "against", ...columns], ...rows.values()]);
 }
 
+const isConclave = ({ system }: Measurement): boolean => system.startsWith("Conclave");
+
+/** Returns each measurement of Conclave, with its ratios to the other systems that did the same work. */
+const deploymentsOf = (comparison: Comparison) =>
+  comparison.measurements.filter(isConclave).map((own) => {
+    const rivals = comparison.measurements.filter(
+      (other) => !isConclave(other) && other.work === own.work && other.callers === own.callers,
+    );
+    const cells = [own.work, grouped(own.callers), own.system];
+    return { cells, ratios: ratiosOf({ ...comparison, measurements: [own, ...rivals] }) };
+  });
+
 /** The ratios of several deployments of Conclave, with a column for each other system. */
 export function backendsText(comparison: Comparison): string {
-  const isConclave = ({ system }: Measurement): boolean => system.startsWith("Conclave");
-  const others = comparison.measurements.filter((one) => !isConclave(one));
-  const rows = comparison.measurements.filter(isConclave).map((own) => {
-    const rivals = others.filter(({ work, callers }) => work === own.work && callers === own.callers);
-    const ratios = ratiosOf({ ...comparison, measurements: [own, ...rivals] });
-    return [own.work, grouped(own.callers), own.system, ...ratios.map(({ ratio }) => ratioText(ratio))];
-  });
-  const columns = new Set(others.map(({ system }) => `against ${system}`));
+  const deployments = deploymentsOf(comparison);
+  const rows = deployments.map(({ cells, ratios }) => [...cells, ...ratios.map(({ ratio }) => ratioText(ratio))]);
+  const columns = new Set(deployments.flatMap(({ ratios }) => ratios.map(({ system }) => `against ${system}`)));
   const hasOneWork = new Set(rows.map(([work]) => work)).size === 1;
   return markdown([["work", "callers", "system", ...columns], ...rows].map((row) => row.slice(hasOneWork ? 1 : 0)));
+}
+
+/** The ratios of kinds of work that each have their own rivals, with a row for each ratio. */
+export function featuresText(comparison: Comparison): string {
+  const rows = deploymentsOf(comparison).flatMap(({ cells, ratios }) =>
+    ratios.map(({ system, ratio }) => [...cells, system, ratioText(ratio)]),
+  );
+  return markdown([["work", "callers", "system", "against", "ratio"], ...rows]);
 }
 
 /**

@@ -83,10 +83,15 @@ export const CONCLAVE_SYSTEMS: readonly ((url: string) => Promise<System>)[] = [
 /** The callers call the workflow directly, which is faster than a queue of DBOS. */
 export async function startDbos(url: string, connections: number): Promise<System> {
   const workflow = DBOS.registerWorkflow(() => count((name, run) => DBOS.runStep(run, { name })), { name: "count" });
+  return { ...contenderOf("DBOS", workflow), stop: await launchDbos(url, connections) };
+}
+
+/** Starts DBOS with the workflows that are registered. Returns the function that stops it. */
+export async function launchDbos(url: string, connections: number): Promise<() => Promise<void>> {
   // The pool keeps its connections while the other systems are measured.
   const pool = new pg.Pool({ connectionString: url, max: connections, idleTimeoutMillis: 0 }).on("error", fail);
   const silent = { logLevel: "error", enableOTLP: false, tracingEnabled: false };
   DBOS.setConfig({ name: "bench", systemDatabaseUrl: url, systemDatabasePool: pool, ...silent });
   await DBOS.launch();
-  return { ...contenderOf("DBOS", workflow), stop: () => DBOS.shutdown().then(() => pool.end()) };
+  return () => DBOS.shutdown().then(() => pool.end());
 }

@@ -69,14 +69,24 @@ const startBesideNode =
     };
   };
 
+/** The shortest intervals that pg-boss allows. After a full batch, a worker fetches the next batch without a pause. */
+export const PG_BOSS_POLLING = {
+  pollingIntervalSeconds: 0.5,
+  notifyPollingIntervalSeconds: 0.5,
+  burstWhenBatchFull: true,
+};
+
+/** Counts the jobs whose end is not stored. */
+export const countPgBossJobs = (server: PostgresServer): Promise<number> =>
+  count(server, "pgboss.job where state < 'completed'");
+
 /** Notifications wake the worker, which fetches and completes jobs in batches. */
 const startPgBoss: StartQueue = async (server, runJob) => {
   const boss = new PgBoss({ connectionString: server.url, max: CONNECTIONS, useListenNotify: true });
   boss.on("error", fail);
   await boss.start();
   await boss.createQueue(QUEUE, { notify: true });
-  const polling = { pollingIntervalSeconds: 0.5, notifyPollingIntervalSeconds: 0.5, burstWhenBatchFull: true };
-  await boss.work(QUEUE, { batchSize: CONCURRENCY, ...polling }, async (jobs: { data: { id: string } }[]) => {
+  await boss.work(QUEUE, { batchSize: CONCURRENCY, ...PG_BOSS_POLLING }, async (jobs: { data: { id: string } }[]) => {
     for (const { data } of jobs) runJob(data.id);
   });
   return {
@@ -86,7 +96,7 @@ const startPgBoss: StartQueue = async (server, runJob) => {
         QUEUE,
         ids.map((id) => ({ data: { id } })),
       ),
-    countJobs: () => count(server, "pgboss.job where state < 'completed'"),
+    countJobs: () => countPgBossJobs(server),
     close: () => boss.stop(),
   };
 };

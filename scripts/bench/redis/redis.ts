@@ -18,6 +18,9 @@ interface Redlock {
   using(names: string[], ttlMs: number, work: (signal: AbortSignal) => Promise<void>): Promise<void>;
 }
 
+export const createRedlock = (servers: readonly Redis[], settings = {}): Redlock =>
+  new UntypedRedlock(servers, settings);
+
 export const REDIS_CLIENTS = ["redlock", "bullmq", "ioredis"].map(versionOf).join(", ");
 
 const HOST = "127.0.0.1";
@@ -204,7 +207,7 @@ function connectTo(options: Omit<RedisOptions, "replyMapping">): Redis {
 
 function clientOf(servers: readonly RedisOptions[]): SystemClient {
   const forLocks = servers.map(connectTo);
-  const redlock: Redlock = new UntypedRedlock(forLocks);
+  const redlock = createRedlock(forLocks);
   const forJobs = connectTo({ ...servers[0], maxRetriesPerRequest: null });
   const queue = new Queue(QUEUE, { connection: forJobs, defaultJobOptions: { removeOnComplete: true } });
   queue.on("error", () => {});

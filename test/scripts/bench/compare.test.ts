@@ -16,6 +16,7 @@ import {
   backendsText,
   type Comparison,
   detailsText,
+  featuresText,
   ratiosOf,
   ratiosText,
   short,
@@ -36,9 +37,10 @@ const TABLES = {
   quiet: quietText,
   crowd: crowdSummaryText,
   backends: backendsText,
+  features: featuresText,
 };
 /** A comment that names a table and its file, and the text up to the end of the next table. */
-const PUBLISHED = /^(<!-- (ratios|backlog|quiet|crowd|backends) of ([\w.-]+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
+const PUBLISHED = /^(<!-- (ratios|backlog|quiet|crowd|backends|features) of ([\w.-]+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
 
 /**
  * A result of etcd.json or redis.json in a sentence, such as `Redis is twice as fast<!-- locks 64 redlock -->`. The rival
