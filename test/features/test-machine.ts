@@ -164,6 +164,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
         this.#timers.set(id, { id, data, atMs: this.nowMs + Math.ceil(delayMs) });
       },
       clear: (id) => void this.#timers.delete(id),
+      countAsFired() {},
     };
     return {
       caller: null,

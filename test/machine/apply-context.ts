@@ -13,6 +13,6 @@ export const CONTEXT: ApplyContext = {
   loggedAt: 0,
   elapsedMs: 0,
   quota: UNLIMITED,
-  timers: { set: () => {}, clear: () => {} },
+  timers: { set: () => {}, clear: () => {}, countAsFired: () => {} },
   attachments: { hasLease: () => false, attach: () => {}, detach: () => {} },
 };

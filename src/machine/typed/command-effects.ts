@@ -108,6 +108,11 @@ export class CommandEffects extends MachineQuota implements CommandContext {
     this.#timers.set(id, null);
   }
 
+  /** Takes effect immediately, because a command that fails has done its work too. */
+  countAsFired(count: number): void {
+    this.#context.timers.countAsFired(count);
+  }
+
   /** Checks that everything that the command has added fits into the quotas. @throws OverQuota */
   admit(command: string, args: unknown, growth: Growth): void {
     const declared = this.#definition.kinds?.[command] ?? "new";

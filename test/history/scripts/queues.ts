@@ -83,6 +83,18 @@ export const QUEUE_SCRIPTS: Scripts = {
     take(10);
   },
 
+  /** The jobs of seven takes expire, which are more than fit into one tick. One job was extended, and one has completed. */
+  async "shared-timers"(log) {
+    const { call, push, take, ack } = openQueue(log, "a");
+    push(...times(700, () => ({})));
+    const [extended, completed] = times(7, () => take(100)).flat() as [OfTakenJob, OfTakenJob];
+    log.tick(500);
+    call("extend", extended);
+    ack(completed);
+    await log.snapshot();
+    for (const ms of [600, 1, 500]) log.tick(ms);
+  },
+
   /** Streams that end, fill a pack, and are cut off. Their jobs complete, are removed at once, and are retried. */
   async streams(log) {
     const { queue, call, push, take, ack } = openQueue(log, "a");

@@ -22,6 +22,20 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "shared-timer-expires-extended-job",
+    rule: "The timer that the jobs of a take share does not expire a job that was extended.",
+    profile: "calm",
+    features: ["queues"],
+    caughtBy: ["mutual-exclusion"],
+    edits: [
+      {
+        file: "features/queue/machine/deadlines.ts",
+        find: "if (job.taken.sharedTimer !== undefined) {",
+        replace: "if (false) {",
+      },
+    ],
+  },
+  {
     name: "stall-reported-as-error",
     rule: "The event of a failure has its cause.",
     ...GROUPS,

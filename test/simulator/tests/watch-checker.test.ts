@@ -54,7 +54,7 @@ const createContext = (index: number): ApplyContext => ({
   loggedAt: 0,
   elapsedMs: 0,
   quota: UNLIMITED,
-  timers: { set: () => {}, clear: () => {} },
+  timers: { set: () => {}, clear: () => {}, countAsFired: () => {} },
   attachments: { hasLease: () => false, attach: () => {}, detach: () => {} },
 });
 

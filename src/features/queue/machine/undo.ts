@@ -8,9 +8,10 @@ import { shorten } from "../../../base/errors.ts";
 import { hasOpenCalls, type JobRecord, type Journal, type OpenJob } from "../records.ts";
 import { MAX_REASON_LENGTH } from "./arguments.ts";
 import { withFittingError } from "./capacity.ts";
+import { jobTimer } from "./deadlines.ts";
 import { enqueued, withAttempts } from "./placement.ts";
 import type { Context, QueueState } from "./state.ts";
-import { jobTimer, transition } from "./transition.ts";
+import { transition } from "./transition.ts";
 
 const MAX_NAMES_LENGTH = 200;
 const NOT_UNDONE = " (Not undone: ";

@@ -195,6 +195,7 @@ export class LogObserver {
       },
       softStates: new Map([[WAITS_ACTOR, reports]]),
       timers: {
+        ...context.timers,
         set: (id, delayMs, options) => {
           this.timers.set(id, delayMs, options);
           context.timers.set(id, delayMs, options);

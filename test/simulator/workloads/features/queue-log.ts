@@ -1,13 +1,14 @@
 /** The jobs of a queue, and the clients that have taken them, according to the log. */
 
 import type { Pushed } from "../../../../src/features/queue/machine/deduplication.ts";
-import type { JobCounts, JobResponse } from "../../../../src/features/queue/machine/queries.ts";
+import type { JobCounts } from "../../../../src/features/queue/machine/queries.ts";
 import type { TakeResponse } from "../../../../src/features/queue/machine/take.ts";
 import { type AssignedJob, consumerOf } from "../../../../src/features/queue/protocol.ts";
 import { joinNames } from "../../../../src/features/shared/checks.ts";
 import type { FeatureContext } from "./feature.ts";
 import type { GrantLog } from "./grant-checker.ts";
 import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
+import type { LoggedTransition } from "./queue-model/transition-log.ts";
 
 /** The arguments of a command that concerns a job. */
 interface JobArgs {
@@ -38,7 +39,7 @@ export class QueueLog implements GrantLog {
   constructor(context: FeatureContext, queue: string) {
     this.#context = context;
     this.#queue = queue;
-    context.log.on("queues", (event, machine) => this.#applied(event, machine));
+    context.transitions.on((event, emitted, machine) => this.#applied(event, emitted, machine));
   }
 
   /** The number of jobs that are not completed. */
@@ -54,19 +55,17 @@ export class QueueLog implements GrantLog {
     return 1 + (this.#tokens.get(name)?.indexOf(token) ?? -1);
   }
 
-  #applied(event: ObservedMachineEvent, machine: MachineReader): void {
+  #applied(event: ObservedMachineEvent, emitted: readonly LoggedTransition[], machine: MachineReader): void {
     if (event.type === "command") {
       const args = (event.args ?? {}) as JobArgs;
       if (args.queue !== this.#queue) return;
       if (event.result.type === "done") this.#commandApplied(event.name, args, event.result.value);
-    } else {
-      // The timer of a job fires if the job was not acknowledged in time.
-      const start = `job ${joinNames(this.#queue, "")}`;
-      if (event.id.startsWith(start)) {
-        const id = event.id.slice(start.length);
+    } else if (["job", "take"].some((kind) => event.id.startsWith(`${kind} ${joinNames(this.#queue, "")}`))) {
+      // These timers fire if jobs were not acknowledged in time.
+      for (const { id, queue, from, to } of emitted) {
+        if (queue !== this.#queue || from !== "active") continue;
         this.#endGrant(id);
-        const { job } = machine.query("job", { queue: this.#queue, id }) as JobResponse;
-        if (job?.state === "failed") this.#complete(id, "failed");
+        if (to === "failed") this.#complete(id, "failed");
       }
     }
     const { waiting, delayed, active } = machine.query("counts", { queue: this.#queue }) as JobCounts;
