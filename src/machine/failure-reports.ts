@@ -34,14 +34,14 @@ const MAX_STACK_LENGTH = 4_000;
 export class FailureReports {
   /** The number of failures in this process, including the failures that were not reported. */
   count = 0;
-  readonly #onFailure: OnMachineFailure;
+  onFailure: OnMachineFailure;
   readonly #getElapsedMs: () => number;
   /** The descriptions of the failures that were reported in this period. */
   readonly #reported = new Set<string>();
   #period = 0;
 
   constructor(onFailure: OnMachineFailure, getElapsedMs: () => number) {
-    this.#onFailure = onFailure;
+    this.onFailure = onFailure;
     this.#getElapsedMs = getElapsedMs;
   }
 
@@ -60,7 +60,7 @@ export class FailureReports {
     this.#reported.add(description);
     // A stack starts with the message, and a long message would crowd out the frames.
     const stack = stackOf(thrown).replace(message, () => error);
-    this.#onFailure({ ...failure, stack: shorten(stack, MAX_STACK_LENGTH) });
+    this.onFailure({ ...failure, stack: shorten(stack, MAX_STACK_LENGTH) });
   }
 }
 

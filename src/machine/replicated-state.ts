@@ -109,6 +109,11 @@ export class ReplicatedState {
     this.#runner.tracer = tracer;
   }
 
+  /** Replaces the listener that the constructor got. */
+  onFailure(listener: OnMachineFailure): void {
+    this.#failures.onFailure = listener;
+  }
+
   /** Passes the soft states of this node to all later commands and queries. */
   setSoftStates(softStates: SoftStates): void {
     this.#runner.softStates = softStates;

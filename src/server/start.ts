@@ -5,6 +5,7 @@
 import { sleep } from "../base/async/wait.ts";
 import type { Disk, FolderLock } from "../base/environment.ts";
 import type { ConclaveError } from "../base/errors.ts";
+import type { ReplicatedState } from "../machine/index.ts";
 import { fenceDisk, IdentityFile, retryReads, toDiskError, waitForDescriptors } from "../storage/index.ts";
 import { ignoreErrors, normalizeUrl } from "../transport/actor-system/index.ts";
 import { createClusterId } from "../transport/protocol/cluster-id.ts";
@@ -12,7 +13,7 @@ import { checkForceNewCluster, forceNewCluster } from "./membership/force-new-cl
 import { removedError } from "./membership/membership.ts";
 import { prepareRestore, reportIfNotRestored, restoreBackup } from "./membership/restore.ts";
 import { getInitialMembers, type NodeOptions, urlOf } from "./options.ts";
-import { type Restarts, type RunningNode, startRun, undoFirstStart } from "./run.ts";
+import { type NodeRun, type Restarts, type RunningNode, startRun, undoFirstStart } from "./run.ts";
 
 /** The longest time that `settle` waits. After it, the program starts even if its node is not ready. */
 const MAX_SETTLE_MS = 300_000;
@@ -73,8 +74,24 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
     options = await prepareRestore(options, identity);
     const priority = options.members.find((member) => member.id === id)?.priority ?? 0;
     const own = { id, url: normalizeUrl(urlOf(options)), priority };
-    const restore = async (file: string): Promise<void> =>
-      onEvent(await restoreBackup(options, identity, own, file, given.shared && given.environment.disk));
+    /** The state of a restored backup, from which the next run starts. */
+    let restored: ReplicatedState | undefined;
+    const restore = async (file: string): Promise<void> => {
+      const { event, replicated } = await restoreBackup(
+        options,
+        identity,
+        own,
+        file,
+        given.shared && given.environment.disk,
+      );
+      restored = replicated;
+      onEvent(event);
+    };
+    const startNextRun = (): Promise<NodeRun> => {
+      const replicated = restored;
+      restored = undefined;
+      return startRun(options, identity, restarts, lock, replicated);
+    };
     const foundAlone = (): Promise<void> =>
       options.restore === undefined ? identity.found(createClusterId(random, [own]), own) : restore(options.restore);
     if (identity.clusterId === null && identity.initialMembers.length === 1) {
@@ -87,7 +104,7 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
       if (isClosed) return;
       restart ??= change()
         .then(async () => {
-          running = await startRun(options, identity, restarts, lock);
+          running = await startNextRun();
           if (isLeaving) void running.leave();
         })
         .catch(options.onFatal)
@@ -128,7 +145,7 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
           onEvent(await forceNewCluster(options, identity, own.url, running.replicated));
         }),
     };
-    let running = await startRun(options, identity, restarts, lock);
+    let running = await startNextRun();
     isRunning = true;
     const leave = async (): Promise<void> => {
       isLeaving = true;

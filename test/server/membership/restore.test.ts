@@ -114,6 +114,26 @@ test.virtual.slow("no token, revision or term is used again, whichever backups a
   }),
 );
 
+test("a node reads the rows of a backup once, and not again from its own snapshot", () =>
+  withNodes({}, async (hosts) => {
+    let reads = 0;
+    class Marks extends Tables {
+      readonly rows = this.addTable("rows", { onChange: () => void reads++ });
+    }
+    const marks = defineMachine({
+      name: "marks",
+      state: () => new Marks(),
+      commands: { set: (state) => state.rows.put("", { id: "a" }) },
+    });
+    await hosts.found(["a"], { peers: peersOf("a"), machines: [marks] });
+    const client = await hosts.connectTo("a");
+    await client.machine(marks).set();
+    const backup = await backUp(client);
+    reads = 0;
+    await restore(hosts, backup, ["a"], { machines: [marks] });
+    assert.is(reads, 1);
+  }));
+
 test("a running client continues, and what it remembers of the old generation fails", () =>
   withNodes({}, async (hosts) => {
     const { client, backup } = await prepare(hosts);
