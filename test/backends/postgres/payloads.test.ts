@@ -8,6 +8,7 @@ import { openDriver } from "../../../src/backends/postgres/driver.ts";
 import { createMessages, MessageTable } from "../../../src/backends/postgres/messages.ts";
 import { Payloads } from "../../../src/backends/postgres/payloads.ts";
 import { TableNetwork } from "../../../src/backends/postgres/table-network.ts";
+import { messageOf } from "../../../src/base/errors.ts";
 import { realEnvironment } from "../../../src/os/real-environment.ts";
 import { eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
@@ -85,7 +86,7 @@ async function openLink() {
   await takeOverheard();
   heard.length = 0;
   echoed.length = 0;
-  return { server, dialer, stranger, socket, heard, echoed, closed: closed.promise, echo, untilEchoed, takeOverheard };
+  return { server, dialer, stranger, socket, heard, echoed, echo, untilEchoed, takeOverheard };
 }
 
 function agree() {
@@ -171,9 +172,9 @@ test.slow("messages keep their order, whether they travel in payloads or in rows
 });
 
 test.slow("a link breaks if the session that gets its payloads is replaced", async () => {
-  const { dialer, closed } = await openLink();
+  const { dialer, echo } = await openLink();
   await dialer.connection.close();
-  assert.is(await closed, "the database has lost a message");
+  assert.is(await echo().catch(messageOf), "the database has lost a message");
 });
 
 test.slow("payloads do not fill the queue of notifications while a listening session is in a transaction", async () => {
