@@ -1,10 +1,11 @@
 /**
- * The arguments that a client sends to the queues while cluster version 1 is active, which has no times of day and no
- * `orderKey`.
+ * The arguments that a client sends to the queues while cluster version 1 is active, which has no times of day, no
+ * `orderKey`, and no steps that suspend their job.
  */
 
 import { isObject, type PlainObject } from "../../base/codec/plain-value.ts";
 import { ConclaveError } from "../../base/errors.ts";
+import type { StepsRequest } from "./machine/journal.ts";
 import type { SentOptions } from "./records.ts";
 
 /** Returns the arguments of a command with plain delays in place of its times of day, or undefined if it has none. */
@@ -48,6 +49,7 @@ export const EARLIER_QUEUE_ARGS = {
   giveBack: toPlainDelays,
   nack: toPlainDelays,
   waitForChildren: toPlainDelays,
-  recordSteps: toPlainDelays,
+  // If the response does not say that the job is suspended, the worker suspends it with `giveBack`.
+  recordSteps: ({ suspension, progress: _, ...args }: StepsRequest) => toPlainDelays(args) ?? (suspension && args),
   changeDelay: toPlainDelays,
 };

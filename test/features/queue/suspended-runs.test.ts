@@ -6,6 +6,7 @@ import type { Job, Queue, WorkOptions } from "../../../src/index.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { afterTest, virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
+import { startRelease } from "../one-node.ts";
 import { decline, failureOf, withWorkflow } from "./workflows.ts";
 
 const test = virtualSuite("queue: suspended runs");
@@ -211,6 +212,30 @@ test("a traced function starts again after each wait, so that each attempt has i
     });
     await queue.result("a");
     assert.is(countRuns(), 4);
+  }));
+
+test("in cluster version 1, a job is suspended by a command of its own, and is replayed after each wait", async () => {
+  await using node = await startRelease(1);
+  const queue = node.client.queue("q");
+  const { worker, countRuns } = await start(queue, async (job) => {
+    await job.progress("begun");
+    return waitTwice(job);
+  });
+  await eventually("the wait", async () => (await queue.getJob("a"))?.waitingFor === "message");
+  await queue.send("a", "go", "done");
+  assert.equal([await queue.result("a"), countRuns(), node.status().clusterVersion], ["done", 3, 1]);
+  await worker.close();
+});
+
+test("a function that ends while its last wait is being stored completes its job", () =>
+  withWorkflow(async ({ queue, warnings }) => {
+    await start(queue, async (job) => {
+      const nap = job.sleep("nap", 100);
+      await Promise.race([nap, nap.then(() => job.sleep("a day", 86_400_000)), job.receive("never")]);
+      await sleep(0); // The flush of a wrapper.
+      return "done";
+    });
+    assert.equal([await queue.result("a", { timeoutMs: 60_000 }), warnings], ["done", []]);
   }));
 
 test("a worker drops its oldest functions once their journals have 32 MiB", () =>

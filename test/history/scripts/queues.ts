@@ -95,6 +95,24 @@ export const QUEUE_SCRIPTS: Scripts = {
     for (const ms of [600, 1, 500]) log.tick(ms);
   },
 
+  /** Waits that suspend their jobs in the same command, unless they are due, or a message or a cancellation has come. */
+  async "suspending-waits"(log) {
+    const { queue, call, push, take } = openQueue(log, "a");
+    const ids = ["suspended", "due", "unread", "cancelled"];
+    push(...ids.map((id) => ({ id })));
+    const jobs = take(ids.length);
+    call("send", { queue, id: "unread", name: "other", value: "1" });
+    call("cancel", { queue, id: "cancelled" });
+    for (const job of jobs) {
+      const steps = [{ ...STEP, type: "sleep", index: 0, delayMs: job.id === "due" ? 0 : 300 }] as const;
+      const suspension = { waits: [0], messageCount: 0 };
+      times(2, () => call("recordSteps", { ...job, steps, suspension, progress: new Uint8Array(3) }));
+    }
+    await log.snapshot();
+    log.tick(300);
+    take(ids.length);
+  },
+
   /** Streams that end, fill a pack, and are cut off. Their jobs complete, are removed at once, and are retried. */
   async streams(log) {
     const { queue, call, push, take, ack } = openQueue(log, "a");

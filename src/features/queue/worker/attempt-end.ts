@@ -13,9 +13,10 @@ import type { QueueClientOptions } from "../context.ts";
 import { decodeData, type EncodedResult, limitData } from "../data.ts";
 import type { QueueDefinition } from "../definition.ts";
 import type { ReturnRequest } from "../machine/attempts.ts";
+import type { RecordedSteps, StepsRequest } from "../machine/journal.ts";
 import type { Descendant } from "../machine/new-jobs.ts";
 import { type ChildJob, DELAY_OPTIONS, type DelayOptions, toDuration } from "../options.ts";
-import type { Ack, Report } from "../protocol.ts";
+import type { Ack, Report, Suspension } from "../protocol.ts";
 import type { Backoff, JobState } from "../records.ts";
 import { readResult } from "../schemas.ts";
 import { type Failures, type Thrown, toReason, toThrown } from "./failures.ts";
@@ -33,13 +34,13 @@ const CHILD_HAS_FAILED =
 
 /**
  * - `open`: no call has ended the attempt. The job might be lost, though.
- * - `completing`, `adding-children`: a command will end it, or make it `open` again by failing.
+ * - `completing`, `suspending`, `adding-children`: a command will end it, or make it `open` again by failing.
  * - `completed`: the cluster has stored the result.
  * - `returned`: the job was given back, and the attempt does not count.
  * - `failed`: a failure was sent. `isReported` says whether the program has been told.
  */
 type State =
-  | { readonly name: "open" | "completing" | "returned" }
+  | { readonly name: "open" | "completing" | "suspending" | "returned" }
   | { readonly name: "adding-children"; readonly thrown: Promise<Thrown | null> }
   | { readonly name: "completed"; readonly result: EncodedResult }
   | { readonly name: "failed"; readonly isReported: Promise<boolean> };
@@ -139,6 +140,28 @@ export class AttemptEnd<T> implements EndCalls {
   /** Gives the job back between two steps. Without a suspension, the job returns to its position. */
   suspend(request: Pick<ReturnRequest, "suspension" | "isUndone">): Promise<void> {
     return this.#return(request, this.#untilExpiry);
+  }
+
+  /** Sends steps together with a suspension. The attempt stays open unless the cluster suspends the job. */
+  async suspendWithSteps(
+    suspension: Suspension,
+    send: (request: Omit<StepsRequest, "steps">) => Promise<RecordedSteps | null>,
+  ): Promise<RecordedSteps | null> {
+    const { interruption, jobSignal, reservation } = this.#taken;
+    if (interruption !== null) return send(reservation.job);
+    jobSignal.suspend();
+    const reopen = this.#beginToEnd({ name: "suspending" });
+    let recorded: RecordedSteps | null = null;
+    try {
+      recorded = await send({ ...this.#toReport(), suspension });
+      return recorded;
+    } finally {
+      if (recorded?.isSuspended) {
+        this.#setReturned();
+        reservation.stop("finished");
+      } else jobSignal.resume();
+      reopen();
+    }
   }
 
   /**

@@ -9,8 +9,8 @@ import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { checkBounds, mayWaitFor } from "../capacity.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
-import type { RecordedSteps, SentStep } from "../machine/journal.ts";
-import type { AssignedJob } from "../protocol.ts";
+import type { RecordedSteps, SentStep, StepsRequest } from "../machine/journal.ts";
+import type { AssignedJob, Suspension } from "../protocol.ts";
 import type { JobData } from "../records.ts";
 import { NEEDS_VERSION_2, type SentChunk } from "../streams.ts";
 import type { AttemptEnd, AttemptOwner } from "./attempt-end.ts";
@@ -105,10 +105,12 @@ export class JobRequests<T> implements RequestCalls {
   }
 
   /** Stores steps. Waits until the cluster is available, and until they fit. @throws the reason of `ended` */
-  async recordSteps(steps: readonly SentStep[]): Promise<RecordedSteps> {
+  async recordSteps(steps: readonly SentStep[], suspension?: Suspension): Promise<RecordedSteps> {
     const { environment, machine } = this.#client;
     const { ended, ends, job, reservation } = this.#taken;
-    const send = () => machine().recordSteps({ ...reservation.job, steps }, { ...OWN_REQUEST, signal: ended });
+    const record = (request: Omit<StepsRequest, "steps">) =>
+      machine().recordSteps({ ...request, steps }, { ...OWN_REQUEST, signal: ended });
+    const send = () => (suspension ? ends.suspendWithSteps(suspension, record) : record(reservation.job));
     const children = steps.flatMap(({ child }) => child ?? []);
     checkBounds(children);
     const sendUntilAvailable = () => retryUntilAvailable(environment, send, ended);

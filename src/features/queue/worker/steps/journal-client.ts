@@ -10,12 +10,12 @@ import { OWN_REQUEST } from "../../../../client/call.ts";
 import { MAX_BYTES, MAX_JOBS, MAX_STEPS_PER_COMMAND } from "../../bounds.ts";
 import { decodeData, limitData } from "../../data.ts";
 import type { QueueAccess } from "../../feed.ts";
-import { type JobMessage, keyOfStep, readJournal, type Step, type StoredStep } from "../../journal.ts";
+import { type JobMessage, keyOfStep, readJournal, type Step, type StepName, type StoredStep } from "../../journal.ts";
 import type { ReturnRequest } from "../../machine/attempts.ts";
 import type { RecordedSteps, SentStep } from "../../machine/journal.ts";
 import type { Descendant } from "../../machine/new-jobs.ts";
 import type { CalledChild } from "../../options.ts";
-import type { JournalStatus, JournalSummary, OfTakenJob } from "../../protocol.ts";
+import type { JournalStatus, JournalSummary, OfTakenJob, Suspension } from "../../protocol.ts";
 import { type JobData, sumOfBytes, withoutUndefined } from "../../records.ts";
 import { readWhenAvailable } from "../../unavailable.ts";
 
@@ -27,6 +27,12 @@ const MAX_BATCH_BYTES = 64 * 1024;
 /** An index after all steps, packs and messages. */
 const END = 2 ** 31;
 
+/** The waits in which a job is suspended, and the number of messages that its run has read. */
+export interface PlannedSuspension {
+  readonly waits: readonly StepName[];
+  readonly messageCount: number;
+}
+
 export interface StepWrite {
   readonly step: Step;
   /** The end of a wait that starts. */
@@ -35,9 +41,12 @@ export interface StepWrite {
   readonly child?: CalledChild | undefined;
   /** True if the function of the step is about to be called. */
   readonly isRunning?: true;
+  /** Set for the last wait that starts, if the run has nothing else to do. The cluster might then suspend the job. */
+  readonly suspension?: PlannedSuspension | undefined;
 }
 
-type Written = JournalStatus & Pick<RecordedSteps, "isCancelled"> & { readonly dueMs: number | undefined };
+type Written = JournalStatus &
+  Pick<RecordedSteps, "isCancelled" | "isSuspended"> & { readonly dueMs: number | undefined };
 
 /** The journal as `Replay` uses it. All arguments and results can cross the border between threads. */
 export interface JournalAccess {
@@ -58,7 +67,7 @@ export interface JournalAccess {
 /** The parts of `TakenJob` that its journal needs. */
 export interface JournalOwner {
   readonly ended: AbortSignal;
-  readonly requests: { recordSteps(steps: readonly SentStep[]): Promise<RecordedSteps> };
+  readonly requests: { recordSteps(steps: readonly SentStep[], suspension?: Suspension): Promise<RecordedSteps> };
   readonly ends: { suspend(request: Pick<ReturnRequest, "suspension" | "isUndone">): Promise<void> };
   toDescendants(children: readonly CalledChild[]): readonly Descendant[];
   /** Is called when `defersCancellation` might have become false. */
@@ -67,6 +76,7 @@ export interface JournalOwner {
 
 interface Write {
   readonly step: Omit<SentStep, "index"> | null;
+  readonly suspension: PlannedSuspension | undefined;
   readonly response: PromiseWithResolvers<Written>;
 }
 
@@ -144,13 +154,13 @@ export class JournalClient implements JournalAccess {
     return context.around;
   }
 
-  write({ step, until, child, isRunning }: StepWrite): Promise<Written> {
+  write({ step, until, child, isRunning, suspension }: StepWrite): Promise<Written> {
     if (!step.hasFailed) limitData(this.#client, step.value as JobData | undefined, `result of step "${step.name}"`);
     const delay = until && delayOf("a wait", until, this.#clock.timeMs());
     const delayMs = delay && Math.ceil(delay.delayMs);
     const descendant =
       child && this.#owner.toDescendants([{ ...child, data: decodeData("data", child.data as Uint8Array) }])[0];
-    const written = this.#add({ ...this.#toSent(step), ...delay, delayMs, child: descendant, isRunning });
+    const written = this.#add({ ...this.#toSent(step), ...delay, delayMs, child: descendant, isRunning }, suspension);
     if (!isRunning) this.#end(keyOfStep(step), step.order === undefined || step.hasFailed ? step.reason : undefined);
     if (step.hasFailed) this.failedAttempts = step.failures;
     return written;
@@ -165,9 +175,9 @@ export class JournalClient implements JournalAccess {
     return needsMessages ? { ...status, messageCount: (await this.#read(END, END)).messageCount } : status;
   }
 
-  suspend(steps: readonly Step[], messageCount: number): Promise<void> {
-    const waits = steps.map((step) => this.#indexes.get(keyOfStep(step)) as number);
-    return this.#owner.ends.suspend(waits.length === 0 ? {} : { suspension: { waits, messageCount } });
+  suspend(waits: readonly Step[], messageCount: number): Promise<void> {
+    const suspension = this.#toSuspension({ waits, messageCount });
+    return this.#owner.ends.suspend(suspension ? { suspension } : {});
   }
 
   finishUndoing(): Promise<void> {
@@ -201,6 +211,12 @@ export class JournalClient implements JournalAccess {
     return { ...(step as SentStep), ranMs: running && Math.round(this.#clock.nowMs() - running.startMs) };
   }
 
+  /** Returns undefined if there is no wait, or if the cluster has rejected one of them. */
+  #toSuspension(planned: PlannedSuspension): Suspension | undefined {
+    const waits = planned.waits.flatMap((step) => this.#indexes.get(keyOfStep(step)) ?? []);
+    return waits.length > 0 && waits.length === planned.waits.length ? { ...planned, waits } : undefined;
+  }
+
   /** @param failure the error message, if the step's function has failed */
   #end(key: string, failure: string | undefined): void {
     const { timer, span } = this.#running.get(key) ?? {};
@@ -210,8 +226,8 @@ export class JournalClient implements JournalAccess {
     else span?.reject(new Error(failure));
   }
 
-  #add(step: Write["step"]): Promise<Written> {
-    const write: Write = { step: step && withoutUndefined(step), response: Promise.withResolvers() };
+  #add(step: Write["step"], suspension?: PlannedSuspension): Promise<Written> {
+    const write: Write = { step: step && withoutUndefined(step), suspension, response: Promise.withResolvers() };
     this.#writes.push(write);
     this.#written = this.#written.then(() => this.#sendBatch());
     return write.response.promise;
@@ -229,8 +245,12 @@ export class JournalClient implements JournalAccess {
       return { ...step, index: this.#indexes.get(key) as number };
     });
     const steps = sent.filter((step) => step !== null);
+    const planned = batch.at(-1)?.suspension;
     try {
-      const { dueMs, ...status } = await this.#owner.requests.recordSteps(steps);
+      const { dueMs, ...status } = await this.#owner.requests.recordSteps(
+        steps,
+        planned && this.#toSuspension(planned),
+      );
       if (steps.length > 0) this.token = this.#job.token;
       this.#status = status;
       this.#statusMs = this.#clock.nowMs();

@@ -7,11 +7,11 @@ import { describeThrown } from "../../../../base/stack.ts";
 import { MAX_JOURNAL_BYTES, MAX_STEPS } from "../../bounds.ts";
 import { keyOfStep, type Step, type StepName, timeOfDayOf } from "../../journal.ts";
 import { hashOf, runAttempt, toFailedStep } from "./attempt.ts";
-import type { RunRequest, StepRequest } from "./calls.ts";
+import type { RunRequest, StepRequest, WaitRequest } from "./calls.ts";
 import type { DataVersions } from "./data-versions.ts";
 import * as errors from "./errors.ts";
 import type { StepsHost } from "./host.ts";
-import type { StepWrite } from "./journal-client.ts";
+import type { PlannedSuspension, StepWrite } from "./journal-client.ts";
 import type { JournalCopy } from "./journal-copy.ts";
 import { encodeStepResult, type FailedEnding, toBug, toStepReason } from "./outcomes.ts";
 
@@ -49,6 +49,11 @@ interface CallsOwner {
   requestAdvance(): void;
 }
 
+const toStartedWait = ({ step, request }: StepCall): Step => ({
+  ...step,
+  messageOccurrence: (request as WaitRequest).messageOccurrence,
+});
+
 /** The call whose function is running. */
 const currentCall = newContextVariable<readonly [OpenStepCalls, StepCall]>();
 
@@ -63,6 +68,8 @@ export class OpenStepCalls {
   hasStoredSteps: boolean;
   /** True if a write has shown that the job is cancelled. The run then only waits for its interruption. */
   isCancelled = false;
+  /** Set while a write is in flight that might suspend the job, and once it has done that. */
+  suspension: "sent" | "stored" | null = null;
   /** The calls that are new, waiting or failed. */
   readonly pending = new Set<StepCall>();
   /** The calls that `lookUp` has not seen yet. */
@@ -170,14 +177,28 @@ export class OpenStepCalls {
     return this.#copy.selectUndoable().map((step) => [step, this.#undoable.get(keyOfStep(step)) as RunRequest]);
   }
 
-  start(call: StepCall): void {
+  /** Returns the suspension that would follow once the new waits are stored. Undefined if the run has more to do. */
+  planSuspension(): PlannedSuspension | undefined {
+    const calls = [...this.pending];
+    const isWait = ({ request, step }: StepCall): boolean => "until" in request && !step.isHeld;
+    if (this.isWorking || this.#copy.hasUnreadMessages || !calls.every(isWait)) return undefined;
+    const waits = calls.map((call) => (call.state === "new" ? { ...call, step: toStartedWait(call) } : call));
+    if (this.#copy.findEnds(waits).length > 0) return undefined;
+    return { waits: waits.map(({ step }) => step), messageCount: this.#copy.messages.length };
+  }
+
+  start(call: StepCall, suspension?: PlannedSuspension): void {
     const { step, request } = call;
     if (step.type !== "undo") this.#writeMarks([...this.#copy.takeUnstored(), ...this.#owner.data.takeFirstMarks()]);
     if (step.isHeld) this.#block(errors.isHeld(step, step.reason));
-    else if ("until" in request) {
-      const { messageOccurrence, ...wait } = request;
-      void this.#write(call, "waiting", { ...wait, step: { ...step, messageOccurrence } });
-    } else if (step.type === "step" && this.#copy.resultBytes >= MAX_JOURNAL_BYTES)
+    else if ("until" in request)
+      void this.#write(call, "waiting", {
+        step: toStartedWait(call),
+        until: request.until,
+        child: request.child,
+        suspension,
+      });
+    else if (step.type === "step" && this.#copy.resultBytes >= MAX_JOURNAL_BYTES)
       this.#block(errors.journalIsFull(step, `${MAX_JOURNAL_BYTES} bytes of results`));
     else void this.#run(call, request);
   }
@@ -281,11 +302,13 @@ export class OpenStepCalls {
     const step = state === "finished" ? this.#copy.finish(write.step) : write.step;
     this.#setState(call, "busy");
     this.#writeCount++;
+    if (write.suspension !== undefined) this.suspension = "sent";
     try {
       const written = await this.#host.journal.write({ ...write, step });
       this.#copy.updateStatus(written);
       this.hasStoredSteps = true;
       this.isCancelled ||= written.isCancelled;
+      if (write.suspension !== undefined && written.isSuspended) this.suspension = "stored";
       const { dueMs, elapsedMs, loggedAt } = written;
       if (write.until?.at !== undefined && dueMs !== undefined && loggedAt !== undefined)
         call.timeOfDay = loggedAt + dueMs - elapsedMs;
@@ -296,6 +319,7 @@ export class OpenStepCalls {
       else await this.#blockAt(call, { ...write.step, value: undefined, hasFailed: undefined }, error);
       return false;
     } finally {
+      if (write.suspension !== undefined && this.suspension === "sent") this.suspension = null;
       this.#writeCount--;
       this.#owner.requestAdvance();
     }

@@ -161,8 +161,9 @@ export class ThreadJob implements JobHost {
     return {
       read: (firstMessage) => ask("read", firstMessage),
       begin: (step) => void this.#bridge.tell("beginStep", this.fencingToken, step),
-      async write(write) {
-        const { child } = write;
+      write: async (write) => {
+        const { child, suspension } = write;
+        if (suspension !== undefined) this.#progress.flush();
         const written = await ask<Awaited<ReturnType<JournalAccess["write"]>>>("write", {
           ...write,
           ...(child && { child: encodeChild({ ...child, data: decodeData("data", child.data as Uint8Array) }) }),

@@ -6,6 +6,7 @@
 import { hasCode } from "../../../../../src/base/errors.ts";
 import type { Job, Queue, QueueWorker } from "../../../../../src/client.ts";
 import { decodeData } from "../../../../../src/features/queue/data.ts";
+import type { RecordedSteps } from "../../../../../src/features/queue/machine/journal.ts";
 import type { JobResponse } from "../../../../../src/features/queue/machine/queries.ts";
 import type { TakeResponse } from "../../../../../src/features/queue/machine/take.ts";
 import { type AssignedJob, consumerOf } from "../../../../../src/features/queue/protocol.ts";
@@ -208,7 +209,7 @@ export class WorkflowWorkload implements FeatureWorkload {
     }
     if (event.type !== "command" || event.result.type !== "done") return;
     if ((event.args as { queue?: string } | undefined)?.queue === QUEUE)
-      this.#followCommand(event.name, event.args, event.result.value, machine);
+      this.#followCommand(event.name, event.args, event.result.value, machine, emitted.length > 0);
   }
 
   /** Reverses `idOfChild`. */
@@ -219,7 +220,13 @@ export class WorkflowWorkload implements FeatureWorkload {
     return child;
   }
 
-  #followCommand(command: string, args: unknown, response: unknown, machine: MachineReader): void {
+  #followCommand(
+    command: string,
+    args: unknown,
+    response: unknown,
+    machine: MachineReader,
+    hasTransitions: boolean,
+  ): void {
     if (command === "take") {
       const { consumer, first } = args as ArgsOf<"take">;
       for (const [i, assigned] of (response as TakeResponse).jobs.entries()) {
@@ -240,6 +247,8 @@ export class WorkflowWorkload implements FeatureWorkload {
     } else if (command === "recordSteps" && response !== null) {
       const { id, token, steps } = args as ArgsOf<"recordSteps">;
       this.#jobs.get(id)?.record(token, steps);
+      // A repeated command gets the same response, but has no transition.
+      if ((response as RecordedSteps).isSuspended && hasTransitions) this.#jobs.get(id)?.suspend();
     } else if (command === "log") {
       const { id, line } = args as ArgsOf<"log">;
       this.#jobs.get(id)?.log(line);
