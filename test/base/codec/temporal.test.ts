@@ -48,6 +48,7 @@ test("the bytes are fixed, and are found inside other encoded values", () => {
   const bytes = encodeValue(Temporal.PlainDate.from("2027-01-09"));
   assert.is(Buffer.from(bytes).toString("hex"), "13f9fe54656d70fbfc020a323032372d30312d3039");
   assert.ok(containsTemporal(encodeValue({ data: encodeValue([bytes]) })));
+  assert.ok(containsTemporal(encodeValue([new Uint8Array(1_000).fill(0xf9), bytes])));
   assert.not(containsTemporal(encodeValue([String(instant), "\xf9\xfeTemp\xfb\xfc", bytes.subarray(0, 8)])));
 });
 

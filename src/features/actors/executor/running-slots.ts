@@ -7,7 +7,7 @@
  */
 
 import { retryUntilAvailable } from "../../../base/async/retry.ts";
-import { waitAtMost } from "../../../base/async/wait.ts";
+import { waitAtMost, yieldToIo } from "../../../base/async/wait.ts";
 import { SeededMap } from "../../../base/collections/seeded-map.ts";
 import type { LeaseHandle } from "../../../client/lease.ts";
 import type { AnyActor } from "../definition.ts";
@@ -34,6 +34,8 @@ export interface RunningSlot extends OwnedSlot {
 
 /** A slot that moves waits this long for the calls of its actors. */
 const SHORT_CALL_MS = 100;
+/** A closing process stops this many actors in one turn of the event loop, which takes about 10 ms. */
+const STOPS_PER_TURN = 2_000;
 
 export class RunningSlots {
   readonly #options: RunningSlotsOptions;
@@ -113,7 +115,12 @@ export class RunningSlots {
   async leave(): Promise<void> {
     this.#isLeaving = true;
     for (let actors = this.actors; actors.length > 0; actors = this.actors) {
-      await Promise.all(actors.map((actor) => actor.drain(true)));
+      const drained: Promise<unknown>[] = [];
+      for (let start = 0; start < actors.length; start += STOPS_PER_TURN) {
+        if (start > 0) await yieldToIo(this.#options.environment.clock);
+        drained.push(Promise.all(actors.slice(start, start + STOPS_PER_TURN).map((actor) => actor.drain(true))));
+      }
+      await Promise.all(drained);
     }
     await this.#waitForReplies([...this.#slots.values()]);
   }
