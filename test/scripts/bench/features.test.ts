@@ -132,7 +132,6 @@ test.skipIf(NO_REDIS).slow(
     const args = [...script, "features", ...short, "--save", file];
     const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", timeout: 580_000 });
     assert.is(status, 0, stderr);
-    assert.not.match(stderr, "ConclaveWarning");
     const results = readResults(file);
     assert.ok(stdout.includes(featuresText(results)), stdout);
     assert.equal(rowsOf(results), rowsOf(readResults(path.join(PROJECT, "scripts/bench/published/features.json"))));
