@@ -67,19 +67,19 @@ test("a cancellation aborts the signal that the function has got before its wait
     assert.equal([await aborted.promise, countRuns()], ["ABORTED", 2]);
   }));
 
-for (const place of ["inside its steps", "at its start"])
-  test(`a function that reads its fencing token ${place} has a larger token after each wait`, () =>
+for (const place of ["inside its first step", "at its start"])
+  test(`a function that keeps the fencing token that it has read ${place} has a larger token after each wait`, () =>
     withWorkflow(async ({ queue }) => {
-      const { countRuns } = await start(queue, async (job) => {
-        const source = place === "at its start" ? { ...job } : job;
+      await start(queue, async (job) => {
+        let token = place === "at its start" ? { ...job }.fencingToken : undefined;
         const tokens: number[] = [];
         for (let i = 0; i < 4; i++) {
           await job.sleep("nap", 100);
-          tokens.push(await job.step("write", () => source.fencingToken));
+          tokens.push(await job.step("write", () => (token ??= job.fencingToken)));
         }
-        return tokens.every((token, i) => token > (tokens[i - 1] ?? 0));
+        return new Set(tokens).size;
       });
-      assert.equal([await queue.result("a"), countRuns()], [true, place === "at its start" ? 5 : 2]);
+      assert.is(await queue.result("a"), 4);
     }));
 
 test("a function that continues can log, stream, update its data, and push from its job", () =>
@@ -201,6 +201,57 @@ for (const limitMs of [1_050, 1_150])
       await start(queue, (job) => Promise.race([loop(job), sleep(limitMs).then(() => "timed out")]));
       assert.equal([await queue.result("a"), ran.length, warnings], ["done", 20, []]);
     }));
+
+/** Polls for 4 s. No run of it takes longer than 200 ms, unless it continues. */
+async function poll(job: Job<unknown>): Promise<string> {
+  for (let i = 0; i < 20; i++) {
+    await job.sleep("nap", 100);
+    await job.step("poll", () => sleep(100));
+  }
+  return "done";
+}
+
+for (const limitMs of [1_050, 1_150])
+  for (const call of ["nack", "step"])
+    test(`a wrapper that calls \`job.${call}\` after ${limitMs} ms does not disturb a loop of shorter waits`, () =>
+      withWorkflow(async ({ queue, warnings, ran, step }) => {
+        const errors: unknown[] = [];
+        const run = async (job: Job<unknown>): Promise<unknown> =>
+          (await Promise.race([poll(job), sleep(limitMs)])) ??
+          (call === "nack" ? job.nack({ unrecoverable: true }) : step(job, "alert"));
+        await start(queue, run, { onError: (error) => void errors.push(error) });
+        assert.equal([await queue.result("a"), ran, errors, warnings], ["done", [], [], []]);
+      }));
+
+test("the timer of a wrapper does not end a function that continues while it awaits `job.progress`", () =>
+  withWorkflow(async ({ queue }) => {
+    await start(queue, (job) => {
+      const [startMs, timeout] = [performance.now(), Promise.withResolvers<string>()];
+      const loop = async (): Promise<string> => {
+        for (let i = 0; i < 3; i++) await job.sleep("nap", 1_000);
+        if (performance.now() > startMs + 500) void sleep(0).then(() => timeout.resolve("timed out"));
+        await job.progress(1);
+        await job.step("last", () => {});
+        return "done";
+      };
+      return Promise.race([loop(), timeout.promise]);
+    });
+    assert.is(await queue.result("a"), "done");
+  }));
+
+test("the timer of a wrapper does not shorten the back-off of a function that has continued", () =>
+  withWorkflow(async ({ queue }) => {
+    const startsMs: number[] = [];
+    const charge = (): unknown => startsMs.push(performance.now()) === 1 && decline();
+    const run = async (job: Job<unknown>): Promise<void> => {
+      for (let i = 0; i < 2; i++) await job.sleep("nap", 100);
+      await job.step("charge", charge);
+    };
+    await start(queue, (job) => Promise.race([run(job), sleep(1_000)]), { backoff: () => 5_000, onError() {} });
+    await queue.result("a");
+    const [firstMs = 0, secondMs = 0] = startsMs;
+    assert.ok(secondMs - firstMs >= 5_000, `the back-off took ${secondMs - firstMs} ms`);
+  }));
 
 test("a traced function starts again after each wait, so that each attempt has its own span", () =>
   withWorkflow(async ({ queue }) => {

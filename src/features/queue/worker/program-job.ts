@@ -78,7 +78,7 @@ export class ProgramJob<T> implements Job<T> {
   static readonly #FENCING_TOKEN: PropertyDescriptor = {
     enumerable: true,
     get(this: ProgramJob<unknown>) {
-      this.#hasExposedToken ||= this.#host.functionRun?.steps?.isInStep !== true;
+      this.#hasExposedToken = true;
       return this.#host.fencingToken;
     },
   };
@@ -106,7 +106,7 @@ export class ProgramJob<T> implements Job<T> {
     Object.defineProperty(this, "signal", ProgramJob.#SIGNAL);
   }
 
-  /** Returns true if the program has read `fencingToken` outside of a step, and so might still have it in a variable. */
+  /** Returns true if the program has read `fencingToken`, and so might still have it in a variable. */
   static hasExposedToken<T>(job: ProgramJob<T>): boolean {
     return job.#hasExposedToken;
   }

@@ -108,10 +108,14 @@ export const giveBack = ({ onEnd }: StepsHost, request: Promise<void>): Promise<
     (error) => onEnd({ error }),
   );
 
+/** Returns true if a job that waits for the next attempt of a step ignores a late end. */
+export const keepsBackoff = (calls: OpenStepCalls, { wait }: StepSuspension, ending: Ending): boolean =>
+  wait === undefined && (!calls.mayHaveRaced || ("error" in ending && "isBlocking" in judge(ending)));
+
 /** A timer must not end a job that was still waiting, so a late end counts only if the open calls might have lost a race. */
 export function endLate(host: StepsHost, calls: OpenStepCalls, suspension: StepSuspension, ending: Ending): void {
+  if (keepsBackoff(calls, suspension, ending)) return;
   const [judged, { wait }] = ["error" in ending ? judge(ending) : ending, suspension];
-  if (wait === undefined && (!calls.mayHaveRaced || "isBlocking" in judged)) return; // The back-off continues.
   if (calls.mayHaveRaced && "value" in judged) warnOfLeftovers(host, calls);
   void reportLate(host, suspension.settled, wait && !calls.mayHaveRaced ? toBug(errors.endsDuringWait(wait)) : judged);
 }
