@@ -57,16 +57,17 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     find: "const before = job.journal ??",
     replace: 'if (job.taken !== undefined) return "sent"; const before = job.journal ??',
   }),
-  define(
-    "suspension-misses-message",
-    "A message that the worker has not read prevents a suspension.",
-    "waits-on-time",
-    {
-      file: PLACEMENT,
-      find: "journal, messageCount)",
-      replace: "journal, journal.messages.count)",
-    },
-  ),
+  {
+    name: "suspension-misses-message",
+    rule: "A message that the worker has not read prevents a suspension.",
+    profile: "calm",
+    features: ["queue-workflows"],
+    caughtBy: ["waits-on-time"],
+    edits: [
+      { file: PLACEMENT, find: "journal, messageCount)", replace: "journal, journal.messages.count)" },
+      { file: MACHINE, find: "suspension.messageCount === journal.messages.count && ", replace: "" },
+    ],
+  },
   define("job-sleeps-until-last-wait", "A suspended job wakes when its first wait is due.", "waits-on-time", {
     file: PLACEMENT,
     find: "Math.min(...waits",
