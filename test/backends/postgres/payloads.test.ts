@@ -28,9 +28,10 @@ async function openLink() {
   const driver = await openDriver(server.url);
   const createEndpoint = () => {
     const connection = new DatabaseConnection(driver, schema, realEnvironment);
-    const network = new TableNetwork(new MessageTable(connection, schema, realEnvironment.clock), realEnvironment);
+    const table = new MessageTable(connection, schema, realEnvironment.clock);
+    const network = new TableNetwork(table, realEnvironment);
     afterTest(() => network.close());
-    return { connection, network, address: network.address };
+    return { connection, table, network, address: network.address };
   };
   const [dialer, listener] = [createEndpoint(), createEndpoint()];
 
@@ -86,7 +87,7 @@ async function openLink() {
   await takeOverheard();
   heard.length = 0;
   echoed.length = 0;
-  return { server, dialer, stranger, socket, heard, echoed, echo, untilEchoed, takeOverheard };
+  return { server, dialer, listener, stranger, socket, heard, echoed, echo, untilEchoed, takeOverheard };
 }
 
 function agree() {
@@ -175,6 +176,22 @@ test.slow("a link breaks if the session that gets its payloads is replaced", asy
   const { dialer, echo } = await openLink();
   await dialer.connection.close();
   assert.is(await echo().catch(messageOf), "the database has lost a message");
+});
+
+test.slow("a link breaks at its next row if the listener has closed it, and the final packet was lost", async () => {
+  const { listener, echo } = await openLink();
+  const { table } = listener;
+  const exchange = table.exchange.bind(table);
+  const lost = Promise.withResolvers<void>();
+  table.exchange = (address, signal, prepare) =>
+    exchange(address, signal, () => {
+      prepare(true); // Closes the link as after a failed statement.
+      table.exchange = exchange;
+      lost.resolve();
+      return { packets: [], mustLook: true };
+    });
+  await lost.promise;
+  assert.is(await echo(new Uint8Array(7_000).fill(100)).catch(messageOf), "the database has lost a message");
 });
 
 test.slow("payloads do not fill the queue of notifications while a listening session is in a transaction", async () => {
