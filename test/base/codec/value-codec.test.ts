@@ -229,6 +229,16 @@ test("encoded bytes stay as they are when further values are encoded, even by a 
   assert.equal(encoded.map(decodeValue), values);
 });
 
+test("a proxy is encoded with the values that the program reads from it", () => {
+  // The `reactive` of Vue unwraps each `ref` like this.
+  class Ref {
+    value = 1;
+  }
+  const proxy = new Proxy({ count: new Ref() }, { get: (target, key) => Reflect.get(target, key)?.value });
+  assert.equal(decodeValue(encodeValue(proxy)), { count: 1 });
+  assert.equal(decodeValue(encodeValue(new Proxy({ count: 0 }, { get: () => 2 }))), { count: 2 });
+});
+
 test("an object with many keys is decoded and copied as an ordinary object", () => {
   const entries = [["__proto__", {}], ["7", 1], ...Array.from({ length: 200 }, (_, i) => [`key ${i}`, [i]])];
   const wide = Object.fromEntries(entries);
