@@ -230,13 +230,13 @@ export class Watches {
     const { closed } = this.#options.environment;
     this.#link(controller, closed);
     // A paced abort might not have reached `signal` yet.
-    const throwIfEnded = (): void => {
+    const updateSignal = (): AbortSignal => {
       for (const cause of [callerSignal, closed]) if (isAborted(cause)) controller.abort(cause.reason);
-      signal.throwIfAborted();
+      return signal;
     };
     try {
       for (;;) {
-        throwIfEnded();
+        updateSignal().throwIfAborted();
         const page = unread.shift();
         watch.isWaiting = page === undefined;
         if (page === undefined) {
@@ -246,12 +246,12 @@ export class Watches {
         this.#addUnreadBytes(watch, -page.bytes);
         this.#readAheadSoon(watch);
         for (const change of page.changes) {
-          throwIfEnded();
+          updateSignal().throwIfAborted();
           yield change;
         }
       }
     } catch (error) {
-      throw endReason(error, signal);
+      throw endReason(error, updateSignal());
     }
   }
 

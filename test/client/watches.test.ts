@@ -448,6 +448,18 @@ test("one signal ends many watches over several turns, and none of them returns 
     assert.equal([...new Set(await Promise.all(ends))], ["ABORTED"]);
   }));
 
+test("many watches end with the error of their signal, even if the client is closed right after the abort", () =>
+  withFakes(async ({ client }) => {
+    const reader = await client();
+    const controller = new AbortController();
+    const options = { fromRevision: 1, signal: controller.signal };
+    const ends = Array.from({ length: 1_000 }, () => codeOf(reader.watch("a", options).next()));
+    await Promise.resolve(); // Most watches now wait for the turn of their first poll.
+    controller.abort();
+    await reader.close();
+    assert.equal([...new Set(await Promise.all(ends))], ["ABORTED"]);
+  }));
+
 test("each of many watches of one key gets its own bytes, even if the earlier watches have changed theirs", () =>
   withFakes(async ({ client }) => {
     const writer = await client();
