@@ -34,7 +34,7 @@ test("a loop of sleeps, messages and children is replayed once, and its job is d
     const { countRuns } = await start(queue, async (job) => {
       const results: unknown[] = [];
       for (let index = 0; index < 5; index++) {
-        await job.sleep("nap", 1_000);
+        await job.sleep("nap", 20);
         const data = await job.receive(`question ${index}`);
         results.push(await job.child("double", { queue: "children", data }));
       }
@@ -46,6 +46,44 @@ test("a loop of sleeps, messages and children is replayed once, and its job is d
       await queue.send("a", `question ${index}`, index);
     }
     assert.equal([await queue.result("a"), countRuns(), warnings], [[0, 2, 4, 6, 8], 2, []]);
+  }));
+
+for (const napMs of [50, 900, 10_000])
+  test(`a timeout of 2 s from the start of a function never ends a step of a loop with sleeps of ${napMs} ms`, () =>
+    withWorkflow(async ({ queue }) => {
+      await start(queue, async (job) => {
+        const timeout = new AbortController();
+        void sleep(2_000).then(() => timeout.abort());
+        for (let i = 0; i < 20; i++) {
+          await job.sleep("nap", napMs);
+          await job.step("poll", () => sleep(500).then(() => timeout.signal.throwIfAborted()), { attempts: 1 });
+        }
+        return "done";
+      });
+      assert.is(await queue.result("a", { timeoutMs: 250_000 }), "done");
+    }));
+
+test("a replay gets the results of all steps, whether this worker has read them before, or another one has run them", () =>
+  withWorkflow(async ({ queue, warnings }) => {
+    const work = () =>
+      queue.work(async (job) => {
+        const results: number[] = [];
+        for (let i = 0; i < 30; i++) {
+          const bytes = await job.step("poll", () => new Uint8Array(i % 3 === 0 ? 5_000 : 1).fill(i));
+          results.push(bytes[0] as number);
+          bytes.fill(255);
+          await job.sleep("nap", 2_000);
+        }
+        return results;
+      });
+    const workers = [work(), work()];
+    await queue.push(null, { id: "a" });
+    for (let i = 0; i < 12; i++) {
+      workers[i % 2]?.resume();
+      await workers[(i + 1) % 2]?.pause();
+      await sleep(5_000);
+    }
+    assert.equal([await queue.result("a"), warnings], [Array.from({ length: 30 }, (_, i) => i), []]);
   }));
 
 test("a cancellation aborts the signal that the function has got before its wait", () =>
@@ -178,17 +216,17 @@ test("a step that has timed out can't change the job after the next wait", () =>
 test("`maxRunMs` starts again after each wait, and still limits a function that continues", () =>
   withWorkflow(async ({ queue, ran, step }) => {
     const run = async (job: Job<unknown>): Promise<void> => {
-      for (const delayMs of [600, 600, 600, 1_200]) {
-        await job.sleep("nap", 1_000);
+      for (const delayMs of [60, 60, 60, 120]) {
+        await job.sleep("nap", 100);
         await step(job, `${delayMs} ms`, delayMs);
       }
     };
-    await start(queue, run, { maxRunMs: 1_000, backoff: 0, onError() {} });
-    assert.match(await failureOf(queue), "aborted after 1000 ms");
-    assert.equal(ran.slice(0, 4), ["600 ms", "600 ms", "600 ms", "1200 ms"]);
+    await start(queue, run, { maxRunMs: 100, backoff: 0, onError() {} });
+    assert.match(await failureOf(queue), "aborted after 100 ms");
+    assert.equal(ran.slice(0, 4), ["60 ms", "60 ms", "60 ms", "120 ms"]);
   }));
 
-for (const limitMs of [1_050, 1_150])
+for (const limitMs of [450, 550])
   test(`the timer of a wrapper, of ${limitMs} ms, neither ends nor blocks a loop of shorter waits`, () =>
     withWorkflow(async ({ queue, ran, warnings, step }) => {
       const loop = async (job: Job<unknown>): Promise<string> => {
@@ -211,7 +249,7 @@ async function poll(job: Job<unknown>): Promise<string> {
   return "done";
 }
 
-for (const limitMs of [1_050, 1_150])
+for (const limitMs of [450, 550])
   for (const call of ["nack", "step"])
     test(`a wrapper that calls \`job.${call}\` after ${limitMs} ms does not disturb a loop of shorter waits`, () =>
       withWorkflow(async ({ queue, warnings, ran, step }) => {
@@ -228,7 +266,7 @@ test("the timer of a wrapper does not end a function that continues while it awa
     await start(queue, (job) => {
       const [startMs, timeout] = [performance.now(), Promise.withResolvers<string>()];
       const loop = async (): Promise<string> => {
-        for (let i = 0; i < 3; i++) await job.sleep("nap", 1_000);
+        for (let i = 0; i < 3; i++) await job.sleep("nap", 300);
         if (performance.now() > startMs + 500) void sleep(0).then(() => timeout.resolve("timed out"));
         await job.progress(1);
         await job.step("last", () => {});
@@ -247,7 +285,7 @@ test("the timer of a wrapper does not shorten the back-off of a function that ha
       for (let i = 0; i < 2; i++) await job.sleep("nap", 100);
       await job.step("charge", charge);
     };
-    await start(queue, (job) => Promise.race([run(job), sleep(1_000)]), { backoff: () => 5_000, onError() {} });
+    await start(queue, (job) => Promise.race([run(job), sleep(900)]), { backoff: () => 5_000, onError() {} });
     await queue.result("a");
     const [firstMs = 0, secondMs = 0] = startsMs;
     assert.ok(secondMs - firstMs >= 5_000, `the back-off took ${secondMs - firstMs} ms`);

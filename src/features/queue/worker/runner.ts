@@ -35,7 +35,7 @@ export class Runner<T> {
   readonly threads: ThreadPool | null = null;
   /** Waits until a thread has loaded the module. Null unless the function runs in threads. */
   readonly loadThread: ThreadPool["ready"] | null = null;
-  readonly #suspended = new SuspendedRuns<T>();
+  readonly #suspended: SuspendedRuns<T>;
   readonly #environment: ClientEnvironment;
   readonly #sendAck: SendAck;
   readonly #failures: Failures<T>;
@@ -52,6 +52,7 @@ export class Runner<T> {
     this.#environment = environment;
     this.#sendAck = sendAck;
     this.#failures = failures;
+    this.#suspended = new SuspendedRuns(environment.clock);
     const { wrapHandler = (handler) => handler } = environment;
     if (typeof run === "function") {
       const call = (taken: TakenJob<T>) => callFunction(taken, this.#suspended.take(taken) ?? run, onLateEnd);

@@ -10,7 +10,16 @@ import { OWN_REQUEST } from "../../../../client/call.ts";
 import { MAX_BYTES, MAX_JOBS, MAX_STEPS_PER_COMMAND } from "../../bounds.ts";
 import { decodeData, limitData } from "../../data.ts";
 import type { QueueAccess } from "../../feed.ts";
-import { type JobMessage, keyOfStep, readJournal, type Step, type StepName, type StoredStep } from "../../journal.ts";
+import {
+  type JobMessage,
+  type JournalRequest,
+  keyOfStep,
+  ReadPacks,
+  readJournal,
+  type Step,
+  type StepName,
+  type StoredStep,
+} from "../../journal.ts";
 import type { ReturnRequest } from "../../machine/attempts.ts";
 import type { RecordedSteps, SentStep } from "../../machine/journal.ts";
 import type { Descendant } from "../../machine/new-jobs.ts";
@@ -92,6 +101,8 @@ export class JournalClient implements JournalAccess {
   failedAttempts: number | undefined;
   /** The `JournalSummary.token` of the journal as this run knows it. */
   token: number | undefined;
+  /** An earlier attempt can pass these on, so that a replay reads only what is new. */
+  packs = new ReadPacks();
   readonly #client: QueueAccess;
   readonly #job: OfTakenJob;
   readonly #owner: JournalOwner;
@@ -199,9 +210,9 @@ export class JournalClient implements JournalAccess {
     const { queue, id, serial } = this.#job;
     const { ended } = this.#owner;
     const first = { queue, id, serial, firstStep, firstPack: firstStep, firstMessage, withValues: true };
-    const journal = await readJournal(first, (request) =>
-      readWhenAvailable(environment, () => machine().journal(request, { ...OWN_REQUEST, signal: ended }), ended),
-    );
+    const query = (request: JournalRequest) =>
+      readWhenAvailable(environment, () => machine().journal(request, { ...OWN_REQUEST, signal: ended }), ended);
+    const journal = await readJournal(first, query, firstStep === END ? undefined : this.packs);
     if (journal === null) throw new ConclaveError("LOST", `Job "${id}" was removed while its steps were read.`);
     return journal;
   }
