@@ -77,7 +77,7 @@ test("a replay gets the results of all steps, whether this worker has read them 
         return results;
       });
     const workers = [work(), work()];
-    await queue.push(null, { id: "a" });
+    await queue.push(null, { id: "a", attempts: 1 });
     for (let i = 0; i < 12; i++) {
       workers[i % 2]?.resume();
       await workers[(i + 1) % 2]?.pause();
