@@ -14,7 +14,7 @@ export interface LinkKeys {
   open(sealed: string): Uint8Array | null;
 }
 
-/** Serves only one link. The public keys have to travel on a way on which nobody can change them. */
+/** Serves only one link. The public keys have to travel on a way on which they can't be changed. */
 export class KeyAgreement {
   readonly #pair = createECDH("prime256v1");
   readonly publicKey: string = this.#pair.generateKeys("base64");

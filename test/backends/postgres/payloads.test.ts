@@ -20,11 +20,11 @@ const getServer = sharedPostgres(test);
 const OPTIONS = { maxMessageBytes: 1 << 20, maxConnections: 10, port: 0 } as never;
 let schemas = 0;
 
-/** Links a dialer to a listener that sends each message back. A stranger without any rights listens to both. */
+/** Links a dialer to a listener that sends each message back. A database user without any rights listens to both. */
 async function openLink() {
   const server = await getServer();
   const schema = `s${++schemas}`;
-  await server.sql(`CREATE SCHEMA ${schema}; ${createMessages(schema)}; CREATE USER ${schema} PASSWORD 'stranger'`);
+  await server.sql(`CREATE SCHEMA ${schema}; ${createMessages(schema)}; CREATE USER ${schema} PASSWORD 'outsider'`);
   const driver = await openDriver(server.url);
   const createEndpoint = () => {
     const connection = new DatabaseConnection(driver, schema, realEnvironment);
@@ -35,16 +35,16 @@ async function openLink() {
   };
   const [dialer, listener] = [createEndpoint(), createEndpoint()];
 
-  const stranger = new pg.Client(Object.assign(new URL(server.url), { username: schema, password: "stranger" }).href);
-  await stranger.connect();
-  afterTest(() => stranger.end());
+  const outsider = new pg.Client(Object.assign(new URL(server.url), { username: schema, password: "outsider" }).href);
+  await outsider.connect();
+  afterTest(() => outsider.end());
   const overheard: { channel: string; payload: string }[] = [];
   let onLast = (): void => {};
-  stranger.on("notification", ({ channel, payload }) => {
+  outsider.on("notification", ({ channel, payload }) => {
     if (channel === "last") onLast();
     else if (payload) overheard.push({ channel, payload });
   });
-  await stranger.query(`LISTEN "${dialer.address}"; LISTEN "${listener.address}"; LISTEN last`);
+  await outsider.query(`LISTEN "${dialer.address}"; LISTEN "${listener.address}"; LISTEN last`);
 
   const heard: Uint8Array[] = [];
   const echoed: Uint8Array[] = [];
@@ -80,14 +80,14 @@ async function openLink() {
   /** Returns the payloads since the last call. Notifications arrive in the order of their commits. */
   const takeOverheard = async () => {
     const isLast = new Promise<void>((resolve) => (onLast = resolve));
-    await Promise.all([stranger.query("NOTIFY last"), isLast]);
+    await Promise.all([outsider.query("NOTIFY last"), isLast]);
     return overheard.splice(0);
   };
   for (let i = 0; i < 3; i++) await echo(); // The ends agree on their keys.
   await takeOverheard();
   heard.length = 0;
   echoed.length = 0;
-  return { server, dialer, listener, stranger, socket, heard, echoed, echo, untilEchoed, takeOverheard };
+  return { server, dialer, listener, outsider, socket, heard, echoed, echo, untilEchoed, takeOverheard };
 }
 
 function agree() {
@@ -134,7 +134,7 @@ test("a peer that does not answer gets at most 64 KiB and one more packet as pay
 });
 
 test.slow("another user of the database can neither read, nor change, nor repeat a payload", async () => {
-  const { stranger, heard, echoed, echo, takeOverheard } = await openLink();
+  const { outsider, heard, echoed, echo, takeOverheard } = await openLink();
   const secret = "the password is swordfish";
   await echo(Buffer.from(secret));
   const overheard = await takeOverheard();
@@ -144,7 +144,7 @@ test.slow("another user of the database can neither read, nor change, nor repeat
     const name = payload.slice(0, payload.lastIndexOf(" "));
     const forged = [payload, payload.slice(0, -8), `${name} ${randomBytes(90).toBase64()}`, `${name} `, name, "ü", " "];
     for (const { channel } of overheard) {
-      for (const text of forged) await stranger.query("SELECT pg_notify($1, $2)", [channel, text]);
+      for (const text of forged) await outsider.query("SELECT pg_notify($1, $2)", [channel, text]);
     }
   }
   await echo(Buffer.from("next"));
@@ -195,13 +195,13 @@ test.slow("a link breaks at its next row if the listener has closed it, and the 
 });
 
 test.slow("payloads do not fill the queue of notifications while a listening session is in a transaction", async () => {
-  const { server, stranger, echo, takeOverheard } = await openLink();
+  const { server, outsider, echo, takeOverheard } = await openLink();
   const getUsage = async () =>
     Number((await server.sql("SELECT pg_notification_queue_usage() AS usage"))[0]?.["usage"]);
   const sendMegabytes = async (): Promise<void> => {
     for (let i = 0; i < 3; i++) await echo(new Uint8Array(600_000).fill(100));
   };
-  await stranger.query("BEGIN");
+  await outsider.query("BEGIN");
   await server.sql("SELECT count(pg_notify('filler', i || repeat('x', 7000))) FROM generate_series(1, 11000) i");
   await sendMegabytes();
   const before = await getUsage();
@@ -209,7 +209,7 @@ test.slow("payloads do not fill the queue of notifications while a listening ses
   const grownBytes = ((await getUsage()) - before) * 8 * 2 ** 30;
   assert.ok(grownBytes < 20_000, `${grownBytes} bytes`);
 
-  await stranger.query("COMMIT");
+  await outsider.query("COMMIT");
   await eventually("payloads again", async () => {
     await sendMegabytes();
     await echo();
@@ -225,7 +225,7 @@ test.slow("a session keeps its frequent statements, and plans them again before 
   };
   const explain = async (): Promise<string> => {
     const [{ name } = {}] = await query("SELECT name FROM pg_prepared_statements WHERE statement ~ '^\\s*DELETE'");
-    return JSON.stringify(await query(`EXPLAIN EXECUTE ${name}('nobody', 5000)`));
+    return JSON.stringify(await query(`EXPLAIN EXECUTE ${name}('unused', 5000)`));
   };
   await server.sql(`VACUUM ANALYZE s${schemas}.messages`);
   await server.sql(`ALTER TABLE s${schemas}.messages SET (autovacuum_enabled = off)`);

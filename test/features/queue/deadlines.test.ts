@@ -71,7 +71,7 @@ test("a shared timer fires again if its jobs exceed one batch", () => {
   assert.equal([machine.ids("waiting"), machine.timers], [[..."abcdef"], 0]);
 });
 
-test("the jobs that were taken in cluster version 1 keep their own timers", () => {
+test("the active jobs of cluster version 1 keep their own timers", () => {
   const machine = withJobs("abc");
   machine.version = 1;
   const [{ queue, consumer }] = take(machine, 3);
