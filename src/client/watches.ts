@@ -259,7 +259,7 @@ export class Watches {
   #fetchNext<Change>(watch: Watch<Change>): Promise<boolean> {
     const fetch = async (): Promise<boolean> => {
       const from = await watch.from;
-      if (watch.last === null && this.#open.size > WATCHES_PER_TURN) await new Promise<void>((go) => this.#pace(go));
+      if (watch.last === null && this.#open.size > WATCHES_PER_TURN) await this.#pacer.wait();
       watch.signal.throwIfAborted();
       const { page, bytes } = await this.#page(watch, from);
       if (page.type === "compacted") throw compactedError(from, page.firstRevision);

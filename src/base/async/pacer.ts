@@ -26,6 +26,11 @@ export class Pacer {
     task();
   }
 
+  /** Like `run`, for the code that awaits the result. */
+  wait(): Promise<void> {
+    return new Promise((resolve) => this.run(resolve));
+  }
+
   #startTurn(): void {
     this.#count = 0;
     while (this.#count < this.#tasksPerTurn) {
