@@ -6,7 +6,6 @@ import { Buffer } from "node:buffer";
 import * as fs from "node:fs";
 import * as fsp from "node:fs/promises";
 import { availableParallelism } from "node:os";
-import { promisify } from "node:util";
 import type { Disk, DiskFile, DiskSpace, OpenMode } from "../../base/environment.ts";
 import { isPermitted } from "../process/permissions.ts";
 import { lockFolder } from "./data-lock.ts";
@@ -116,6 +115,10 @@ export function checkSameFile(file: string, found: bigint, opened: bigint): void
   if (found !== opened) throw Object.assign(new Error(`ENOENT: ${file} is another file now`), { code: "ENOENT" });
 }
 
+/** Flushes by descriptor, because the handles of Yarn's Plug'n'Play can't flush. */
+const flush = ({ fd }: fsp.FileHandle): Promise<void> =>
+  new Promise((resolve, reject) => fs.fdatasync(fd, (error) => (error ? reject(error) : resolve())));
+
 export function fileOf(handle: fsp.FileHandle, writer: Writer | null = null): DiskFile {
   let inode: bigint | undefined;
   const checkPath = async (file: string): Promise<void> => {
@@ -140,8 +143,7 @@ export function fileOf(handle: fsp.FileHandle, writer: Writer | null = null): Di
     write: (offset, chunks) => inPool(() => writeAll(offset, chunks, writer?.write ?? write)),
     truncate: (length) => inPool(() => handle.truncate(length)),
     sync: async (expectedPath) => {
-      // Flush by descriptor, because the handles of Yarn's Plug'n'Play can't flush.
-      const flushed = inPool(() => promisify(fs.fdatasync)(handle.fd));
+      const flushed = inPool(() => flush(handle));
       await Promise.all([flushed, expectedPath === undefined ? null : inPool(() => checkPath(expectedPath))]);
     },
     close: () => inPool(async () => void (await Promise.all([writer?.close(), handle.close()]))),
