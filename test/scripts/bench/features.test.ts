@@ -1,6 +1,6 @@
 /** `npm run bench -- features`, and the checks of its results. */
 
-// @full-tier @node-only
+// @full-tier @node-only @other-packages
 
 import { spawnSync } from "node:child_process";
 import { mkdtempDisposableSync, readFileSync } from "node:fs";
