@@ -234,12 +234,19 @@ test.virtual.slow(
       let [started, done] = [0, 0];
       const gate = Promise.withResolvers<void>();
       const run = () => ++started && gate.promise.then(() => done++);
-      await using _first = queue.work(run, { visibilityTimeoutMs: 600_000, concurrency: 1_000 });
-      await using _second = queue.work(run, { visibilityTimeoutMs: 600_000, concurrency: 1_000 });
-      await new Promise((resolve) => setTimeout(resolve, 1_000));
+      const errors: unknown[] = [];
+      const options = {
+        visibilityTimeoutMs: 3_000,
+        concurrency: 1_000,
+        onError: (error: unknown) => void errors.push(error),
+      };
+      await using workers = new AsyncDisposableStack();
+      for (let i = 0; i < 4; i++) workers.use(queue.work(run, options));
+      await sleep(5_000); // Each active job is extended, and so gets a timer of its own.
       gate.resolve();
-      assert.ok(started > 0 && started < 2_000, `${started}`);
-      await eventually("all jobs", () => done === count * SMALL_JOBS);
+      assert.ok(started > 0 && started < 4_000, `${started}`);
+      await eventually("all jobs", () => done >= count * SMALL_JOBS);
+      assert.equal([started, errors], [count * SMALL_JOBS, []]);
     }),
 );
 
