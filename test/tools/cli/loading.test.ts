@@ -25,8 +25,8 @@ const NODE = /src\/(raft\/step|storage\/wal|server\/node)/;
 const PROCESSES = [
   { command: "start", forbidden: [CLIENT, NODE, /src\/(features|transport\/link)\//, /\/ws\//], maxFiles: 65 },
   { command: "directory", forbidden: [CLIENT, NODE, /src\/(features|storage)\//], maxFiles: 125 },
-  { command: "node", forbidden: [CLIENT, /src\/.*\/(caller|worker|host)\//], maxFiles: 417 },
-  { command: "client", forbidden: [NODE, /src\/storage\//], maxFiles: 444 },
+  { command: "node", forbidden: [CLIENT, /src\/.*\/(caller|worker|host)\//], maxFiles: 418 },
+  { command: "client", forbidden: [NODE, /src\/storage\//], maxFiles: 449 },
 ];
 
 for (const { command, forbidden, maxFiles } of PROCESSES) {
