@@ -68,7 +68,9 @@ export class RedisProcess {
     if (this.#child !== null) return void this.#child.kill("SIGCONT");
     const child = spawn("redis-server", [this.#file, ...this.#args], { stdio: ["ignore", "pipe", "inherit"] });
     this.#child = child;
-    process.once("exit", () => child.kill("SIGKILL"));
+    const kill = (): void => void child.kill("SIGKILL");
+    process.once("exit", kill);
+    child.once("exit", () => process.off("exit", kill));
     await new Promise<void>((resolve, reject) => {
       let output = "";
       createInterface({ input: child.stdout }).on("line", (line) => {
