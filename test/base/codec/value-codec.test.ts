@@ -219,7 +219,7 @@ test.random("encodeDecodable rejects the same values as the decoder, on both sid
       expected,
     );
   });
-  fc.assert(property, { numRuns: runs(40) });
+  return fc.assert(property, { numRuns: runs(40) });
 });
 
 test("encoded bytes stay as they are when further values are encoded, even by a proxy inside a value", () => {

@@ -48,7 +48,7 @@ test.random("a page at an offset is a slice of the whole list, for each state, f
       assert.equal([ids, skipped], [expected, Math.min(page.skip, all.length)]);
     }
   });
-  fc.assert(property, { numRuns: runs(300) });
+  return fc.assert(property, { numRuns: runs(300) });
 });
 
 test("one query passes any number of skipped jobs, and of jobs of the other kind", () => {
