@@ -219,7 +219,8 @@ test.random("encodeDecodable rejects the same values as the decoder, on both sid
       expected,
     );
   });
-  return fc.assert(property, { numRuns: runs(40) });
+  const examples: [unknown][] = [[new Set(numbers(16_385))], [new Array(114_290).fill([])]];
+  return fc.assert(property, { numRuns: examples.length + runs(40), examples });
 });
 
 test("encoded bytes stay as they are when further values are encoded, even by a proxy inside a value", () => {
