@@ -12,6 +12,8 @@ import { getFreeBytes, isAlone, type NodeContext } from "../context.ts";
 
 /** A snapshot is due when the applied log after the newest snapshot has reached this share of `#logCapacityBytes`. */
 const LOG_SHARE = 0.75;
+/** A log of this share of `#logCapacityBytes` is cheaper to send than any snapshot, which has to be stored and loaded. */
+const SHORT_LOG_SHARE = 1 / 1024;
 /** The bytes of a snapshot that a node stores per millisecond, on its own disk and in a database. */
 const DISK_BYTES_PER_MS = 300_000;
 const DATABASE_BYTES_PER_MS = 30_000;
@@ -108,7 +110,8 @@ export class SnapshotRule {
   get keptLogBytes(): number {
     const { raft, store } = this.#context;
     if (isAlone(raft) || store.latest === null || this.#retryMs !== null) return 0;
-    return Math.min(LOG_SHARE * this.#logCapacityBytes, totalBytesOf(store.latest));
+    const capacityBytes = this.#logCapacityBytes;
+    return Math.min(LOG_SHARE * capacityBytes, Math.max(SHORT_LOG_SHARE * capacityBytes, totalBytesOf(store.latest)));
   }
 
   /** Records the time during which an entry was applied. */
