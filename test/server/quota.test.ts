@@ -243,7 +243,9 @@ test.virtual.slow(
       await using workers = new AsyncDisposableStack();
       for (let i = 0; i < 4; i++) workers.use(queue.work(run, options));
       await sleep(5_000); // Each active job is extended, and so gets a timer of its own.
+      const { stateBytes } = hosts.node("n1").status();
       gate.resolve();
+      assert.ok(stateBytes < QUOTA_BYTES, `${stateBytes} bytes`);
       assert.ok(started > 0 && started < 4_000, `${started}`);
       await eventually("all jobs", () => done >= count * SMALL_JOBS);
       assert.equal([started, errors], [count * SMALL_JOBS, []]);

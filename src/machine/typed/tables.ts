@@ -30,7 +30,7 @@ export interface TableOptions<R> {
   /**
    * Updates indexes. It must not throw, nor write rows. A snapshot restores the tables in the order of their creation.
    *
-   * @returns the growth of any memory that several rows share
+   * @returns the growth of any memory that `sizeOf` can't know, such as what several rows share
    */
   // biome-ignore lint/suspicious/noConfusingVoidType: most tables have no such memory
   onChange?(name: string, before: R | undefined, after: R | undefined): number | void;

@@ -98,4 +98,17 @@ test("one tick expires a bounded number of jobs, although few timers are due", a
   });
 });
 
+test("a job needs no more memory when it gets a timer of its own, whatever its queue and id are", async () => {
+  await ScriptedLog.record("sizes", async (log) => {
+    for (const name of ["q", "q".repeat(500), "語", "語".repeat(500)]) {
+      const { call, push, take } = openQueue(log, name);
+      push({ id: name }, { id: "other" });
+      const [job] = take(2);
+      const before = log.state.stateBytes;
+      assert.is(call("extend", job), "extended");
+      assert.ok(log.state.stateBytes <= before, `${log.state.stateBytes - before} bytes more for ${name}`);
+    }
+  });
+});
+
 test.run();

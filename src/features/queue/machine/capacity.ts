@@ -10,7 +10,7 @@ import { shallowSizeOf } from "../../../machine/size.ts";
 import { BRIEF_REASON_LENGTH } from "../bounds.ts";
 import type { Ack } from "../protocol.ts";
 import { isKeptAsData, type OpenJob } from "../records.ts";
-import { sizeOfAttempt, sizeOfDetail } from "./job-rows.ts";
+import { reservedTimerBytes, sizeOfAttempt, sizeOfDetail } from "./job-rows.ts";
 import type { Context, QueueState, State } from "./state.ts";
 
 /** The capacity that the results of one command need. The default history needs none, because it trims itself. */
@@ -21,7 +21,7 @@ export class ResultClaims {
 
   /** Call this before a job completes. */
   add({ name }: QueueState, job: OpenJob, ack: Partial<Ack>): void {
-    this.#attemptBytes += sizeOfAttempt(job);
+    this.#attemptBytes += sizeOfAttempt(job) + reservedTimerBytes(name, job);
     if ((ack.result ?? ack.resultError) === undefined) return;
     if (isKeptAsData(job, "completed")) this.#queues.add(name);
     if (job.parent !== undefined) this.#queues.add(job.parent.queue);

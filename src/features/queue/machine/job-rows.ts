@@ -139,6 +139,14 @@ export const sizeOfAttempt = ({ taken }: OpenJob): number =>
     ? 0
     : ATTEMPT_BYTES + sizeOfText(taken.consumer) + shallowSizeOf(taken.label) + shallowSizeOf(taken.process);
 
+/** The most memory of a job's timer, and of each character of its queue and id, which it has as text and as UTF-8. */
+const TIMER_BYTES = 500;
+const CHARACTER_BYTES = 5;
+
+/** A job that shares a timer is charged for one of its own, because `extend` has to work in a full queue. */
+export const reservedTimerBytes = (queue: string, job: OpenJob | undefined): number =>
+  job?.taken?.sharedTimer === undefined ? 0 : TIMER_BYTES + CHARACTER_BYTES * (queue.length + job.id.length);
+
 /** Returns the size of a finished job without its options. */
 export const sizeOfFinished = (job: FinishedJob): number =>
   JOB_BYTES +
