@@ -120,6 +120,18 @@ for (const place of ["inside its first step", "at its start"])
       assert.is(await queue.result("a"), 4);
     }));
 
+for (const [kind, wrap] of Object.entries({ proxy: (job) => new Proxy(job, {}), heir: Object.create })) {
+  test(`a ${kind} of a job has the token and the signal of the current attempt`, () =>
+    withWorkflow(async ({ queue }) => {
+      await start(queue, async (job) => {
+        const wrapped = wrap(job);
+        for (let i = 0; i < 3; i++) await wrapped.sleep("nap", 100);
+        return [wrapped.fencingToken === job.fencingToken, wrapped.signal === job.signal];
+      });
+      assert.equal(await queue.result("a"), [true, true]);
+    }));
+}
+
 test("a function that continues can log, stream, update its data, and push from its job", () =>
   withWorkflow(async ({ cluster, queue, warnings }) => {
     const others = cluster.client.queue("others");

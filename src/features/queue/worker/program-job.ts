@@ -48,6 +48,8 @@ export interface JobHost extends OriginJob, StreamHost {
   readonly limit: SizeLimit;
   readonly definition: QueueDefinition;
   readonly hasEnded: boolean;
+  /** Set when the program reads `fencingToken`, which it might then keep in a variable. */
+  hasExposedToken: boolean;
   /** Null unless the function of a worker was called in this thread. */
   readonly functionRun: FunctionRun | null;
   warn(kind: string, text: string, detail?: string): void;
@@ -71,15 +73,15 @@ export class ProgramJob<T> implements Job<T> {
   readonly scheduledAt: number | null;
   declare readonly fencingToken: number;
   declare readonly signal: AbortSignal;
-  #host: JobHost;
+  /** Not a private field, so that the getters also work through a proxy of the job. */
+  declare [ORIGIN]: JobHost;
   #streams: StreamWriter | null = null;
-  #hasExposedToken = false;
 
   static readonly #FENCING_TOKEN: PropertyDescriptor = {
     enumerable: true,
     get(this: ProgramJob<unknown>) {
-      this.#hasExposedToken = true;
-      return this.#host.fencingToken;
+      this[ORIGIN].hasExposedToken = true;
+      return this[ORIGIN].fencingToken;
     },
   };
 
@@ -87,7 +89,7 @@ export class ProgramJob<T> implements Job<T> {
   static readonly #SIGNAL: PropertyDescriptor = {
     enumerable: true,
     get(this: ProgramJob<unknown>) {
-      return this.#host.signal;
+      return this[ORIGIN].signal;
     },
   };
 
@@ -101,24 +103,15 @@ export class ProgramJob<T> implements Job<T> {
     this.maxAttempts = fields.maxAttempts;
     this.createdAt = fields.createdAt;
     this.scheduledAt = scheduledAtOf(fields.id);
-    this.#host = host;
+    Object.defineProperty(this, ORIGIN, { value: host, writable: true });
     Object.defineProperty(this, "fencingToken", ProgramJob.#FENCING_TOKEN);
     Object.defineProperty(this, "signal", ProgramJob.#SIGNAL);
   }
 
-  /** Returns true if the program has read `fencingToken`, and so might still have it in a variable. */
-  static hasExposedToken<T>(job: ProgramJob<T>): boolean {
-    return job.#hasExposedToken;
-  }
-
   /** Lets the job of a function that continues belong to a new attempt. */
   static moveTo<T>(job: ProgramJob<T>, host: JobHost): void {
-    job.#host = host;
+    job[ORIGIN] = host;
     job.#streams = null;
-  }
-
-  get [ORIGIN](): OriginJob {
-    return this.#host;
   }
 
   readonly ack: Job<T>["ack"] = (given = {}) =>
@@ -188,6 +181,10 @@ export class ProgramJob<T> implements Job<T> {
 
   async [Symbol.asyncDispose](): Promise<void> {
     if (!this.#host.hasEnded) await this.nack({ reason: DISPOSED });
+  }
+
+  get #host(): JobHost {
+    return this[ORIGIN];
   }
 
   get #isRepeating(): boolean {

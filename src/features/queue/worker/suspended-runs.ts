@@ -9,7 +9,6 @@
 import type { Clock } from "../../../base/environment.ts";
 import { isSameData } from "../data.ts";
 import type { ReadPacks } from "../journal.ts";
-import { ProgramJob } from "./program-job.ts";
 import type { TakenJob } from "./taken-job.ts";
 
 /**
@@ -83,9 +82,9 @@ export class SuspendedRuns<T> {
   }
 
   /** The function must hold nothing that belongs to its attempt: neither the fencing token nor a tracing span. */
-  #canContinue({ functionRun, replayedMs, job, span }: TakenJob<T>): boolean {
+  #canContinue({ functionRun, replayedMs, hasExposedToken, span }: TakenJob<T>): boolean {
     if (this.#clock.nowMs() - replayedMs > MAX_AGE_MS) return false;
-    return functionRun?.steps?.canContinue === true && !ProgramJob.hasExposedToken(job) && span === null;
+    return functionRun?.steps?.canContinue === true && !hasExposedToken && span === null;
   }
 }
 

@@ -40,6 +40,7 @@ export class ThreadJob implements JobHost {
   readonly ends = this.#createEnds();
   readonly requests: RequestCalls;
   functionRun: FunctionRun | null = null;
+  hasExposedToken = false;
   readonly #bridge: Bridge<WorkerFunctions>;
   readonly #sent: ThreadStart;
   readonly #closing: AbortSignal;
