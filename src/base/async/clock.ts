@@ -23,13 +23,16 @@ const defer: (run: () => void) => void =
 const MAX_TIMER_MS = 2 ** 31 - 1;
 
 function setTimer(delayMs: number, fire: () => void): Timer {
-  let handle: ReturnType<typeof setTimeout>;
-  const wait = (leftMs: number): void => {
-    const stepMs = Math.min(Math.max(0, Math.ceil(leftMs)), MAX_TIMER_MS);
-    handle = setTimeout(() => (leftMs > stepMs ? wait(leftMs - stepMs) : fire()), stepMs);
-  };
-  wait(delayMs);
+  if (delayMs > MAX_TIMER_MS) return setLongTimer(delayMs, fire);
+  const handle = setTimeout(fire, Math.max(0, Math.ceil(delayMs)));
   return { cancel: () => clearTimeout(handle) };
+}
+
+function setLongTimer(delayMs: number, fire: () => void): Timer {
+  let timer = setTimer(MAX_TIMER_MS, () => {
+    timer = setTimer(delayMs - MAX_TIMER_MS, fire);
+  });
+  return { cancel: () => timer.cancel() };
 }
 
 /**
