@@ -115,6 +115,7 @@ export class RunningSlots {
   async leave(): Promise<void> {
     this.#isLeaving = true;
     for (let actors = this.actors; actors.length > 0; actors = this.actors) {
+      // A `Pacer` would have to queue a task for each actor in one turn, which itself takes too long for 100,000 actors.
       const drained: Promise<unknown>[] = [];
       for (let start = 0; start < actors.length; start += STOPS_PER_TURN) {
         if (start > 0) await yieldToIo(this.#options.environment.clock);
