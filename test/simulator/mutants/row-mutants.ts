@@ -18,8 +18,8 @@ export const ROW_MUTANTS: readonly Mutant[] = [
     "rejected-rows-saved-later",
     "The rows of calls that a rejected save has dropped are not in the next save.",
     STORE,
-    "    this.rows = this.savedRows;\n    this.#writtenRows.clear();\n",
-    "    this.rows = this.savedRows;\n",
+    "    this.rows = this.savedRows;\n    this.#createdNextSave = null;\n",
+    "    this.rows = this.savedRows;\n    const { writtenRows } = this.#nextSave;\n    this.#createdNextSave = Object.assign(new NextSave(), { writtenRows });\n",
   ),
   mutantOf(
     "unsaved-rows-count-as-saved",

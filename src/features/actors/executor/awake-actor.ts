@@ -18,12 +18,12 @@ import {
   MOVED,
   methodOf,
 } from "../messages.ts";
-import { ActorStore, type PendingResponse } from "./actor-store.ts";
+import { ActorStore, type PendingResponse, type StoreOwner } from "./actor-store.ts";
 import type { AcceptedCalls, CallSequencer } from "./call-sequencer.ts";
 import { DeadlockDetector, type DetectorOwner } from "./deadlocks.ts";
-import { IdleTimer } from "./idle-timer.ts";
+import { type IdleActor, IdleTimer } from "./idle-timer.ts";
 import { givenUpError, type MethodRun } from "./method-run.ts";
-import { type DueTimer, MethodRunner, type MethodRunnerOptions } from "./method-runner.ts";
+import { type DueTimer, MethodRunner, type MethodRunnerOptions, type RunnerOwner } from "./method-runner.ts";
 import type { PresentUsers } from "./present-users.ts";
 import { hasHooks, UserHooks } from "./user-hooks.ts";
 
@@ -73,7 +73,7 @@ type Phase =
   | { readonly type: "closing"; readonly stopped: Promise<void>; readonly lastRuns: readonly MethodRun[] }
   | { readonly type: "stopped" };
 
-export class AwakeActor {
+export class AwakeActor implements StoreOwner, RunnerOwner, IdleActor {
   readonly #options: AwakeActorOptions;
   readonly #store: ActorStore;
   readonly #runner: MethodRunner;
@@ -90,7 +90,7 @@ export class AwakeActor {
    */
   #identity = Symbol();
   /** Lets `#drain` continue when a stream or a method that interleaves has ended. */
-  #onInterleavedEnd: (() => void) | null = null;
+  #resumeDrain: (() => void) | null = null;
   // These parts are created on first use, because most actors need none of them.
   #deadlocks: DeadlockDetector | null = null;
   #hooks: UserHooks | null = null;
@@ -100,43 +100,46 @@ export class AwakeActor {
   constructor(options: AwakeActorOptions) {
     this.#options = options;
     const { environment, definition } = options;
-    this.#store = new ActorStore(options, {
-      isLost: () => this.#isLost,
-      stop: () => this.stop(true),
-      onRejected: () => this.#dropUnsaved(),
-      hasJoined: (user) => definition.onLeave !== undefined && this.#hooks?.hasJoined(user) === true,
-      isFormer: (user) => this.#hooks?.isFormer(user) === true,
-    });
-    this.#runner = new MethodRunner(options, this.#store, {
-      isLost: () => this.#isLost,
-      stop: () => this.stop(),
-      getUsers: () => this.#hooks?.users ?? options.presentUsers.usersOf(options.id),
-      getHooks: () => this.#hooks,
-      hasOtherCallers: (user) => this.#hasOtherCallers(user),
-      onInterleavedEnd: () => this.#onInterleavedEnd?.(),
-    });
+    // The parts get this object as their owner, because a closure for each of their callbacks would add 1 kB to an actor.
+    this.#store = new ActorStore(options, this);
+    this.#runner = new MethodRunner(options, this.#store, this);
     // A type that has lost its hooks in a deployment still has to delete its saved joins.
     this.loading = this.#store
       .load()
-      .then((joins) => (joins.users.length > 0 ? this.#getHooks().restore(joins) : undefined));
+      .then((joins) => (joins.users.length > 0 ? this.#ensureHooks().restore(joins) : undefined));
     this.loading.catch(() => {}); // If loading fails, the waiting calls get the error.
-    const isBusy = (): boolean => this.#store.phase === "loading" || this.#hasWork || this.#hooks?.isEmpty === false;
-    this.#idleTimer = new IdleTimer(environment.clock, definition.idleAfterMs, { isBusy, stop: () => this.stop() });
-    if (hasHooks(definition)) this.#getHooks();
+    this.#idleTimer = new IdleTimer(environment.clock, definition.idleAfterMs, this);
+    if (hasHooks(definition)) this.#ensureHooks();
   }
 
-  #getHooks(): UserHooks {
+  #ensureHooks(): UserHooks {
     this.#hooks ??= new UserHooks(this.#options, () => this.#work());
     return this.#hooks;
   }
 
-  /** Whether a call or a hook waits. */
-  get #hasWaiting(): boolean {
-    return this.#waiting.length > 0 || (this.#hooks?.hasDue === true && !this.#isLost && !this.#isMovingFor(false));
+  getHooks(): UserHooks | null {
+    return this.#hooks;
   }
 
-  /** See `ActorStreamsOptions`. A scheduled call counts as another caller, because it belongs to the actor. */
-  #hasOtherCallers(user: string | undefined): boolean {
+  getUsers(): string[] {
+    return this.#hooks?.users ?? this.#options.presentUsers.usersOf(this.#options.id);
+  }
+
+  owesLeave(user: string): boolean {
+    return this.#options.definition.onLeave !== undefined && this.#hooks?.hasJoined(user) === true;
+  }
+
+  isFormer(user: string): boolean {
+    return this.#hooks?.isFormer(user) === true;
+  }
+
+  /** Whether a call or a hook waits. */
+  get #hasWaiting(): boolean {
+    return this.#waiting.length > 0 || (this.#hooks?.hasDue === true && !this.isLost() && !this.#isMovingFor(false));
+  }
+
+  /** See `StreamsOwner`. A scheduled call counts as another caller, because it belongs to the actor. */
+  hasOtherCallers(user: string | undefined): boolean {
     const isOfOthers = (queued: QueuedCall): boolean =>
       "call" in queued ? chargedUserOf(queued.call) !== user : queued.due.some(({ sent }) => sent?.causedBy !== user);
     return this.#waiting.some(isOfOthers) || this.#hooks?.hasDueExcept(user) === true;
@@ -146,13 +149,17 @@ export class AwakeActor {
    * Whether this object may no longer act for the actor, because it has stopped or the lease under which this process
    * runs actors has ended.
    */
-  get #isLost(): boolean {
+  isLost(): boolean {
     return this.#phase.type === "stopped" || this.#options.lease.aborted;
   }
 
   /** Whether a call waits or runs, a stream is open, or a save is in progress. */
   get #hasWork(): boolean {
     return this.#working !== null || this.#store.saving !== null || !this.#runner.isIdle;
+  }
+
+  isBusy(): boolean {
+    return this.#store.phase === "loading" || this.#hasWork || this.#hooks?.isEmpty === false;
   }
 
   get status(): AwakeActorStatus {
@@ -178,7 +185,7 @@ export class AwakeActor {
   /** Runs a method. Never rejects. */
   async handle(call: ActorCall): Promise<ActorResponse> {
     const { definition, name, environment } = this.#options;
-    if (this.#isLost) return MOVED;
+    if (this.isLost()) return MOVED;
     this.#idleTimer.restart();
     const deadlineMs = environment.clock.nowMs() + call.timeoutMs;
     // The call of a viewer always interleaves, so that it can neither change the actor nor make other calls wait.
@@ -214,7 +221,7 @@ export class AwakeActor {
     });
     // Waits for the save, so that this process does not fetch the finished calls from the cluster as due calls again.
     if (response === MOVED) await this.#store.saving;
-    return response !== MOVED && !this.#isLost && identity === this.#identity;
+    return response !== MOVED && !this.isLost() && identity === this.#identity;
   }
 
   /** Called when a user joins or leaves. */
@@ -267,10 +274,14 @@ export class AwakeActor {
 
   async #drain(): Promise<void> {
     while (this.#phase.type !== "stopped" && this.#hasWork) {
-      await (this.#working ?? this.#store.saving ?? new Promise<void>((end) => (this.#onInterleavedEnd = end)));
+      await (this.#working ?? this.#store.saving ?? new Promise<void>((end) => (this.#resumeDrain = end)));
     }
     if (this.#hooks !== null) await this.#saveJoins(this.#hooks);
     this.stop();
+  }
+
+  onInterleavedEnd(): void {
+    this.#resumeDrain?.();
   }
 
   /** Saves the joins, so that the next process continues with the same users. */
@@ -278,7 +289,7 @@ export class AwakeActor {
     this.isSavingJoins = true;
     if (this.#store.phase === "rejected") this.#store.rollBack();
     const users = hooks.users.filter((user) => hooks.hasJoined(user));
-    while (!this.#isLost && this.#store.saving === null) {
+    while (!this.isLost() && this.#store.saving === null) {
       const saving = this.#store.saveJoins(users);
       if (saving === null) return;
       await waitAtMost(this.#options.environment.clock, MAX_SAVING_JOINS_MS, saving);
@@ -314,7 +325,7 @@ export class AwakeActor {
    * After a rejected save, drops the waiting calls and aborts the running call, whose callers then send them again.
    * Methods that interleave continue, because they read only the saved state.
    */
-  #dropUnsaved(): void {
+  dropUnsaved(): void {
     this.#identity = Symbol();
     this.#rejectWaiting();
     const run = [...this.#runner.runs].find(({ call }) => call === this.#runner.running);
@@ -338,9 +349,9 @@ export class AwakeActor {
       await this.loading;
     } catch (error) {
       this.#runner.history.lastError = messageOf(error);
-      if (this.#hooks?.hasDue === true && !this.#isLost) warnOfUnloaded(this.#options, error);
+      if (this.#hooks?.hasDue === true && !this.isLost()) warnOfUnloaded(this.#options, error);
       // A later call tries again to load the state.
-      const response = this.#isLost ? MOVED : failed(error, this.#options.name);
+      const response = this.isLost() ? MOVED : failed(error, this.#options.name);
       for (const { resolve } of this.#waiting.splice(0)) resolve(response);
       this.stop();
       return;
@@ -389,7 +400,7 @@ export class AwakeActor {
   }
 
   #runHook(user: string): Promise<void> | void {
-    const hooks = this.#getHooks();
+    const hooks = this.#ensureHooks();
     const hook = hooks.begin(user);
     if (hook === null) return;
     return this.#runner.runHook(hook, user, (response) => hooks.end(user, response.type === "done"));

@@ -2,7 +2,7 @@
 
 import type { Clock, Timer } from "../../../base/environment.ts";
 
-interface IdleActor {
+export interface IdleActor {
   isBusy(): boolean;
   stop(): void;
 }

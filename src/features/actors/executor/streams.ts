@@ -378,11 +378,16 @@ export class Stream {
 export interface ActorStreamsOptions {
   readonly streams: Streams;
   readonly store: ActorStore;
+  readonly owner: StreamsOwner;
+}
+
+/** The parts of `AwakeActor` that its streams need. */
+export interface StreamsOwner {
   isLost(): boolean;
   /** Whether a call or a hook waits for the actor, and does not count toward this user. */
   hasOtherCallers(user: string | undefined): boolean;
-  /** Called when the caller of a stream has received all items, or is gone. */
-  onClose(): void;
+  /** Called when a method that interleaves has ended, and when the caller of a stream has all items or is gone. */
+  onInterleavedEnd(): void;
 }
 
 /** A method that has returned an async iterable. */
@@ -416,11 +421,11 @@ export class ActorStreams {
 
   /** Runs a streaming method that can change the state. The other calls of the actor wait until it ends. */
   produce(items: AsyncIterable<unknown>, method: StreamingMethod, accepted: AcceptedCalls | undefined): Promise<void> {
-    const { store, hasOtherCallers } = this.#options;
+    const { store, owner } = this.#options;
     const { from, context, resolve } = method;
     // The first item saves that the call has run. Otherwise its user could repeat it without the inner calls so far.
     let mustSave = from.call.user !== null && from.hasCalled;
-    const stream = this.#open(from, () => hasOtherCallers(chargedUserOf(from.call)));
+    const stream = this.#open(from, () => owner.hasOtherCallers(chargedUserOf(from.call)));
     store.respond({ call: from.call, response: STREAM, broadcasts: [], resolve }, accepted);
     return stream.produce(items, (result) => {
       this.#checkOwner();
@@ -449,7 +454,7 @@ export class ActorStreams {
   #open(from: MethodRun, holdsUpOthers: HoldsUpOthers): Stream {
     const stream = this.#options.streams.open(from, holdsUpOthers, () => {
       this.open.delete(stream);
-      this.#options.onClose();
+      this.#options.owner.onInterleavedEnd();
     });
     from.stream = stream;
     from.startStreaming();
@@ -459,6 +464,6 @@ export class ActorStreams {
   }
 
   #checkOwner(): void {
-    if (this.#options.isLost()) throw new ConclaveError("LOST", "Another process can run the actor now.");
+    if (this.#options.owner.isLost()) throw new ConclaveError("LOST", "Another process can run the actor now.");
   }
 }

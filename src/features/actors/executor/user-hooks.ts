@@ -24,9 +24,10 @@ export type Hook = "onJoin" | "onLeave";
 
 export interface UserHooksOptions {
   readonly environment: ClientEnvironment;
+  readonly name: string;
   readonly id: string;
   readonly presentUsers: PresentUsers;
-  broadcast(message: typeof GAP): void;
+  broadcast(name: string, message: typeof GAP): void;
 }
 
 interface UserState {
@@ -161,7 +162,7 @@ export class UserHooks {
     if (state.isRunning) return state.isListed ? "onJoin" : "onLeave";
     // A failed hook no longer applies. Browsers might have loaded its change of the list, and no hook will correct
     // that.
-    if (state.isListed !== wasListed) this.#options.broadcast(GAP);
+    if (state.isListed !== wasListed) this.#options.broadcast(this.#options.name, GAP);
     this.#settle(state);
     return null;
   }
