@@ -71,6 +71,8 @@ const MAX_UNREAD_BYTES = { watch: 8 * 1024 * 1024, all: 32 * 1024 * 1024, whenFu
  * 0.1 ms, and one change or one signal can concern thousands of watches.
  */
 const WATCHES_PER_TURN = 200;
+/** At most this many watches get their first revision in one turn, which takes about 0.01 ms for each. */
+const STARTS_PER_TURN = 500;
 /** The reason for aborting a signal that is no longer needed. The default reason would capture a stack. */
 const UNUSED = new ConclaveError("ABORTED", "The watch has started.");
 
@@ -152,11 +154,14 @@ export class Watches {
   #readAheadTimer: Timer | null = null;
   #lastId = 0;
   readonly #pacer: Pacer;
+  /** Commands wait for the start of a watch, so a start must not queue behind the steps of other watches. */
+  readonly #startPacer: Pacer;
 
   constructor(options: WatchesOptions) {
     this.#options = options;
     const { clock, closed } = options.environment;
     this.#pacer = new Pacer(clock, WATCHES_PER_TURN);
+    this.#startPacer = new Pacer(clock, STARTS_PER_TURN);
     if (closed !== undefined) onAbort(closed, () => this.#readAheadTimer?.cancel());
   }
 
@@ -327,6 +332,7 @@ export class Watches {
     const signal = linkAbort(controller, ...signals);
     const read = async (): Promise<number> => {
       const response = await queries.query(source.newestQuery, { signal, timeoutMs: START_TIMEOUT_MS });
+      if (this.#open.size > STARTS_PER_TURN) await this.#startPacer.wait();
       return decodeResponse("BAD_MESSAGE", () => source.newest(response)) + 1;
     };
     try {

@@ -1,11 +1,16 @@
 /** Watches: they return every change once and in order, whichever nodes serve them. */
 
 import * as assert from "uvu/assert";
+import { ClientCore } from "../../src/client/client-core.ts";
+import type { WatchSource } from "../../src/client/watches.ts";
 import { type Change, type Client, ConclaveError } from "../../src/client.ts";
-import type { KeyValueQuery } from "../../src/features/key-value/commands.ts";
+import { KeyValueClient } from "../../src/features/key-value/client.ts";
+import { encodeQuery, type KeyValueQuery } from "../../src/features/key-value/commands.ts";
 import { encodeChanges } from "../../src/features/key-value/responses.ts";
+import { createClientEnvironment } from "../../src/os/client-environment.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { TurnCounter } from "../support/turn-counter.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { type FakeNode, failing, once, type Poll, scriptedError, silent, times, withFakes } from "./fakes.ts";
 
@@ -429,6 +434,31 @@ for (const [what, result] of [
       assert.equal([n1.polls.all.length, n2.polls.all.length], [1, 1]);
     }));
 }
+
+test("many watches start over several turns, and a later command waits until all of them have started", () =>
+  withFakes(async ({ directory }) => {
+    const core = new ClientCore({ directories: [directory.url] }, await createClientEnvironment({}), {});
+    const store = new KeyValueClient(core, {});
+    await store.put("before", 1);
+    const starts = new TurnCounter();
+    const source: WatchSource<never> = {
+      id: "quiet",
+      newestQuery: encodeQuery({ op: "get", key: "quiet" }),
+      newest: () => {
+        starts.add();
+        return 1;
+      },
+      query: (fromRevision, limit) =>
+        encodeQuery({ op: "changes", prefix: "quiet", isExact: true, fromRevision, limit }),
+      read: () => ({ type: "changes", changes: [], nextRevision: 3 }),
+    };
+    const watches = Array.from({ length: 2_000 }, () => core.watch(source, {}));
+    await store.put("after", 1);
+    const startedCount = starts.total;
+    await core.close();
+    assert.is(startedCount, watches.length);
+    assert.ok(starts.maxPerTurn <= 1_000, `${starts.maxPerTurn} watches started in one turn`);
+  }));
 
 test("one signal ends many watches over several turns, and none of them returns a change after the abort", () =>
   withFakes(async ({ client }) => {
