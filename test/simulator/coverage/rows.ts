@@ -47,7 +47,13 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "server/monitoring/metrics",
     "server/monitoring/record",
   ],
-  "need other packages or servers": ["backends/", "adapters/", "join/storage", "features/shared/trace"],
+  "need other packages or servers": [
+    "backends/",
+    "adapters/",
+    "join/storage",
+    "security/link-keys",
+    "features/shared/trace",
+  ],
   "tools for tests": ["tools/"],
 };
 
