@@ -17,7 +17,7 @@ import { copyOfBytes } from "../base/codec/bytes.ts";
 import { SeededMap } from "../base/collections/seeded-map.ts";
 import { ShortLivedMap } from "../base/collections/short-lived.ts";
 import type { ClientEnvironment, Timer } from "../base/environment.ts";
-import { abortedError, ConclaveError, hasCode } from "../base/errors.ts";
+import { ConclaveError, hasCode } from "../base/errors.ts";
 import type { ChangesPage } from "../transport/protocol/changes-page.ts";
 import { closableIterator } from "./closable-iterator.ts";
 import type { Commands } from "./commands.ts";
@@ -73,8 +73,8 @@ const MAX_UNREAD_BYTES = { watch: 8 * 1024 * 1024, all: 32 * 1024 * 1024, whenFu
 const WATCHES_PER_TURN = 200;
 /** At most this many watches get their first revision in one turn, which takes about 0.01 ms for each. */
 const STARTS_PER_TURN = 500;
-/** The reason for aborting a signal that is no longer needed. The default reason would capture a stack. */
-const UNUSED = new ConclaveError("ABORTED", "The watch has started.");
+/** Ends a request whose result nobody waits for. A new error would capture a stack. */
+const UNUSED = new ConclaveError("ABORTED", "The watch no longer needs this request.");
 
 /** Encodes and decodes the queries of a watch, for the state machine that is watched. */
 export interface WatchSource<Change> {
@@ -367,7 +367,7 @@ export class Watches {
     pending.readers.delete(watch);
     if (pending.readers.size > 0) return;
     this.#pending.delete(pending.key);
-    pending.request?.cancel(abortedError(signal));
+    pending.request?.cancel(UNUSED);
   }
 
   /** Requests a page. Tries all nodes before it fails, because one node might run an old version. */

@@ -1,11 +1,14 @@
 /** One watch of the cluster, which many calls share that each wait for news about one job. */
 
 import { withoutContext } from "../../../base/async/async-context.ts";
+import { ConclaveError } from "../../../base/errors.ts";
 import { joinNames } from "../../shared/checks.ts";
 import type { OfJob } from "../records.ts";
 
 /** The maximum number of queues with a watch of their own. All further queues share one watch of all queues. */
 const MAX_WATCHES = 16;
+/** Ends a watch without listeners. With the default reason, each end would capture several stacks. */
+const UNWATCHED = new ConclaveError("ABORTED", "No call needs the watch any more.");
 
 /** The news about jobs at a revision. Null stands for a gap, which ends at that revision. */
 type News<Event> = readonly [revision: number, events: readonly (readonly [OfJob, Event])[] | null];
@@ -77,7 +80,7 @@ export class SharedWatches<Event> {
       close: () => {
         if (ofJob.delete(listener) && ofJob.size === 0) watch.listeners.delete(key);
         if (watch.listeners.size > 0) return;
-        watch.run?.ended.abort();
+        watch.run?.ended.abort(UNWATCHED);
         this.#watches.delete(topic);
       },
     };
