@@ -73,7 +73,7 @@ const MAX_UNREAD_BYTES = { watch: 8 * 1024 * 1024, all: 32 * 1024 * 1024, whenFu
 const WATCHES_PER_TURN = 200;
 /** At most this many watches get their first revision in one turn, which takes about 0.01 ms for each. */
 const STARTS_PER_TURN = 500;
-/** Ends a request whose result nobody waits for. A new error would capture a stack. */
+/** Ends a request that no watch waits for. A new error would capture a stack. */
 const UNUSED = new ConclaveError("ABORTED", "The watch no longer needs this request.");
 
 /** Encodes and decodes the queries of a watch, for the state machine that is watched. */

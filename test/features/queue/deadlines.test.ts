@@ -98,7 +98,7 @@ test("one tick expires a bounded number of jobs, although few timers are due", a
   });
 });
 
-test("a job needs no more memory when it gets a timer of its own, whatever its queue and id are", async () => {
+test("the state does not grow when a job gets a timer of its own, whatever its queue and id are", async () => {
   await ScriptedLog.record("sizes", async (log) => {
     for (const name of ["q", "q".repeat(500), "語", "語".repeat(500)]) {
       const { call, push, take } = openQueue(log, name);

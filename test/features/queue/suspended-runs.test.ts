@@ -120,8 +120,9 @@ for (const place of ["inside its first step", "at its start"])
       assert.is(await queue.result("a"), 4);
     }));
 
-for (const [kind, wrap] of Object.entries({ proxy: (job) => new Proxy(job, {}), heir: Object.create })) {
-  test(`a ${kind} of a job has the token and the signal of the current attempt`, () =>
+const WRAPPERS = { "new Proxy(job)": (job) => new Proxy(job, {}), "Object.create(job)": Object.create };
+for (const [name, wrap] of Object.entries(WRAPPERS)) {
+  test(`${name} has the token and the signal of the current attempt`, () =>
     withWorkflow(async ({ queue }) => {
       await start(queue, async (job) => {
         const wrapped = wrap(job);
