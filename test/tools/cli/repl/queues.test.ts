@@ -19,7 +19,7 @@ const NO_WORKER = "no worker takes jobs from the queue";
 
 /** The size of an active job depends on the name of this process, and short durations depend on the seed. */
 const withoutSizes = (lines: readonly string[]): string[] =>
-  lines.map((line) => line.replace(/[1-9]\.\d KiB/g, "SIZE").replace(/[\d.]+ ms/, "MS"));
+  lines.map((line) => line.replace(/[1-9][\d.]* KiB/g, "SIZE").replace(/[\d.]+ ms/, "MS"));
 
 /** Adds jobs to an empty queue, and lets them fail. */
 async function fail(queue: Queue<unknown>, ids: readonly string[], name = "welcome"): Promise<void> {
